@@ -1,6 +1,6 @@
 //! Fuzz target: any bytes yield either diagnostics or a configuration that survives a dump and reload.
 
-use hastmon_core::config::{Config, MAX_FILE_LEN, NodeName, Secret, Severity, Shared, decode, load};
+use hastmon_core::config::{Config, MAX_FILE_LEN, NodeName, Secret, Severity, SharedSettings, decode, load};
 
 /// Node names: one short, one with a domain.
 const NODES: [&str; 2] = ["a", "b.example.org"];
@@ -21,11 +21,11 @@ fn read(text: &str, node: &NodeName) {
     for diagnostic in &outcome.diagnostics {
         assert!(text.get(diagnostic.span.clone()).is_some(), "{:?} is no part of the text", diagnostic.span);
         shown.push_str(&diagnostic.render("hastmon.conf", text));
-        let brief = diagnostic.brief("hastmon.conf", text);
-        assert!(!brief.contains('\n'), "{brief}");
-        shown.push_str(&brief);
+        let line = diagnostic.one_line("hastmon.conf", text);
+        assert!(!line.contains('\n'), "{line}");
+        shown.push_str(&line);
     }
-    assert!(!shown.contains(obeyed_by_a_terminal), "{shown:?}");
+    assert!(!shown.contains(is_terminal_control), "{shown:?}");
     let is_faulty = outcome.diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error);
     assert_eq!(outcome.config.is_none(), is_faulty, "a configuration or an error");
     let Some(config) = outcome.config else { return };
@@ -42,29 +42,30 @@ fn read(text: &str, node: &NodeName) {
     if dump.len() > MAX_FILE_LEN {
         return;
     }
-    let again = load(&dump, node);
-    let faults: Vec<_> = again.diagnostics.iter().map(|diagnostic| diagnostic.render("dump", &dump)).collect();
-    let Some(mut again) = again.config else { panic!("{}\n{dump}", faults.join("\n")) };
-    assert_eq!(again.dump(), dump);
+    let reloaded = load(&dump, node);
+    let faults: Vec<_> = reloaded.diagnostics.iter().map(|diagnostic| diagnostic.render("dump", &dump)).collect();
+    let Some(mut reloaded) = reloaded.config else { panic!("{}\n{dump}", faults.join("\n")) };
+    assert_eq!(reloaded.dump(), dump);
     // A dump describes one node, so the fields derived from the whole file cannot be compared.
-    again.resources.iter_mut().for_each(forget_file);
-    assert_eq!(again, masked(config), "{dump}");
+    reloaded.resources.iter_mut().for_each(clear_file_fields);
+    assert_eq!(reloaded, masked(config), "{dump}");
 }
 
 /// Whether `c` is a control character other than newline or tab, or changes the text direction.
-fn obeyed_by_a_terminal(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     (c.is_control() && c != '\n' && c != '\t')
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Clears the fields that are derived from the whole file.
-fn forget_file(resource: &mut hastmon_core::config::Resource) {
-    (resource.shared, resource.called, resource.others) = (Shared::default(), Vec::new(), Vec::new());
+fn clear_file_fields(resource: &mut hastmon_core::config::Resource) {
+    (resource.shared, resource.own_addresses, resource.peer_names) =
+        (SharedSettings::default(), Vec::new(), Vec::new());
 }
 
 /// The configuration as it is after a dump and reload: secrets masked, file-derived fields cleared.
 fn masked(mut config: Config) -> Config {
-    config.resources.iter_mut().for_each(forget_file);
+    config.resources.iter_mut().for_each(clear_file_fields);
     for key in config.resources.iter_mut().filter_map(|resource| resource.key.as_mut()) {
         key.secret = Secret::new(String::from("********").into());
     }

@@ -13,21 +13,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::{Config, Resource};
-use hastmon_core::daemon::{Action, Caller, ConnId, Daemon, Input as DaemonInput, PeerProtocol, WorkerId};
+use hastmon_core::daemon::{Action, Client, ConnId, Daemon, Input as DaemonInput, PeerProtocol, WorkerId};
 use hastmon_core::event::{Event, RoleReason};
-use hastmon_core::guardian::{Brief, Charge};
+use hastmon_core::guardian::{WorkerRequest, WorkerSetup};
 use hastmon_core::supervisor::{MAX_HALF_OPEN, Supervisor, WorkerExit};
-use hastmon_core::tenure::{OriginalAction, OriginalInput, SessionEvent, SessionId};
+use hastmon_core::tenure::{LegacyAction, LegacyInput, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::Answer;
+use hastmon_core::wire::session::LegacyReply;
 use hastmon_core::wire::signature::Signature;
 
-use super::guardians::Guardians;
-use super::input::Input;
+use super::guardians::Workers;
+use super::input::FuzzInput;
 
 const SECRET: &str = "hunter2hunter2";
 const NAMED_FRIEND: &str = "watch.example";
@@ -36,11 +36,11 @@ const RESOURCES: [&str; 5] = ["res", "sql", "www", "nosuch", "all"];
 const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 const FRIEND: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 3));
 const RESOLVED: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 4));
-const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 66));
-const STRANGER6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x66));
+const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 66));
+const UNKNOWN6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x66));
 /// The remote's address as an IPv6 socket reports it.
 const MAPPED: IpAddr = IpAddr::V6(Ipv4Addr::new(192, 0, 2, 2).to_ipv6_mapped());
-const PEERS: [IpAddr; 8] = [REMOTE, FRIEND, RESOLVED, STRANGER, STRANGER6, MAPPED, REMOTE, FRIEND];
+const PEERS: [IpAddr; 8] = [REMOTE, FRIEND, RESOLVED, UNKNOWN, UNKNOWN6, MAPPED, REMOTE, FRIEND];
 
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
 /// Maximum steps of one run. Longer runs find nothing new.
@@ -48,26 +48,26 @@ const MAX_STEPS: usize = 400;
 /// Maximum actions of one call, for each resource and for the daemon itself.
 const MAX_ACTIONS: usize = 16;
 /// Maximum steps of the shutdown: two workers for each resource, and the pauses between them.
-const MAX_LAST_STEPS: usize = 20;
+const MAX_SHUTDOWN_STEPS: usize = 20;
 /// Maximum number of control socket clients waiting for one reload.
-const MAX_RELOAD_CALLERS: usize = 16;
+const MAX_RELOAD_CLIENTS: usize = 16;
 /// Maximum size of the daemon's debug output. More indicates a leak.
 const MAX_DEBUG_BYTES: usize = 256 << 10;
 
 /// The first byte selects lease mode, or whether there is a key. The other bytes are steps.
 pub fn daemon(data: &[u8]) {
-    if let Some((&super::lease::MARK, data)) = data.split_first() {
+    if let Some((&super::lease::LEASE_MARKER, data)) = data.split_first() {
         return super::lease::daemon(data);
     }
-    let mut input = Input::new(data);
-    let mut world = World::new(input.flag());
+    let mut input = FuzzInput::new(data);
+    let mut harness = LegacyDaemonHarness::new(input.flag());
     for _ in 0..MAX_STEPS {
-        if input.is_empty() || world.exited {
+        if input.is_empty() || harness.exited {
             break;
         }
-        world.step(&mut input);
+        harness.step(&mut input);
     }
-    world.leave();
+    harness.shut_down();
 }
 
 /// The configurations with or without a key. The first is in effect at the start; the others are for reloads.
@@ -93,34 +93,34 @@ fn configs(with_key: bool) -> &'static [Config] {
             text(&[&sql, &res]).replace("complaint_count 2", "complaint_count 0"),
             text(&[]) + &format!("friends {NAMED_FRIEND}\n"),
         ];
-        texts.iter().map(|text| super::valid(text)).collect()
+        texts.iter().map(|text| super::load_valid(text)).collect()
     })
 }
 
-struct Worker {
+struct WorkerInfo {
     resource: String,
     role: Role,
-    told_to_end: bool,
+    is_exiting: bool,
 }
 
 /// A connection that waits for the daemon's response.
-struct Open {
+struct OpenConnection {
     peer: Option<IpAddr>,
     /// The request is signed with the key, or no key is configured.
-    is_proven: bool,
+    is_authenticated: bool,
     resource: Option<String>,
 }
 
-struct World {
+struct LegacyDaemonHarness {
     with_key: bool,
     daemon: Daemon,
     now: Instant,
     unix_now_s: u64,
     last_conn: u64,
     last_id: u64,
-    open: BTreeMap<ConnId, Open>,
-    workers: BTreeMap<WorkerId, Worker>,
-    guardians: Guardians,
+    open: BTreeMap<ConnId, OpenConnection>,
+    workers: BTreeMap<WorkerId, WorkerInfo>,
+    processes: Workers,
     /// The tokens that the daemon has issued.
     tokens: Vec<(ConnId, [u8; 16])>,
     presented: Option<[u8; 16]>,
@@ -133,15 +133,15 @@ struct World {
     is_stopping: bool,
     exited: bool,
     /// The times of valid complaints, by resource.
-    heard: BTreeMap<String, Vec<Instant>>,
+    complaints: BTreeMap<String, Vec<Instant>>,
 }
 
-impl World {
+impl LegacyDaemonHarness {
     fn new(with_key: bool) -> Self {
         let now = Instant::from_nanos(1_000_000_000_000);
         let config = configs(with_key)[0].clone();
         let (daemon, actions) = Daemon::new(now, config, PeerProtocol::Legacy, 1);
-        let mut world = Self {
+        let mut harness = Self {
             with_key,
             daemon,
             now,
@@ -150,7 +150,7 @@ impl World {
             last_id: 0,
             open: BTreeMap::new(),
             workers: BTreeMap::new(),
-            guardians: Guardians::default(),
+            processes: Workers::default(),
             tokens: Vec::new(),
             presented: None,
             links: Vec::new(),
@@ -159,64 +159,64 @@ impl World {
             is_resolved: false,
             is_stopping: false,
             exited: false,
-            heard: BTreeMap::new(),
+            complaints: BTreeMap::new(),
         };
-        world.carry_out(actions);
-        world
+        harness.execute(actions);
+        harness
     }
 
-    fn step(&mut self, input: &mut Input<'_>) {
+    fn step(&mut self, input: &mut FuzzInput<'_>) {
         match input.byte() % 16 {
             0 | 1 => {
                 let step_ms = input.one_of(&STEPS_MS).unwrap_or_default();
                 self.now = self.now + Duration::from_millis(step_ms);
                 self.unix_now_s += step_ms / 1_000;
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
             2 => {
                 self.now = self.daemon.next_deadline().unwrap_or(self.now).max(self.now);
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
             3 => {
                 let size = usize::from(input.byte()) * 8;
                 if let Ok(list) = List::decode(input.bytes(size)) {
-                    self.hear(input, list);
+                    self.receive(input, list);
                 }
             }
             4..=7 => {
                 let request = self.request(input);
-                let list = self.written(input, &request);
-                self.hear(input, list);
+                let list = self.encode_request(input, &request);
+                self.receive(input, list);
             }
             8 => {
                 let list = input.list();
-                self.hear(input, list);
+                self.receive(input, list);
             }
             9 => self.operate(input),
-            10 => self.hear_original(input),
+            10 => self.receive_legacy(input),
             11 => {
                 let id = self.some_worker(input);
-                self.hear_guardian(id, Some((input.byte() % 3).into()));
-                self.tell(DaemonInput::HeardOut(id));
+                self.receive_from_worker(id, Some((input.byte() % 3).into()));
+                self.handle(DaemonInput::WorkerDrained(id));
             }
-            12 => self.end_worker(input),
+            12 => self.run_or_kill_worker(input),
             13 => self.resolve(input),
             14 => {
                 let some = configs(self.with_key);
                 let config = some[input.below(some.len())].clone();
                 if !self.is_loading {
-                    self.tell(DaemonInput::Hangup);
+                    self.handle(DaemonInput::Hangup);
                 }
                 if input.flag() {
                     self.fail_to_load();
                 } else if self.is_loading {
                     self.is_loading = false;
-                    self.change_roles(|world| world.tell(DaemonInput::Reload(Box::new(config))), |_, _| true);
+                    self.change_roles(|harness| harness.handle(DaemonInput::Reload(Box::new(config))), |_, _| true);
                 }
             }
             _ if input.byte() == 0x55 => {
                 self.is_stopping = true;
-                self.tell(DaemonInput::Stop);
+                self.handle(DaemonInput::Stop);
             }
             _ => {}
         }
@@ -224,7 +224,7 @@ impl World {
 
     fn fail_to_load(&mut self) {
         if std::mem::take(&mut self.is_loading) {
-            self.tell(DaemonInput::ReloadFailed {
+            self.handle(DaemonInput::ReloadFailed {
                 why: "it is faulty".into(),
                 report: "it is\nfaulty".into(),
                 is_faulty: true,
@@ -233,7 +233,7 @@ impl World {
     }
 
     /// A well-formed request with arbitrary contents.
-    fn request(&self, input: &mut Input<'_>) -> Request {
+    fn request(&self, input: &mut FuzzInput<'_>) -> Request {
         let resource = input.one_of(&RESOURCES).unwrap_or_default().to_string();
         match input.byte() % 9 {
             0 | 1 => {
@@ -257,9 +257,9 @@ impl World {
     }
 
     /// Encodes a request: unsigned, with an invalid signature, or validly signed for the next connection.
-    fn written(&self, input: &mut Input<'_>, request: &Request) -> List {
+    fn encode_request(&self, input: &mut FuzzInput<'_>, request: &Request) -> List {
         let how = input.byte() % 4;
-        let (peer, local) = ends(input.one_of(&PEERS).unwrap_or(STRANGER));
+        let (peer, local) = endpoints(input.one_of(&PEERS).unwrap_or(UNKNOWN));
         let sign = |secret: &str, now_s| {
             let algorithm = hastmon_core::wire::signature::Algorithm::Sha256;
             Signature::new(algorithm, secret.as_bytes(), now_s, peer, local)
@@ -276,123 +276,123 @@ impl World {
     }
 
     /// Delivers a message from a network client.
-    fn hear(&mut self, input: &mut Input<'_>, message: List) {
-        let ip = input.one_of(&PEERS).unwrap_or(STRANGER);
-        let (peer, local) = ends(ip);
+    fn receive(&mut self, input: &mut FuzzInput<'_>, message: List) {
+        let ip = input.one_of(&PEERS).unwrap_or(UNKNOWN);
+        let (peer, local) = endpoints(ip);
         let request = Request::decode(&message).ok();
         let algorithm = hastmon_core::wire::signature::Algorithm::Sha256;
         let is_signed = Signature::decode(&message).is_some_and(|signature| {
             signature.verify(algorithm, SECRET.as_bytes(), self.unix_now_s, peer, local).is_ok()
         });
         let has_key = self.with_key && is_signed;
-        let is_proven = !self.with_key || is_signed;
+        let is_authenticated = !self.with_key || is_signed;
 
         // Run due timers first, so that their effects are not attributed to the message.
-        self.tell(DaemonInput::Timer);
+        self.handle(DaemonInput::Timer);
         let resource = request.as_ref().and_then(resource_of);
-        let is_heard = is_proven && resource.as_ref().is_some_and(|resource| self.is_friend(resource, ip));
-        if let (Some(Request::Complaint { resource }), true) = (&request, is_heard) {
-            self.heard.entry(resource.clone()).or_default().push(self.now);
+        let is_accepted = is_authenticated && resource.as_ref().is_some_and(|resource| self.is_friend(resource, ip));
+        if let (Some(Request::Complaint { resource }), true) = (&request, is_accepted) {
+            self.complaints.entry(resource.clone()).or_default().push(self.now);
         }
         self.presented = match &request {
             Some(Request::HandshakeToken { token, .. }) => Some(*token),
             _ => None,
         };
-        let is_known = self.daemon.knows(ip);
+        let is_known = self.daemon.is_known_address(ip);
         let before: Vec<_> = self.daemon.resources().iter().map(snapshot).collect();
-        let conn = self.accept(Some(ip), is_proven, resource);
-        let caller = Caller::Network { peer, local };
-        let input = DaemonInput::Message { conn, caller, message, unix_now_s: self.unix_now_s, random: input.array() };
+        let conn = self.accept(Some(ip), is_authenticated, resource);
+        let client = Client::Network { peer, local };
+        let input = DaemonInput::Message { conn, client, message, unix_now_s: self.unix_now_s, random: input.array() };
         let actions = self.daemon.handle(self.now, input);
         if !is_known {
             assert!(actions.iter().all(|action| is_refusal(action, conn)), "to a stranger: {actions:?}");
             assert!(!self.daemon_changed(&before), "a stranger changed something");
         }
-        let may = |world: &Self, name: &str, old: Role, new: Role| match &request {
-            Some(Request::SetRole { role, .. }) => has_key && *role == new && world.is_friend(name, ip),
+        let may = |harness: &Self, name: &str, old: Role, new: Role| match &request {
+            Some(Request::SetRole { role, .. }) => has_key && *role == new && harness.is_friend(name, ip),
             Some(Request::Handshake { resource, .. }) => {
-                is_proven
+                is_authenticated
                     && resource == name
                     && old == Role::Primary
                     && new != Role::Primary
                     && ip.to_canonical() == REMOTE
             }
             Some(Request::Complaint { resource }) => {
-                is_heard
+                is_accepted
                     && resource == name
                     && (old, new) == (Role::Secondary, Role::Primary)
-                    && world.is_due_takeover(name)
+                    && harness.is_due_takeover(name)
             }
             _ => false,
         };
         self.check_roles(&before, &may);
         let served = actions.iter().find_map(|action| match action {
-            Action::Serve { worker, link, from, .. } => Some((*worker, *link, from.text.clone())),
+            Action::ServeLegacyPrimary { worker, link, from, .. } => Some((*worker, *link, from.text.clone())),
             _ => None,
         });
-        self.carry_out(actions);
+        self.execute(actions);
         if let Some((id, link, from)) = served {
-            self.tell(DaemonInput::Original(id, OriginalInput::PrimaryConnected { link, from }));
+            self.handle(DaemonInput::Legacy(id, LegacyInput::PrimaryConnected { link, from }));
         }
     }
 
     /// Delivers a request from hastmonctl.
-    fn operate(&mut self, input: &mut Input<'_>) {
+    fn operate(&mut self, input: &mut FuzzInput<'_>) {
         let request = self.request(input);
         let message = if input.flag() { input.list() } else { request.encode(Via::ControlSocket) };
         let conn = self.accept(None, true, None);
         let (unix_now_s, random) = (self.unix_now_s, [7; 16]);
-        let caller = Caller::ControlSocket(None);
+        let client = Client::ControlSocket(None);
         let is_set_role = matches!(Request::decode(&message), Ok(Request::SetRole { .. }));
         self.change_roles(
-            |world| world.tell(DaemonInput::Message { conn, caller, message, unix_now_s, random }),
+            |harness| harness.handle(DaemonInput::Message { conn, client, message, unix_now_s, random }),
             |_, _| is_set_role,
         );
     }
 
-    fn accept(&mut self, peer: Option<IpAddr>, is_proven: bool, resource: Option<String>) -> ConnId {
+    fn accept(&mut self, peer: Option<IpAddr>, is_authenticated: bool, resource: Option<String>) -> ConnId {
         self.last_conn += 1;
         let conn = ConnId(self.last_conn);
-        self.open.insert(conn, Open { peer, is_proven, resource });
+        self.open.insert(conn, OpenConnection { peer, is_authenticated, resource });
         conn
     }
 
-    fn some_worker(&self, input: &mut Input<'_>) -> WorkerId {
+    fn some_worker(&self, input: &mut FuzzInput<'_>) -> WorkerId {
         let known: Vec<_> = self.workers.keys().copied().collect();
         input.one_of(&known).unwrap_or_else(|| WorkerId(input.byte().into()))
     }
 
     /// Delivers an event on a connection to a legacy node.
-    fn hear_original(&mut self, input: &mut Input<'_>) {
+    fn receive_legacy(&mut self, input: &mut FuzzInput<'_>) {
         let Some((id, link)) = input.one_of(&self.links) else { return };
         let (state, seq) = (input.one_of(&State::ALL).unwrap_or_default(), input.byte().into());
-        let said = match input.byte() % 6 {
-            0 => OriginalInput::Heartbeat { link, seq },
-            1 => OriginalInput::PrimaryLost { link, why: "gone".into() },
-            2 => OriginalInput::Polled { link, answer: Ok((input.one_of(&Role::ALL).unwrap_or(Role::Init), state)) },
-            3 => OriginalInput::Link(link, SessionEvent::Up),
-            4 => OriginalInput::Link(link, SessionEvent::Answer { seq, state: Ok(state) }),
-            _ => OriginalInput::Link(link, SessionEvent::Refused { message: "no".into(), priority: Some(0) }),
+        let event = match input.byte() % 6 {
+            0 => LegacyInput::Heartbeat { link, seq },
+            1 => LegacyInput::PrimaryLost { link, why: "gone".into() },
+            2 => LegacyInput::Polled { link, answer: Ok((input.one_of(&Role::ALL).unwrap_or(Role::Init), state)) },
+            3 => LegacyInput::Link(link, SessionEvent::Up),
+            4 => LegacyInput::Link(link, SessionEvent::LegacyReply { seq, state: Ok(state) }),
+            _ => LegacyInput::Link(link, SessionEvent::Refused { message: "no".into(), priority: Some(0) }),
         };
-        self.tell(DaemonInput::Original(id, said));
+        self.handle(DaemonInput::Legacy(id, event));
     }
 
     /// Delivers a worker's next message. Returns whether it had one.
-    fn hear_guardian(&mut self, id: WorkerId, code: Option<i32>) -> bool {
-        match self.guardians.hear(self.now, id, code) {
+    fn receive_from_worker(&mut self, id: WorkerId, code: Option<i32>) -> bool {
+        match self.processes.receive(self.now, id, code) {
             Some(DaemonInput::WorkerExited(id, exit)) => self.finish_worker(id, exit),
-            Some(heard) => self.tell(heard),
+            Some(input) => self.handle(input),
             None => return false,
         }
         true
     }
 
     /// Lets a worker finish all its work, or die. This must not make the node primary.
-    fn end_worker(&mut self, input: &mut Input<'_>) {
+    fn run_or_kill_worker(&mut self, input: &mut FuzzInput<'_>) {
         let id = self.some_worker(input);
         let exit = match input.byte() % 8 {
             0..=3 => {
-                while self.hear_guardian(id, None) {}
+                while self.receive_from_worker(id, None) {}
                 return;
             }
             4 => WorkerExit::Code(i32::from(input.byte())),
@@ -405,46 +405,46 @@ impl World {
 
     fn finish_worker(&mut self, id: WorkerId, exit: WorkerExit) {
         self.workers.remove(&id);
-        self.guardians.remove(id);
+        self.processes.remove(id);
         self.links.retain(|(worker, _)| *worker != id);
         self.served.retain(|_, (worker, _)| *worker != id);
-        self.change_roles(|world| world.tell(DaemonInput::WorkerExited(id, exit)), |_, new| new != Role::Primary);
+        self.change_roles(|harness| harness.handle(DaemonInput::WorkerExited(id, exit)), |_, new| new != Role::Primary);
     }
 
-    fn resolve(&mut self, input: &mut Input<'_>) {
+    fn resolve(&mut self, input: &mut FuzzInput<'_>) {
         match input.byte() % 4 {
             0 => {
-                let peer = input.one_of(&PEERS).unwrap_or(STRANGER);
+                let peer = input.one_of(&PEERS).unwrap_or(UNKNOWN);
                 let why = "it has too many connections".to_string();
-                let is_known = self.daemon.knows(peer);
-                self.tell(if is_known { DaemonInput::Refused(peer, why) } else { DaemonInput::Stranger(peer) });
+                let is_known = self.daemon.is_known_address(peer);
+                self.handle(if is_known { DaemonInput::Refused(peer, why) } else { DaemonInput::UnknownClient(peer) });
             }
-            1 => self.tell(DaemonInput::Resolved(NAMED_FRIEND.into(), Err("no such name".into()))),
-            2 => self.tell(DaemonInput::Hangup),
+            1 => self.handle(DaemonInput::Resolved(NAMED_FRIEND.into(), Err("no such name".into()))),
+            2 => self.handle(DaemonInput::Hangup),
             _ => {
                 self.is_resolved = true;
-                self.tell(DaemonInput::Resolved(NAMED_FRIEND.into(), Ok(vec![RESOLVED])));
+                self.handle(DaemonInput::Resolved(NAMED_FRIEND.into(), Ok(vec![RESOLVED])));
             }
         }
     }
 
     /// Passes an input to the daemon and checks that only inputs that may change a role do so.
-    fn tell(&mut self, input: DaemonInput) {
+    fn handle(&mut self, input: DaemonInput) {
         let may_change = !matches!(
             input,
             DaemonInput::Timer
                 | DaemonInput::Resolved(..)
                 | DaemonInput::Refused(..)
-                | DaemonInput::Stranger(..)
+                | DaemonInput::UnknownClient(..)
                 | DaemonInput::Hangup
-                | DaemonInput::Account(..)
-                | DaemonInput::Original(..)
+                | DaemonInput::WorkerReport(..)
+                | DaemonInput::Legacy(..)
                 | DaemonInput::ReloadFailed { .. }
         );
         let before: Vec<_> = self.daemon.resources().iter().map(snapshot).collect();
         let actions = self.daemon.handle(self.now, input);
         self.check_roles(&before, &|_, _, _, _| may_change);
-        self.carry_out(actions);
+        self.execute(actions);
     }
 
     fn change_roles(&mut self, act: impl FnOnce(&mut Self), may: impl Fn(Role, Role) -> bool) {
@@ -489,54 +489,54 @@ impl World {
     fn is_due_takeover(&self, name: &str) -> bool {
         let Some(settings) = self.settings(name).filter(|_| !self.served.contains_key(name)) else { return false };
         let counts = |time: &&Instant| self.now.since(**time) <= settings.complaint_interval;
-        self.heard
+        self.complaints
             .get(name)
-            .is_some_and(|heard| heard.iter().filter(counts).count() > settings.complaint_count as usize)
+            .is_some_and(|times| times.iter().filter(counts).count() > settings.complaint_count as usize)
     }
 
     /// Executes the daemon's actions and checks that each is allowed.
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS * (RESOURCES.len() + 1), "{} actions", actions.len());
         for action in actions {
             assert!(!self.exited, "{action:?} after the end");
-            self.guardians.carry_out(self.now, &action);
+            self.processes.execute(self.now, &action);
             match action {
                 Action::Reply { conn, message, keep } => self.reply(conn, &message, keep),
-                Action::FindRecord(_) | Action::RecordNames(_) => {}
+                Action::LoadVoteRecord(_) | Action::SaveDnsCache(_) => {}
                 Action::Welcome { .. }
-                | Action::Tell { .. }
-                | Action::Record { .. }
+                | Action::Send { .. }
+                | Action::RecordVote { .. }
                 | Action::RecordPause { .. }
                 | Action::OpenLink(..)
-                | Action::SayOnLink(..)
+                | Action::SendOnLink(..)
                 | Action::CloseLink(_)
-                | Action::Check(..)
+                | Action::RunStatus(..)
                 | Action::Fence { .. }
-                | Action::EndFence { .. }
+                | Action::CancelFence { .. }
                 | Action::AdoptWorker(..)
-                | Action::EndCheck(_) => panic!("{action:?} among originals"),
+                | Action::CancelStatus(_) => panic!("{action:?} among originals"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),
-                Action::StartWorker { id, charge } => self.start(id, *charge),
-                Action::Brief(id, brief) => self.brief(id, &brief),
-                Action::Original(id, OriginalAction::Connect(link, _) | OriginalAction::Poll(link, _)) => {
+                Action::StartWorker { id, setup } => self.start(id, *setup),
+                Action::SendToWorker(id, request) => self.on_worker_request(id, &request),
+                Action::Legacy(id, LegacyAction::Connect(link, _) | LegacyAction::Poll(link, _)) => {
                     self.links.push((id, link))
                 }
-                Action::Original(id, OriginalAction::Disconnect(link)) => {
+                Action::Legacy(id, LegacyAction::Disconnect(link)) => {
                     self.links.retain(|known| *known != (id, link));
                     self.served.retain(|_, served| *served != (id, link));
                 }
-                Action::HearOut(id) | Action::KillWorker(id) => assert!(self.workers.contains_key(&id)),
-                Action::Serve { worker, link, from, asks, answers, resuid: _ } => {
+                Action::DrainWorker(id) | Action::KillWorker(id) => assert!(self.workers.contains_key(&id)),
+                Action::ServeLegacyPrimary { worker, link, from, request_conn, reply_conn, resuid: _ } => {
                     self.use_id(link.0);
                     let to = self.workers.get(&worker).expect("a worker that lives");
-                    assert!(to.role == Role::Secondary && !to.told_to_end);
-                    for conn in [asks, answers] {
+                    assert!(to.role == Role::Secondary && !to.is_exiting);
+                    for conn in [request_conn, reply_conn] {
                         let open = self.open.remove(&conn).expect("an open connection");
-                        assert!(open.is_proven && open.peer.map(|ip| ip.to_canonical()) == Some(REMOTE));
+                        assert!(open.is_authenticated && open.peer.map(|ip| ip.to_canonical()) == Some(REMOTE));
                         assert_eq!(open.resource.as_ref(), Some(&to.resource));
                         assert_eq!(from.text, "tcp4://192.0.2.2");
                     }
-                    let is_due = |(conn, token): &(ConnId, _)| *conn == asks && Some(*token) == self.presented;
+                    let is_due = |(conn, token): &(ConnId, _)| *conn == request_conn && Some(*token) == self.presented;
                     assert!(self.tokens.iter().any(is_due), "handed over without a token");
                     self.served.insert(to.resource.clone(), (worker, link));
                     self.links.push((worker, link));
@@ -545,7 +545,7 @@ impl World {
                     assert!(!self.is_loading && !self.is_stopping);
                     self.is_loading = true;
                 }
-                Action::Adopt | Action::Deadline(..) | Action::CountStatus(..) | Action::Original(..) => {}
+                Action::CommitConfig | Action::Deadline(..) | Action::CountStatus(..) | Action::Legacy(..) => {}
                 Action::Event(_, event) => check_event(&event),
                 // Needs no action in this harness.
                 Action::Leave => {}
@@ -558,20 +558,20 @@ impl World {
         self.check();
     }
 
-    fn start(&mut self, id: WorkerId, Charge { resource, role, first, .. }: Charge) {
+    fn start(&mut self, id: WorkerId, WorkerSetup { resource, role, first_request, .. }: WorkerSetup) {
         self.use_id(id.0);
         let resource = resource.name;
         assert!(self.workers.values().all(|worker| worker.resource != resource), "two workers for {resource}");
-        assert!(role != Role::Init || !first.commands.is_empty(), "a worker for nothing");
-        self.workers.insert(id, Worker { resource, role, told_to_end: false });
-        self.brief(id, &first);
+        assert!(role != Role::Init || !first_request.commands.is_empty(), "a worker for nothing");
+        self.workers.insert(id, WorkerInfo { resource, role, is_exiting: false });
+        self.on_worker_request(id, &first_request);
     }
 
-    fn brief(&mut self, id: WorkerId, brief: &Brief) {
+    fn on_worker_request(&mut self, id: WorkerId, request: &WorkerRequest) {
         let worker = self.workers.get_mut(&id).expect("a worker that lives");
-        let is_ending = brief.will.as_ref().map_or(worker.told_to_end, |will| will.is_ending);
-        assert!(is_ending || !worker.told_to_end, "{brief:?} to a worker that ends");
-        worker.told_to_end = is_ending;
+        let is_ending = request.policy.as_ref().map_or(worker.is_exiting, |policy| policy.is_shutting_down);
+        assert!(is_ending || !worker.is_exiting, "{request:?} to a worker that ends");
+        worker.is_exiting = is_ending;
     }
 
     /// Checks the invariants that must hold after each step.
@@ -579,13 +579,13 @@ impl World {
         let (local, waiting): (Vec<_>, Vec<_>) = self.open.values().partition(|open| open.peer.is_none());
         assert!(waiting.len() <= MAX_HALF_OPEN * self.daemon.resources().len(), "{} connections wait", waiting.len());
         assert!(
-            local.len() <= if self.is_loading { MAX_RELOAD_CALLERS } else { 0 },
+            local.len() <= if self.is_loading { MAX_RELOAD_CLIENTS } else { 0 },
             "{} wait for a reload",
             local.len()
         );
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "{deadline:?} is not after {:?}", self.now);
-        for worker in self.workers.values().filter(|worker| !worker.told_to_end) {
+        for worker in self.workers.values().filter(|worker| !worker.is_exiting) {
             // Only a cleanup worker, which is told to exit at once, may have a different role.
             let role =
                 self.daemon.resources().iter().find(|one| one.settings().name == worker.resource).map(Supervisor::role);
@@ -609,7 +609,7 @@ impl World {
             self.open.remove(&conn);
             return;
         }
-        let Ok(Answer::Token(token)) = Answer::decode(message) else { panic!("kept open for {message:?}") };
+        let Ok(LegacyReply::Token(token)) = LegacyReply::decode(message) else { panic!("kept open for {message:?}") };
         self.tokens.push((conn, token));
     }
 
@@ -619,7 +619,7 @@ impl World {
     }
 
     /// Stops the daemon and checks that its workers and the daemon itself exit.
-    fn leave(&mut self) {
+    fn shut_down(&mut self) {
         let debug = format!("{:?}", self.daemon);
         assert!(debug.len() <= MAX_DEBUG_BYTES, "{} bytes", debug.len());
         assert!(!debug.contains(SECRET), "a secret is shown");
@@ -628,21 +628,21 @@ impl World {
             self.fail_to_load();
             self.fail_to_load();
             self.is_stopping = true;
-            self.tell(DaemonInput::Stop);
+            self.handle(DaemonInput::Stop);
         }
         // A new worker may be needed to stop what another one left running.
-        for _ in 0..MAX_LAST_STEPS {
+        for _ in 0..MAX_SHUTDOWN_STEPS {
             if self.exited {
                 break;
             }
             if let Some((&id, worker)) = self.workers.first_key_value() {
-                assert!(worker.told_to_end, "{id:?} goes on");
-                while self.hear_guardian(id, None) {}
+                assert!(worker.is_exiting, "{id:?} goes on");
+                while self.receive_from_worker(id, None) {}
                 // The worker may be waiting to retry a failed `stop`.
-                self.now = self.guardians.next_deadline(id).unwrap_or(self.now).max(self.now);
+                self.now = self.processes.next_deadline(id).unwrap_or(self.now).max(self.now);
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for");
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
         }
         assert!(self.exited, "{:?}", self.daemon);
@@ -650,7 +650,7 @@ impl World {
     }
 }
 
-fn ends(peer: IpAddr) -> (SocketAddr, SocketAddr) {
+fn endpoints(peer: IpAddr) -> (SocketAddr, SocketAddr) {
     (SocketAddr::new(peer, 40_000), SocketAddr::from(([192, 0, 2, 1], 8458)))
 }
 

@@ -4,60 +4,62 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use hastmon_core::daemon::{Action, Input, WorkerId};
-use hastmon_core::guardian::{self, Guardian, Parting};
-use hastmon_core::hooks::{Call, Exit, Hook};
+use hastmon_core::guardian::{self, OrderlyExit, Worker};
+use hastmon_core::hooks::{Exit, Hook, HookRun};
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 
 #[derive(Default)]
-pub(super) struct Guardians(BTreeMap<WorkerId, Process>);
+pub(super) struct Workers(BTreeMap<WorkerId, FuzzWorker>);
 
-struct Process {
+struct FuzzWorker {
     /// `None` after the worker has exited.
-    guardian: Option<Box<Guardian>>,
+    worker: Option<Box<Worker>>,
     has_lease: bool,
     runs: bool,
-    prolonged: Option<Instant>,
-    calls: VecDeque<Call>,
-    unheard: VecDeque<Input>,
+    extended_until: Option<Instant>,
+    hook_runs: VecDeque<HookRun>,
+    outbox: VecDeque<Input>,
 }
 
-impl Guardians {
+impl Workers {
     pub(super) fn ids(&self) -> Vec<WorkerId> {
         self.0.keys().copied().collect()
     }
 
     /// Executes the daemon actions that concern workers.
-    pub(super) fn carry_out(&mut self, now: Instant, action: &Action) {
+    pub(super) fn execute(&mut self, now: Instant, action: &Action) {
         match action {
-            Action::StartWorker { id, charge } => {
-                assert!(charge.resource.key.is_none(), "a guardian knows a key");
-                let (guardian, actions) = Guardian::new(now, (**charge).clone(), None, false);
-                let (calls, unheard) = (VecDeque::new(), [Input::WorkerStarted(*id, 4711)].into());
-                let mut new = Process {
-                    guardian: Some(guardian),
-                    has_lease: charge.in_haste,
+            Action::StartWorker { id, setup } => {
+                assert!(setup.resource.key.is_none(), "a guardian knows a key");
+                let (worker, actions) = Worker::new(now, (**setup).clone(), None, false);
+                let (hook_runs, outbox) = (VecDeque::new(), [Input::WorkerStarted(*id, 4711)].into());
+                let mut new = FuzzWorker {
+                    worker: Some(worker),
+                    has_lease: setup.uses_lease,
                     runs: false,
-                    prolonged: None,
-                    calls,
-                    unheard,
+                    extended_until: None,
+                    hook_runs,
+                    outbox,
                 };
-                new.carry_out(now, *id, actions);
+                new.execute(now, *id, actions);
                 assert!(self.0.insert(*id, new).is_none());
             }
-            Action::Brief(id, brief) => self.of(*id).tell(now, *id, guardian::Input::Brief(brief.clone())),
-            Action::Deadline(id, until) => self.of(*id).prolonged = Some(*until),
-            Action::KillWorker(id) => self.of(*id).exit(*id, WorkerExit::Signal(9)),
+            Action::SendToWorker(id, request) => {
+                self.process(*id).handle(now, *id, guardian::Input::Request(request.clone()))
+            }
+            Action::Deadline(id, until) => self.process(*id).extended_until = Some(*until),
+            Action::KillWorker(id) => self.process(*id).exit(*id, WorkerExit::Signal(9)),
             _ => {}
         }
     }
 
-    fn of(&mut self, id: WorkerId) -> &mut Process {
+    fn process(&mut self, id: WorkerId) -> &mut FuzzWorker {
         self.0.get_mut(&id).expect("a worker that lives")
     }
 
     pub(super) fn next_deadline(&self, id: WorkerId) -> Option<Instant> {
-        self.0.get(&id)?.guardian.as_ref()?.next_deadline()
+        self.0.get(&id)?.worker.as_ref()?.next_deadline()
     }
 
     pub(super) fn remove(&mut self, id: WorkerId) {
@@ -66,50 +68,50 @@ impl Guardians {
 
     /// The next input for the daemon from one worker. If none is queued, its oldest hook run exits: with `code`, or
     /// else as a working script would.
-    pub(super) fn hear(&mut self, now: Instant, id: WorkerId, code: Option<i32>) -> Option<Input> {
+    pub(super) fn receive(&mut self, now: Instant, id: WorkerId, code: Option<i32>) -> Option<Input> {
         let process = self.0.get_mut(&id)?;
-        process.tell(now, id, guardian::Input::Timer);
-        while process.unheard.is_empty() {
-            let call = process.calls.pop_front()?;
-            let exit = Exit::Code(code.unwrap_or((call.hook == Hook::Status && !process.runs).into()));
-            process.runs = call.hook == Hook::Start || (process.runs && !matches!(call.hook, Hook::Stop | Hook::Kill));
-            process.tell(now, id, guardian::Input::HookExited { id: call.id, exit, output: Vec::new() });
+        process.handle(now, id, guardian::Input::Timer);
+        while process.outbox.is_empty() {
+            let run = process.hook_runs.pop_front()?;
+            let exit = Exit::Code(code.unwrap_or((run.hook == Hook::Status && !process.runs).into()));
+            process.runs = run.hook == Hook::Start || (process.runs && !matches!(run.hook, Hook::Stop | Hook::Kill));
+            process.handle(now, id, guardian::Input::HookExited { id: run.id, exit, output: Vec::new() });
         }
-        let heard = process.unheard.pop_front();
-        if matches!(heard, Some(Input::WorkerExited(..))) {
+        let input = process.outbox.pop_front();
+        if matches!(input, Some(Input::WorkerExited(..))) {
             self.remove(id);
         }
-        heard
+        input
     }
 
-    pub(super) fn hear_any(&mut self, now: Instant) -> Option<Input> {
-        self.ids().into_iter().find_map(|id| self.hear(now, id, None))
+    pub(super) fn receive_any(&mut self, now: Instant) -> Option<Input> {
+        self.ids().into_iter().find_map(|id| self.receive(now, id, None))
     }
 }
 
-impl Process {
-    fn tell(&mut self, now: Instant, id: WorkerId, input: guardian::Input) {
-        let actions = self.guardian.as_mut().map(|guardian| guardian.handle(now, self.prolonged, input));
-        self.carry_out(now, id, actions.unwrap_or_default());
+impl FuzzWorker {
+    fn handle(&mut self, now: Instant, id: WorkerId, input: guardian::Input) {
+        let actions = self.worker.as_mut().map(|worker| worker.handle(now, self.extended_until, input));
+        self.execute(now, id, actions.unwrap_or_default());
     }
 
-    fn carry_out(&mut self, now: Instant, id: WorkerId, actions: Vec<guardian::Action>) {
+    fn execute(&mut self, now: Instant, id: WorkerId, actions: Vec<guardian::Action>) {
         for action in actions {
             match action {
-                guardian::Action::Tell(account) => self.unheard.push_back(Input::Account(id, account)),
-                guardian::Action::RunHook(call) => {
-                    let permit = self.guardian.as_ref().and_then(|guardian| guardian.permit());
+                guardian::Action::Report(report) => self.outbox.push_back(Input::WorkerReport(id, report)),
+                guardian::Action::RunHook(run) => {
+                    let permit = self.worker.as_ref().and_then(|worker| worker.permit());
                     let may_start = !self.has_lease || permit.is_some_and(|permit| now < permit.until);
-                    assert!(call.hook != Hook::Start || may_start, "start without the lease");
-                    self.calls.push_back(call);
+                    assert!(run.hook != Hook::Start || may_start, "start without the lease");
+                    self.hook_runs.push_back(run);
                 }
-                guardian::Action::Exit => self.exit(id, WorkerExit::Farewell(Parting::Done.into())),
+                guardian::Action::Exit => self.exit(id, WorkerExit::Orderly(OrderlyExit::Done.into())),
                 _ => {}
             }
         }
     }
 
     fn exit(&mut self, id: WorkerId, exit: WorkerExit) {
-        self.unheard.extend(self.guardian.take().map(|_| Input::WorkerExited(id, exit)));
+        self.outbox.extend(self.worker.take().map(|_| Input::WorkerExited(id, exit)));
     }
 }

@@ -3,7 +3,7 @@
 use hastmon_core::wire::nv::{List, Value};
 
 /// Field names of protocol messages, without their numeric suffixes.
-const WORDS: [&str; 30] = [
+const FIELD_NAMES: [&str; 30] = [
     "resource",
     "priority",
     "token",
@@ -35,8 +35,8 @@ const WORDS: [&str; 30] = [
     "changes",
     "stuck_ms",
 ];
-/// Field names of protocol 1. They have their own list, because the corpus indexes into `WORDS`.
-const PEER_WORDS: [&str; 27] = [
+/// Field names of protocol 1. They have their own list, because the corpus indexes into `FIELD_NAMES`.
+const PEER_FIELD_NAMES: [&str; 27] = [
     "protocol_least",
     "protocol_most",
     "protocol",
@@ -66,14 +66,14 @@ const PEER_WORDS: [&str; 27] = [
     "priority",
 ];
 /// Numeric suffixes of field names.
-const NUMBERS: [&str; 8] = ["", "0", "1", "2", "10", "0.0", "0.1", "1.0"];
+const SUFFIXES: [&str; 8] = ["", "0", "1", "2", "10", "0.0", "0.1", "1.0"];
 /// Maximum number of pairs in a generated list.
 const MAX_PAIRS: u8 = 40;
 
 /// The remaining fuzzer bytes.
-pub(super) struct Input<'a>(&'a [u8]);
+pub(super) struct FuzzInput<'a>(&'a [u8]);
 
-impl<'a> Input<'a> {
+impl<'a> FuzzInput<'a> {
     pub(super) const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -109,10 +109,10 @@ impl<'a> Input<'a> {
         usize::from(self.byte()).checked_rem(end).unwrap_or(0)
     }
 
-    /// One element of `some`; `None` if it is empty.
-    pub(super) fn one_of<T: Copy>(&mut self, some: &[T]) -> Option<T> {
-        let at = self.below(some.len());
-        some.get(at).copied()
+    /// One element of `choices`; `None` if it is empty.
+    pub(super) fn one_of<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
+        let at = self.below(choices.len());
+        choices.get(at).copied()
     }
 
     pub(super) fn int32(&mut self) -> i32 {
@@ -133,10 +133,10 @@ impl<'a> Input<'a> {
     pub(super) fn list(&mut self) -> List {
         let mut list = List::new();
         for _ in 0..self.byte() % MAX_PAIRS {
-            let word = self.one_of(&WORDS).unwrap_or_default();
-            let number = self.one_of(&NUMBERS).unwrap_or_default();
+            let name = self.one_of(&FIELD_NAMES).unwrap_or_default();
+            let number = self.one_of(&SUFFIXES).unwrap_or_default();
             let value = self.value();
-            list = list.with(&format!("{word}{number}"), value);
+            list = list.with(&format!("{name}{number}"), value);
         }
         list
     }
@@ -145,10 +145,10 @@ impl<'a> Input<'a> {
     pub(super) fn peer_list(&mut self) -> List {
         let mut list = List::new();
         for _ in 0..self.byte() % MAX_PAIRS {
-            let word = self.one_of(&PEER_WORDS).unwrap_or_default();
-            let number = if word == "voter" { self.one_of(&NUMBERS).unwrap_or_default() } else { "" };
+            let name = self.one_of(&PEER_FIELD_NAMES).unwrap_or_default();
+            let number = if name == "voter" { self.one_of(&SUFFIXES).unwrap_or_default() } else { "" };
             let value = self.value();
-            list = list.with(&format!("{word}{number}"), value);
+            list = list.with(&format!("{name}{number}"), value);
         }
         list
     }

@@ -11,24 +11,26 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{Action, Caller, Checked, ConnId, Daemon, Input as DaemonInput, LinkId, Loss, PeerProtocol};
-use hastmon_core::fence::Missed;
+use hastmon_core::daemon::{
+    Action, Client, ConnId, Daemon, Input as DaemonInput, LinkError, LinkId, PeerProtocol, StatusResult,
+};
+use hastmon_core::fence::MissedNode;
 use hastmon_core::hooks::{Exit, Hook};
-use hastmon_core::lease::record::NotFound;
-use hastmon_core::lease::{Ask, Grant, Kind, Refusal, Release, Terms, Verdict, Voters};
+use hastmon_core::lease::record::RecordLoadError;
+use hastmon_core::lease::{Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
 use hastmon_core::pause::Pause;
 use hastmon_core::supervisor::WorkerExit;
-use hastmon_core::tenure::{Assignment, Farewell, LeasePart, SessionEvent, SessionId};
+use hastmon_core::tenure::{ExitReason, LeaseSetup, RoleSetup, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::bundle::{self, Bundle, Item};
+use hastmon_core::wire::bundle::{self, Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
+use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::request::{Request, Via};
 
-use super::guardians::Guardians;
-use super::input::Input;
-use super::joined::{Action as WorkerAction, Input as WorkerInput, Worker};
+use super::guardians::Workers;
+use super::input::FuzzInput;
+use super::joined::{Action as WorkerAction, Input as WorkerInput, RoleAndWorker};
 
 mod called;
 mod daemon;
@@ -38,7 +40,7 @@ pub(super) use daemon::daemon;
 pub(super) use worker::worker;
 
 /// The first byte that selects lease mode in the targets `daemon` and `worker`.
-pub(super) const MARK: u8 = 0xfe;
+pub(super) const LEASE_MARKER: u8 = 0xfe;
 
 const START: Instant = Instant::from_nanos(1_000_000_000_000);
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
@@ -46,9 +48,9 @@ const MAX_STEPS: usize = 400;
 /// Maximum actions for one input: a few for each node, plus queued hooks.
 const MAX_ACTIONS: usize = 200;
 /// Maximum steps of the shutdown. Retries of `stop` are seconds apart, while heartbeats may be 5 ms.
-const MAX_LAST_STEPS: usize = 10_000;
+const MAX_SHUTDOWN_STEPS: usize = 10_000;
 /// Maximum steps of one fault-free phase.
-const MAX_FREE_STEPS: usize = 400;
+const MAX_HEALTHY_STEPS: usize = 400;
 const NODES: [&str; 5] = ["b", "c", "a", "d", "x"];
 const RESOURCE: &str = "web";
 
@@ -72,12 +74,12 @@ fn configs() -> &'static [Config] {
             text(&["b"], "heartbeat_interval 600"),
             text(&["b", "c"], "heartbeat_interval 5ms"),
         ];
-        texts.iter().map(|text| super::valid(text)).collect()
+        texts.iter().map(|text| super::load_valid(text)).collect()
     })
 }
 
 /// An arbitrary number, often an extreme one.
-fn number(input: &mut Input<'_>) -> u64 {
+fn number(input: &mut FuzzInput<'_>) -> u64 {
     match input.byte() % 8 {
         0..=3 => input.byte().into(),
         4 => u64::MAX,
@@ -87,97 +89,97 @@ fn number(input: &mut Input<'_>) -> u64 {
     }
 }
 
-fn span(input: &mut Input<'_>) -> Duration {
+fn duration(input: &mut FuzzInput<'_>) -> Duration {
     if input.flag() { Duration::from_millis(input.byte().into()) } else { Duration::from_micros(number(input)) }
 }
 
-fn node(input: &mut Input<'_>) -> String {
+fn node(input: &mut FuzzInput<'_>) -> String {
     input.one_of(&NODES).unwrap_or_default().to_string()
 }
 
-fn voters(input: &mut Input<'_>) -> Voters {
+fn voters(input: &mut FuzzInput<'_>) -> Voters {
     let nodes = &configs()[input.below(configs().len())].resources[0].nodes;
     Voters::new(nodes.iter().cloned())
 }
 
-fn refusal(input: &mut Input<'_>) -> Option<Refusal> {
+fn refusal(input: &mut FuzzInput<'_>) -> Option<Refusal> {
     match input.byte() % 10 {
-        0 => Some(Refusal::Bound { holder: node(input), left: span(input) }),
-        1 => Some(Refusal::Reserved { successor: node(input), left: span(input) }),
-        2 => Some(Refusal::Waits { left: span(input) }),
+        0 => Some(Refusal::Bound { holder: node(input), left: duration(input) }),
+        1 => Some(Refusal::Reserved { successor: node(input), left: duration(input) }),
+        2 => Some(Refusal::UnsureOfRecord { left: duration(input) }),
         3 => Some(Refusal::Stale),
-        4 => Some(Refusal::Voters { ours: voters(input) }),
+        4 => Some(Refusal::OtherVoters { ours: voters(input) }),
         5 => Some(Refusal::NotRecorded),
-        6 => Some(Refusal::Leaving),
+        6 => Some(Refusal::ShuttingDown),
         _ => None,
     }
 }
 
-fn verdict(input: &mut Input<'_>, round: u64) -> Verdict {
+fn vote_reply(input: &mut FuzzInput<'_>, round: u64) -> VoteReply {
     let round = if input.byte().is_multiple_of(4) { number(input) } else { round };
-    Verdict { round, highest: number(input), refused: refusal(input), kept: false }
+    VoteReply { round, highest_epoch: number(input), refused: refusal(input), pinned: false }
 }
 
-fn ask(input: &mut Input<'_>, node: String) -> Ask {
-    let kind = if input.flag() { Kind::Vote } else { Kind::Renew };
-    Ask {
+fn vote_request(input: &mut FuzzInput<'_>, node: String) -> VoteRequest {
+    let kind = if input.flag() { VoteKind::Vote } else { VoteKind::Renew };
+    VoteRequest {
         node,
         kind,
         epoch: number(input),
-        hold: span(input),
+        hold: duration(input),
         round: number(input),
         voters: voters(input).digest(),
-        kept: false,
-        kept_for: None,
-        carried: None,
+        pinned: false,
+        pinned_for: None,
+        has_quorum: None,
     }
 }
 
-fn release(input: &mut Input<'_>, of: String) -> Release {
+fn release(input: &mut FuzzInput<'_>, of: String) -> Release {
     let successor = input.flag().then(|| node(input));
-    Release { node: of, epoch: number(input), successor, reserve: span(input), was_held: input.flag() }
+    Release { node: of, epoch: number(input), successor, reserve: duration(input), was_held: input.flag() }
 }
 
-/// An arbitrary reply to the heartbeat with sequence number `asked`, whose vote request had this `round`.
-fn heard(input: &mut Input<'_>, asked: u64, round: u64) -> Heard {
+/// An arbitrary reply to the heartbeat with sequence number `request_seq`, whose vote request had this `round`.
+fn heartbeat_reply(input: &mut FuzzInput<'_>, request_seq: u64, round: u64) -> HeartbeatReply {
     let bound = input.flag().then(|| node(input));
-    Heard {
-        seq: if input.byte().is_multiple_of(16) { number(input) } else { asked },
+    HeartbeatReply {
+        seq: if input.byte().is_multiple_of(16) { number(input) } else { request_seq },
         role: role(input),
         priority: input.int32(),
         state: state(input),
-        verdict: input.flag().then(|| verdict(input, round)),
+        vote_reply: input.flag().then(|| vote_reply(input, round)),
         bound,
-        bound_for: span(input),
+        bound_for: duration(input),
         epoch: number(input),
         voters: voters(input).digest(),
-        in_force: voters(input).digest(),
-        no_fetch: input.byte().is_multiple_of(16).then(|| input.text()),
-        bound_kept: false,
-        bound_holds: false,
-        waits_for_turn: input.flag(),
+        active_voters: voters(input).digest(),
+        handover_refusal: input.byte().is_multiple_of(16).then(|| input.text()),
+        is_pinned: false,
+        is_renewed: false,
+        waits_for_slot: input.flag(),
         is_forced: input.flag(),
         pause: None,
-        misses: input
-            .flag()
-            .then(|| Vec::from([Missed { node: node(input), epoch: number(input), is_fenced: input.flag() }])),
-        unfit: Default::default(),
+        missing_peers: input.flag().then(|| {
+            Vec::from([MissedNode { node: node(input), epoch: number(input), is_being_fenced: input.flag() }])
+        }),
+        readiness: Default::default(),
     }
 }
 
-fn role(input: &mut Input<'_>) -> Role {
+fn role(input: &mut FuzzInput<'_>) -> Role {
     input.one_of(&Role::ALL).unwrap_or(Role::Init)
 }
 
-fn state(input: &mut Input<'_>) -> State {
+fn state(input: &mut FuzzInput<'_>) -> State {
     input.one_of(&State::ALL).unwrap_or_default()
 }
 
 // The terms are capped: no daemon can be configured with longer ones, and a message could not carry them.
-fn grant(input: &mut Input<'_>) -> Grant {
-    let until = START + span(input);
+fn grant(input: &mut FuzzInput<'_>) -> Grant {
+    let until = START + duration(input);
     let epoch = number(input);
-    let mut setting = || span(input).min(Duration::from_secs(86_400));
-    let terms = Terms::with_stop(setting(), setting());
+    let mut setting = || duration(input).min(Duration::from_secs(86_400));
+    let terms = LeaseTerms::with_stop(setting(), setting());
     Grant { epoch, until, terms }
 }

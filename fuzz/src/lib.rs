@@ -44,7 +44,7 @@ pub const TARGETS: [(&str, Target); 9] = [
 const NODE: &str = "a";
 
 /// Loads a fixed configuration text that is known to be valid.
-fn valid(text: &str) -> hastmon_core::config::Config {
+fn load_valid(text: &str) -> hastmon_core::config::Config {
     let node = hastmon_core::config::NodeName::new(NODE).expect("a valid name");
     let outcome = hastmon_core::config::load(text, &node);
     outcome.config.unwrap_or_else(|| panic!("{:?}", outcome.diagnostics))

@@ -3,17 +3,17 @@
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::wire::bundle::Bundle;
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, HeaderError, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::{DecodeError, List};
-use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
+use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::reply::{PerResource, ReloadReply, Reply, RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{Answer, Heartbeat};
+use hastmon_core::wire::session::{Heartbeat, LegacyReply};
 use hastmon_core::wire::signature::{Algorithm, Signature};
 
-use super::input::Input;
+use super::input::FuzzInput;
 
 /// Fuzzes a name-value list without its frame.
 pub fn nv(data: &[u8]) {
@@ -25,14 +25,14 @@ pub fn nv(data: &[u8]) {
         }
         Err(error) => assert!(!error.to_string().is_empty()),
     }
-    let made = Input::new(data).list();
+    let made = FuzzInput::new(data).list();
     assert_eq!(List::decode(&made.encode()), Ok(made));
 }
 
 /// Fuzzes framing. The first byte chooses the size limit, the second how the rest is fragmented. Fragmentation must not
 /// change the result.
 pub fn frame(data: &[u8]) {
-    let mut input = Input::new(data);
+    let mut input = FuzzInput::new(data);
     let limit = [NETWORK_LIMIT, CONTROL_LIMIT, 64, 0][input.below(4)];
     let pieces = input.byte();
     let stream = input.bytes(data.len());
@@ -46,22 +46,22 @@ pub fn frame(data: &[u8]) {
     assert_eq!(whole, in_pieces);
     for list in whole.0 {
         let message = frame::encode(Version::V0, &list, limit).expect("what was taken can be sent");
-        assert_eq!(read_stream(&message, limit, |_| 3), (vec![list], End::Closed));
+        assert_eq!(read_stream(&message, limit, |_| 3), (vec![list], StreamEnd::Closed));
     }
 }
 
 /// How a stream ends.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
+enum StreamEnd {
     Closed,
-    Torn,
+    Truncated,
     Header(HeaderError),
     Malformed(DecodeError),
 }
 
 /// Reads the messages of a stream as the daemon does (`MessageReader` in `crates/hastmon/src/net.rs`). `arrives`
 /// returns how many of the missing bytes are available.
-fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -> usize) -> (Vec<List>, End) {
+fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -> usize) -> (Vec<List>, StreamEnd) {
     let mut messages = Vec::new();
     let mut buffer: Vec<u8> = Vec::new();
     loop {
@@ -70,7 +70,7 @@ fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -
             Some(header) => {
                 let header = match Header::decode(*header, &[Version::V0], limit) {
                     Ok(header) => header,
-                    Err(error) => return (messages, End::Header(error)),
+                    Err(error) => return (messages, StreamEnd::Header(error)),
                 };
                 assert!(header.size <= limit);
                 match buffer.get(HEADER_SIZE..HEADER_SIZE + header.size).map(List::decode) {
@@ -79,14 +79,14 @@ fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -
                         buffer.clear();
                         continue;
                     }
-                    Some(Err(error)) => return (messages, End::Malformed(error)),
+                    Some(Err(error)) => return (messages, StreamEnd::Malformed(error)),
                     None => HEADER_SIZE + header.size - buffer.len(),
                 }
             }
         };
         let (part, rest) = stream.split_at(arrives(missing).clamp(1, missing).min(stream.len()));
         if part.is_empty() {
-            return (messages, if buffer.is_empty() { End::Closed } else { End::Torn });
+            return (messages, if buffer.is_empty() { StreamEnd::Closed } else { StreamEnd::Truncated });
         }
         buffer.extend(part);
         stream = rest;
@@ -98,7 +98,7 @@ fn each_list(data: &[u8], check: impl Fn(&List)) {
     if let Ok(list) = List::decode(data) {
         check(&list);
     }
-    check(&Input::new(data).list());
+    check(&FuzzInput::new(data).list());
 }
 
 /// Fuzzes the first message of a connection.
@@ -118,7 +118,7 @@ pub fn request(data: &[u8]) {
                 }
             }
             Err(error) => {
-                assert!(!error.to_string().is_empty() && error.answer().is_none_or(|code| code.to_wire() > 0))
+                assert!(!error.to_string().is_empty() && error.reply_code().is_none_or(|code| code.to_wire() > 0))
             }
         }
     });
@@ -140,17 +140,17 @@ fn check_signature(signature: &Signature) {
 /// Fuzzes the messages between a primary and a secondary in protocol 0.
 pub fn session(data: &[u8]) {
     each_list(data, |list| {
-        survives(list, Heartbeat::decode, Heartbeat::encode);
-        survives(list, Answer::decode, Answer::encode);
+        check_round_trip(list, Heartbeat::decode, Heartbeat::encode);
+        check_round_trip(list, LegacyReply::decode, LegacyReply::encode);
     });
 }
 
 /// Fuzzes the replies to role, status and reload requests.
 pub fn reply(data: &[u8]) {
     each_list(data, |list| {
-        survives(list, RoleReply::decode, RoleReply::encode);
-        survives(list, StatusReply::decode, StatusReply::encode);
-        survives(list, ReloadReply::decode, ReloadReply::encode);
+        check_round_trip(list, RoleReply::decode, RoleReply::encode);
+        check_round_trip(list, StatusReply::decode, StatusReply::encode);
+        check_round_trip(list, ReloadReply::decode, ReloadReply::encode);
         check_reply::<hastmon_core::types::Role>(list);
         check_reply::<hastmon_core::wire::reply::ResourceStatus>(list);
     });
@@ -159,11 +159,11 @@ pub fn reply(data: &[u8]) {
 /// Fuzzes the peer messages of protocol 1 and the on-disk vote record.
 pub fn peer(data: &[u8]) {
     let check = |list: &List| {
-        survives(list, Hello::decode, Hello::encode);
-        survives(list, Welcome::decode, Welcome::encode);
-        survives(list, |list| Said::decode(list, "b"), Said::encode);
-        survives(list, Heard::decode, Heard::encode);
-        survives(list, Bundle::decode, Bundle::encode);
+        check_round_trip(list, Hello::decode, Hello::encode);
+        check_round_trip(list, Welcome::decode, Welcome::encode);
+        check_round_trip(list, |list| PeerMessage::decode(list, "b"), PeerMessage::encode);
+        check_round_trip(list, HeartbeatReply::decode, HeartbeatReply::encode);
+        check_round_trip(list, Bundle::decode, Bundle::encode);
         if let Ok(hello) = Hello::decode(list) {
             assert!(hello.common_protocol().is_none_or(|protocol| protocol == 1));
         }
@@ -171,9 +171,9 @@ pub fn peer(data: &[u8]) {
     if let Ok(list) = List::decode(data) {
         check(&list);
     }
-    check(&Input::new(data).peer_list());
-    match Record::from_text(&String::from_utf8_lossy(data)) {
-        Ok(record) => assert_eq!(Record::from_text(&record.to_text()), Ok(record)),
+    check(&FuzzInput::new(data).peer_list());
+    match VoteRecord::from_text(&String::from_utf8_lossy(data)) {
+        Ok(record) => assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record)),
         Err(error) => assert!(!error.to_string().contains(char::is_control)),
     }
 }
@@ -191,7 +191,7 @@ fn check_reply<T: PerResource + Debug>(list: &List) {
 }
 
 /// Checks that a decoded value fits in a frame and survives encoding and decoding again.
-fn survives<T: Debug + PartialEq, E: Debug + PartialEq>(
+fn check_round_trip<T: Debug + PartialEq, E: Debug + PartialEq>(
     list: &List,
     decode: impl Fn(&List) -> Result<T, E>,
     encode: impl Fn(&T) -> List,

@@ -14,19 +14,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use super::orders::Order;
+use super::orders::RoleCall;
 use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::event::Event;
-use hastmon_core::hooks::{Exit, Hook, KILL_GRACE, MAX_LEFT_OVER, MAX_LEFT_OVER_FOR_STOP, MAX_WAITING, TERM_GRACE};
-use hastmon_core::tenure::{
-    Assignment, Farewell, OriginalAction, OriginalInput, RemoteReport, SessionEvent, SessionId,
-};
+use hastmon_core::hooks::{Exit, Hook, KILL_GRACE, MAX_UNREAPED, MAX_UNREAPED_FOR_STOP, MAX_WAITING, TERM_GRACE};
+use hastmon_core::tenure::{ExitReason, LegacyAction, LegacyInput, RemoteReport, RoleSetup, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::session::Refusal;
+use hastmon_core::wire::session::HandshakeRefusal;
 
-use super::input::Input;
-use super::joined::{Action, Input as WorkerInput, Worker};
+use super::input::FuzzInput;
+use super::joined::{Action, Input as WorkerInput, RoleAndWorker};
 
 const STEPS_MS: [u64; 8] = [0, 1, 100, 500, 1_000, 2_000, 10_000, 120_000];
 /// Maximum steps of one run. Longer runs find nothing new.
@@ -40,22 +38,22 @@ const MAX_ATTEMPTS: u32 = 3;
 /// The pause between two runs of `stop` during shutdown.
 const LAST_STOP_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum steps of the shutdown: the length of the hook queue, plus a margin.
-const MAX_LAST_STEPS: usize = 300;
+const MAX_SHUTDOWN_STEPS: usize = 300;
 
 /// The first bytes set up the worker, and the others are steps. A special first byte selects lease mode.
 pub fn worker(data: &[u8]) {
-    if let Some((&super::lease::MARK, data)) = data.split_first() {
+    if let Some((&super::lease::LEASE_MARKER, data)) = data.split_first() {
         return super::lease::worker(data);
     }
-    let mut input = Input::new(data);
-    let mut world = World::new(&mut input);
+    let mut input = FuzzInput::new(data);
+    let mut harness = LegacyWorkerHarness::new(&mut input);
     for _ in 0..MAX_STEPS {
-        if input.is_empty() || world.farewell.is_some() {
+        if input.is_empty() || harness.exit_reason.is_some() {
             break;
         }
-        world.step(&mut input);
+        harness.step(&mut input);
     }
-    world.leave();
+    harness.check_shutdown();
 }
 
 /// Alternative settings of one resource; the first are in effect at the start.
@@ -76,17 +74,17 @@ fn settings() -> &'static [Resource] {
             text("tcp4://192.0.2.3 tcp4://192.0.2.4", "friends 192.0.2.9 attempts 3"),
             text(b, "timeout 3 heartbeat_interval 30 complaint_count 1 hook_timeout 1ms start_timeout 1m"),
         ];
-        texts.iter().map(|text| super::valid(text)).filter_map(|config: Config| config.resources.into_iter().next()).collect()
+        texts.iter().map(|text| super::load_valid(text)).filter_map(|config: Config| config.resources.into_iter().next()).collect()
     })
 }
 
 /// A hook process that has not exited.
-struct Process {
+struct HookProcess {
     hook: Hook,
     was_killed: bool,
 }
 
-enum Link {
+enum LinkState {
     /// A primary's outbound connection that is being established.
     Connecting(Address),
     /// A primary's open connection, with the last heartbeat number and the remote's last reported state.
@@ -97,8 +95,8 @@ enum Link {
     Poll(Address),
 }
 
-struct World {
-    worker: Box<Worker>,
+struct LegacyWorkerHarness {
+    worker: Box<RoleAndWorker>,
     role: Role,
     remotes: usize,
     now: Instant,
@@ -107,21 +105,21 @@ struct World {
     /// The last link id assigned by the worker. `last_served` is the last one assigned by the daemon.
     last_link: u64,
     last_served: u64,
-    processes: BTreeMap<u64, Process>,
-    links: BTreeMap<SessionId, Link>,
+    processes: BTreeMap<u64, HookProcess>,
+    links: BTreeMap<SessionId, LinkState>,
     /// Remotes whose last answer to a poll was "secondary".
     secondaries: BTreeSet<String>,
-    starts_in_vain: u32,
-    told_to_end: bool,
+    failed_starts: u32,
+    is_exiting: bool,
     has_no_successor: bool,
     /// The worker has logged that the resource may still run.
-    confessed: bool,
+    warned_may_run: bool,
     state: State,
-    farewell: Option<Farewell>,
+    exit_reason: Option<ExitReason>,
 }
 
-impl World {
-    fn new(input: &mut Input<'_>) -> Self {
+impl LegacyWorkerHarness {
+    fn new(input: &mut FuzzInput<'_>) -> Self {
         let resource = settings()[0].clone();
         let role = input.one_of(&Role::ALL).unwrap_or(Role::Init);
         let changed_from =
@@ -129,22 +127,22 @@ impl World {
         let replaces = resource.remotes.get(input.below(3)).filter(|_| role == Role::Primary).cloned();
         let now = Instant::from_nanos(1_000_000_000_000);
         let remotes = resource.remotes.len();
-        let (worker, actions) = Worker::new(
+        let (worker, actions) = RoleAndWorker::new(
             now,
-            Assignment {
+            RoleSetup {
                 node: "a".to_string(),
                 resource: resource.into(),
                 role,
                 changed_from,
                 replaces,
                 lease: None,
-                in_haste: false,
-                is_again: false,
-                is_one_of_many: true,
+                uses_lease: false,
+                is_stop_retry: false,
+                sheds_load: true,
                 adopted: None,
             },
         );
-        let mut world = Self {
+        let mut harness = Self {
             worker,
             role,
             remotes,
@@ -155,67 +153,74 @@ impl World {
             processes: BTreeMap::new(),
             links: BTreeMap::new(),
             secondaries: BTreeSet::new(),
-            starts_in_vain: 0,
-            told_to_end: false,
+            failed_starts: 0,
+            is_exiting: false,
             has_no_successor: false,
-            confessed: false,
+            warned_may_run: false,
             state: State::Unknown,
-            farewell: None,
+            exit_reason: None,
         };
-        world.carry_out(actions);
-        world
+        harness.execute_actions(actions);
+        harness
     }
 
-    fn step(&mut self, input: &mut Input<'_>) {
+    fn step(&mut self, input: &mut FuzzInput<'_>) {
         match input.byte() % 16 {
             0 | 1 => {
                 self.now = self.now + Duration::from_millis(input.one_of(&STEPS_MS).unwrap_or_default());
-                self.tell(WorkerInput::Timer);
+                self.handle_input(WorkerInput::Timer);
             }
             2 | 3 => {
                 self.now = self.worker.next_deadline().unwrap_or(self.now).max(self.now);
-                self.tell(WorkerInput::Timer);
+                self.handle_input(WorkerInput::Timer);
             }
-            4..=7 => self.end_hook(input),
-            8..=10 => self.hear(input),
+            4..=7 => self.exit_some_hook(input),
+            8..=10 => self.deliver_link_event(input),
             11 => self.connect_primary(input),
             12 => self.poll(input),
             13 => {
-                let order = if input.flag() { Order::Polled } else { Order::Complaint };
-                self.tell(WorkerInput::Order(order));
+                let order = if input.flag() { RoleCall::Polled } else { RoleCall::Complaint };
+                self.handle_input(WorkerInput::Call(order));
             }
             14 => {
                 let some = settings();
                 let resource = some[input.below(some.len())].clone();
                 self.remotes = resource.remotes.len();
                 // Nothing waits for the poll of a remote that was removed.
-                let stays = |link: &Link| !matches!(link, Link::Poll(address) if !resource.remotes.contains(address));
+                let stays =
+                    |link: &LinkState| !matches!(link, LinkState::Poll(address) if !resource.remotes.contains(address));
                 self.links.retain(|_, link| stays(link));
-                self.tell(WorkerInput::Order(Order::Reconfigure(Box::new(resource))));
+                self.handle_input(WorkerInput::Call(RoleCall::Reconfigure(Box::new(resource))));
             }
             _ => match input.byte() {
-                0x55 => self.end(false),
-                0x56 => self.end(true),
+                0x55 => self.request_exit(false),
+                0x56 => self.request_exit(true),
                 0x57 => {
-                    (self.told_to_end, self.has_no_successor) = (true, true);
-                    self.tell(WorkerInput::DaemonGone);
+                    (self.is_exiting, self.has_no_successor) = (true, true);
+                    self.handle_input(WorkerInput::DaemonGone);
                 }
                 0x58 => {
-                    (self.told_to_end, self.has_no_successor) = (true, true);
-                    self.tell(WorkerInput::Order(Order::Leave { reason: "told to leave".into(), goes_on: false }));
+                    (self.is_exiting, self.has_no_successor) = (true, true);
+                    self.handle_input(WorkerInput::Call(RoleCall::Leave {
+                        reason: "told to leave".into(),
+                        goes_on: false,
+                    }));
                 }
                 _ => {}
             },
         }
     }
 
-    fn end(&mut self, hurry: bool) {
-        self.told_to_end = true;
-        self.tell(WorkerInput::Order(Order::End { reason: "told to".into(), successor: hurry.then(|| "a".into()) }));
+    fn request_exit(&mut self, urgent: bool) {
+        self.is_exiting = true;
+        self.handle_input(WorkerInput::Call(RoleCall::End {
+            reason: "told to".into(),
+            successor: urgent.then(|| "a".into()),
+        }));
     }
 
     /// Reports the exit of a running hook, or of a stale or unknown one.
-    fn end_hook(&mut self, input: &mut Input<'_>) {
+    fn exit_some_hook(&mut self, input: &mut FuzzInput<'_>) {
         let alive: Vec<_> = self.processes.keys().copied().collect();
         let id = input.one_of(&alive).unwrap_or_else(|| input.byte().into());
         let exit = match input.byte() % 8 {
@@ -231,71 +236,71 @@ impl World {
     fn finish_hook(&mut self, id: u64, exit: Exit) {
         let process = self.processes.remove(&id);
         if process.is_some_and(|process| process.hook == Hook::Status) && exit == Exit::Code(0) {
-            self.starts_in_vain = 0;
+            self.failed_starts = 0;
         }
-        self.tell(WorkerInput::HookExited { id, exit, output: Vec::new() });
+        self.handle_input(WorkerInput::HookExited { id, exit, output: Vec::new() });
     }
 
-    fn some_link(&self, input: &mut Input<'_>) -> SessionId {
+    fn some_link(&self, input: &mut FuzzInput<'_>) -> SessionId {
         let known: Vec<_> = self.links.keys().copied().collect();
         input.one_of(&known).unwrap_or_else(|| SessionId(input.byte().into()))
     }
 
     /// Delivers a message on a connection, or its loss.
-    fn hear(&mut self, input: &mut Input<'_>) {
+    fn deliver_link_event(&mut self, input: &mut FuzzInput<'_>) {
         let link = self.some_link(input);
         let state = input.one_of(&State::ALL).unwrap_or_default();
         match (self.links.get_mut(&link), input.byte() % 8) {
-            (Some(Link::Connecting(address)), 0..=3) => {
-                let up = Link::Up(address.clone(), 0, State::Unknown);
+            (Some(LinkState::Connecting(address)), 0..=3) => {
+                let up = LinkState::Up(address.clone(), 0, State::Unknown);
                 self.links.insert(link, up);
-                self.tell(WorkerInput::Link(link, SessionEvent::Up));
+                self.handle_input(WorkerInput::Link(link, SessionEvent::Up));
             }
-            (Some(Link::Up(_, asked, said)), how @ 0..=4) => {
-                let seq = if how == 4 { input.int64() } else { *asked };
-                if seq <= *asked {
-                    *said = state;
+            (Some(LinkState::Up(_, last_seq, reported)), how @ 0..=4) => {
+                let seq = if how == 4 { input.int64() } else { *last_seq };
+                if seq <= *last_seq {
+                    *reported = state;
                 }
-                self.tell(WorkerInput::Link(link, SessionEvent::Answer { seq, state: Ok(state) }));
+                self.handle_input(WorkerInput::Link(link, SessionEvent::LegacyReply { seq, state: Ok(state) }));
             }
-            (Some(Link::Served), 0..=5) => {
-                self.tell(WorkerInput::Original(OriginalInput::Heartbeat { link, seq: input.int64() }))
+            (Some(LinkState::Served), 0..=5) => {
+                self.handle_input(WorkerInput::Legacy(LegacyInput::Heartbeat { link, seq: input.int64() }))
             }
             (_, 5) => {
                 let state = Err(i16::from_le_bytes(input.array()));
-                self.tell(WorkerInput::Link(link, SessionEvent::Answer { seq: input.int64(), state }));
+                self.handle_input(WorkerInput::Link(link, SessionEvent::LegacyReply { seq: input.int64(), state }));
             }
             (_, 6) => {
-                self.links.retain(|id, known| *id != link || matches!(known, Link::Served | Link::Poll(_)));
+                self.links.retain(|id, known| *id != link || matches!(known, LinkState::Served | LinkState::Poll(_)));
                 let priority = input.one_of(&[None, Some(0), Some(9), Some(10), Some(11), Some(-1)]).flatten();
-                let message = if input.flag() { Refusal::Busy.to_string() } else { input.text() };
-                self.tell(WorkerInput::Link(link, SessionEvent::Refused { message, priority }));
+                let message = if input.flag() { HandshakeRefusal::Busy.to_string() } else { input.text() };
+                self.handle_input(WorkerInput::Link(link, SessionEvent::Refused { message, priority }));
             }
-            (Some(Link::Served), _) => {
-                self.tell(WorkerInput::Original(OriginalInput::PrimaryLost { link, why: input.text() }))
+            (Some(LinkState::Served), _) => {
+                self.handle_input(WorkerInput::Legacy(LegacyInput::PrimaryLost { link, why: input.text() }))
             }
             _ => {
-                self.links.retain(|id, known| *id != link || matches!(known, Link::Served | Link::Poll(_)));
-                let event = if input.flag() { SessionEvent::Silent } else { SessionEvent::Failed };
-                self.tell(WorkerInput::Link(link, event(input.text())));
+                self.links.retain(|id, known| *id != link || matches!(known, LinkState::Served | LinkState::Poll(_)));
+                let event = if input.flag() { SessionEvent::HandshakeTimeout } else { SessionEvent::Failed };
+                self.handle_input(WorkerInput::Link(link, event(input.text())));
             }
         }
     }
 
-    fn connect_primary(&mut self, input: &mut Input<'_>) {
+    fn connect_primary(&mut self, input: &mut FuzzInput<'_>) {
         self.last_served += 1;
         let link = SessionId(self.last_served);
-        self.links.insert(link, Link::Served);
+        self.links.insert(link, LinkState::Served);
         let from = input.one_of(&["tcp4://192.0.2.2", "tcp4://192.0.2.3", "elsewhere"]).unwrap_or_default();
-        self.tell(WorkerInput::Original(OriginalInput::PrimaryConnected { link, from: from.into() }));
+        self.handle_input(WorkerInput::Legacy(LegacyInput::PrimaryConnected { link, from: from.into() }));
     }
 
-    fn poll(&mut self, input: &mut Input<'_>) {
+    fn poll(&mut self, input: &mut FuzzInput<'_>) {
         let link = self.some_link(input);
         let role = input.one_of(&Role::ALL).unwrap_or(Role::Init);
         let state = input.one_of(&State::ALL).unwrap_or_default();
         let answer = if input.byte().is_multiple_of(4) { Err(input.text()) } else { Ok((role, state)) };
-        if let Some(Link::Poll(address)) = self.links.get(&link) {
+        if let Some(LinkState::Poll(address)) = self.links.get(&link) {
             if matches!(answer, Ok((Role::Secondary, _))) {
                 self.secondaries.insert(address.text.clone());
             } else {
@@ -303,27 +308,27 @@ impl World {
             }
             self.links.remove(&link);
         }
-        self.tell(WorkerInput::Original(OriginalInput::Polled { link, answer }));
+        self.handle_input(WorkerInput::Legacy(LegacyInput::Polled { link, answer }));
     }
 
-    fn tell(&mut self, input: WorkerInput) {
-        if self.farewell.is_none() {
+    fn handle_input(&mut self, input: WorkerInput) {
+        if self.exit_reason.is_none() {
             let actions = self.worker.handle(self.now, input);
-            self.carry_out(actions);
+            self.execute_actions(actions);
         }
     }
 
     /// Executes the worker's actions and checks that each is allowed.
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute_actions(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS, "{actions:?}");
         for action in actions {
-            assert!(self.farewell.is_none(), "{action:?} after the end");
+            assert!(self.exit_reason.is_none(), "{action:?} after the end");
             match action {
-                Action::RunHook(call) => self.run(call.id, call.hook),
+                Action::RunHook(hook_run) => self.run(hook_run.id, hook_run.hook),
                 Action::Watch { .. } => {}
-                Action::Say(..)
-                | Action::Original(OriginalAction::Connect(..) | OriginalAction::Disconnect(_))
-                | Action::Ask(_)
+                Action::Send(..)
+                | Action::Legacy(LegacyAction::Connect(..) | LegacyAction::Disconnect(_))
+                | Action::RequestVote(_)
                 | Action::Release(_)
                 | Action::NoHandOver(_)
                 | Action::FenceMyself
@@ -336,70 +341,72 @@ impl World {
                 }
                 Action::Connect(link, address) => {
                     assert_eq!(self.role, Role::Primary);
-                    self.open(link, &address, Link::Connecting(address.clone()));
+                    self.open(link, &address, LinkState::Connecting(address.clone()));
                 }
-                Action::Original(OriginalAction::SendHeartbeat { link, state, seq }) => {
-                    let Some(Link::Up(_, last, _)) = self.links.get_mut(&link) else { panic!("{link:?} is not up") };
+                Action::Legacy(LegacyAction::SendHeartbeat { link, state, seq }) => {
+                    let Some(LinkState::Up(_, last, _)) = self.links.get_mut(&link) else {
+                        panic!("{link:?} is not up")
+                    };
                     assert_eq!((seq, state), (*last + 1, self.state));
                     *last = seq;
                 }
-                Action::Original(OriginalAction::AnswerHeartbeat { link, seq: _, state }) => {
-                    assert!(matches!(self.links.get(&link), Some(Link::Served)));
+                Action::Legacy(LegacyAction::AnswerHeartbeat { link, seq: _, state }) => {
+                    assert!(matches!(self.links.get(&link), Some(LinkState::Served)));
                     // Stopped may be reported only when it is true. Otherwise the reply must keep a primary from
                     // starting.
                     assert!(state != State::Stopped || self.state == State::Stopped);
                 }
                 Action::Disconnect(link) => drop(self.links.remove(&link).expect("a connection that is open")),
-                Action::Original(OriginalAction::Poll(link, address)) => {
-                    assert_eq!(self.role, Role::Watchdog);
-                    self.open(link, &address, Link::Poll(address.clone()));
+                Action::Legacy(LegacyAction::Poll(link, address)) => {
+                    assert_eq!(self.role, Role::Witness);
+                    self.open(link, &address, LinkState::Poll(address.clone()));
                 }
-                Action::Original(OriginalAction::Complain(address)) => {
-                    assert!(self.role == Role::Watchdog && self.secondaries.contains(&address.text));
+                Action::Legacy(LegacyAction::Complain(address)) => {
+                    assert!(self.role == Role::Witness && self.secondaries.contains(&address.text));
                 }
-                Action::Event(Event::Complaining { .. }) => assert_eq!(self.role, Role::Watchdog),
+                Action::Event(Event::Complaining { .. }) => assert_eq!(self.role, Role::Witness),
 
-                Action::Event(event) => self.note(&event),
-                Action::Exit(farewell) => self.exit(farewell),
+                Action::Event(event) => self.on_event(&event),
+                Action::Exit(reason) => self.exit(reason),
             }
             self.check_remotes();
         }
         let deadline = self.worker.next_deadline();
-        let is_due = self.farewell.is_none() && deadline.is_some_and(|deadline| deadline <= self.now);
+        let is_due = self.exit_reason.is_none() && deadline.is_some_and(|deadline| deadline <= self.now);
         assert!(!is_due, "{deadline:?} is not after {:?}", self.now);
     }
 
     fn run(&mut self, id: u64, hook: Hook) {
         assert!(self.hooks.insert(id), "a number is used twice");
         assert!(self.processes.values().all(|process| process.was_killed), "two hooks at once");
-        let most = if hook.ends() { MAX_LEFT_OVER_FOR_STOP } else { MAX_LEFT_OVER };
+        let most = if hook.is_stop() { MAX_UNREAPED_FOR_STOP } else { MAX_UNREAPED };
         assert!(self.processes.len() < most, "{} processes are left over", self.processes.len());
         match hook {
             Hook::Start => {
-                assert!(self.role == Role::Primary && !self.told_to_end);
-                self.starts_in_vain += 1;
-                assert!(self.starts_in_vain <= MAX_ATTEMPTS, "attempt {}", self.starts_in_vain);
+                assert!(self.role == Role::Primary && !self.is_exiting);
+                self.failed_starts += 1;
+                assert!(self.failed_starts <= MAX_ATTEMPTS, "attempt {}", self.failed_starts);
                 assert!(!self.is_elsewhere(&[State::Run, State::Starting]), "started while a remote runs it");
             }
             Hook::Stop | Hook::Kill | Hook::Status => {
                 assert!(matches!(self.role, Role::Primary | Role::Secondary), "{hook}");
             }
             Hook::Connect | Hook::Disconnect => assert!(matches!(self.role, Role::Primary | Role::Secondary), "{hook}"),
-            Hook::Complain => assert!(matches!(self.role, Role::Secondary | Role::Watchdog)),
+            Hook::Complain => assert!(matches!(self.role, Role::Secondary | Role::Witness)),
             Hook::Role { new, .. } => assert_eq!(new, self.role),
         }
-        self.processes.insert(id, Process { hook, was_killed: false });
+        self.processes.insert(id, HookProcess { hook, was_killed: false });
     }
 
     /// Whether a connected remote last reported one of these states.
     fn is_elsewhere(&self, states: &[State]) -> bool {
-        self.links.values().any(|link| matches!(link, Link::Up(_, _, said) if states.contains(said)))
+        self.links.values().any(|link| matches!(link, LinkState::Up(_, _, reported) if states.contains(reported)))
     }
 
-    fn open(&mut self, link: SessionId, address: &Address, kind: Link) {
-        let same = |known: &Link| match known {
-            Link::Connecting(other) | Link::Up(other, ..) | Link::Poll(other) => other == address,
-            Link::Served => false,
+    fn open(&mut self, link: SessionId, address: &Address, kind: LinkState) {
+        let same = |known: &LinkState| match known {
+            LinkState::Connecting(other) | LinkState::Up(other, ..) | LinkState::Poll(other) => other == address,
+            LinkState::Served => false,
         };
         assert!(!self.links.values().any(same), "two connections to {address}");
         assert!(link.0 > self.last_link, "a number is used twice");
@@ -408,53 +415,53 @@ impl World {
     }
 
     fn check_remotes(&self) {
-        let Some(remotes) = self.worker.tenure.as_ref().map(|tenure| tenure.remotes(self.now)) else { return };
+        let Some(remotes) = self.worker.machine.as_ref().map(|machine| machine.remotes(self.now)) else { return };
         let is_ours =
-            |remote: &RemoteReport| matches!(remote, RemoteReport::Polled(..)) == (self.role == Role::Watchdog);
+            |remote: &RemoteReport| matches!(remote, RemoteReport::Polled(..)) == (self.role == Role::Witness);
         assert!(remotes.iter().all(is_ours));
         assert_eq!(remotes.len(), if self.role == Role::Init { 0 } else { self.remotes });
     }
 
-    fn note(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         assert!(!event.to_string().is_empty());
         match event {
             Event::StateChanged { old, new } => {
                 assert!(*old == self.state && old != new);
                 self.state = *new;
-                self.confessed &= *new == State::Failed;
+                self.warned_may_run &= *new == State::Failed;
             }
-            Event::MayStillRun => self.confessed = true,
+            Event::MayStillRun => self.warned_may_run = true,
             // A stopping remote blocks a new start, but does not abort one that has begun, so it is checked only here.
             Event::Starting { .. } => {
                 assert!(!self.is_elsewhere(&[State::Run, State::Starting, State::Stopping]), "{event}");
             }
             Event::GivingUp(_) => {
                 assert_eq!(self.role, Role::Primary);
-                self.told_to_end = true;
+                self.is_exiting = true;
             }
             _ => {}
         }
     }
 
-    fn exit(&mut self, farewell: Farewell) {
+    fn exit(&mut self, reason: ExitReason) {
         assert!(self.processes.values().all(|process| process.was_killed), "a hook is left");
-        assert!(self.told_to_end || self.role == Role::Init);
+        assert!(self.is_exiting || self.role == Role::Init);
         let must_stop = self.role == Role::Primary || (self.role == Role::Secondary && self.has_no_successor);
-        let may_end = !must_stop || self.state == State::Stopped || self.confessed;
+        let may_end = !must_stop || self.state == State::Stopped || self.warned_may_run;
         assert!(may_end, "ends while the resource is {}", self.state);
-        assert!(self.role == Role::Primary || farewell == Farewell::AsOrdered);
-        self.farewell = Some(farewell);
+        assert!(self.role == Role::Primary || reason == ExitReason::Requested);
+        self.exit_reason = Some(reason);
     }
 
     /// Orders an urgent shutdown and checks that the worker exits in time. Hooks exit only when they are sent KILL.
-    fn leave(&mut self) {
+    fn check_shutdown(&mut self) {
         let debug = format!("{:?}", self.worker);
         assert!(debug.len() <= MAX_DEBUG_BYTES, "{} bytes", debug.len());
         for id in self.killed() {
             self.finish_hook(id, Exit::Signal(9));
         }
-        self.end(true);
-        let resource = self.worker.guardian.resource();
+        self.request_exit(true);
+        let resource = self.worker.worker.resource();
         let grace = TERM_GRACE + KILL_GRACE;
         // The running hook is terminated first; then `stop` and `status` run at most three times; then the script gets
         // its last notification.
@@ -464,18 +471,18 @@ impl World {
             + (resource.stop_timeout + resource.status_timeout + grace * 2 + LAST_STOP_PAUSE) * 3
             + resource.heartbeat_interval;
         let latest = self.now + budget;
-        for _ in 0..MAX_LAST_STEPS {
+        for _ in 0..MAX_SHUTDOWN_STEPS {
             for id in self.killed() {
                 self.finish_hook(id, Exit::Signal(9));
             }
-            if self.farewell.is_some() {
+            if self.exit_reason.is_some() {
                 return;
             }
             self.now = self.worker.next_deadline().expect("something to wait for").max(self.now);
             assert!(self.now <= latest, "it does not end within {budget:?}: {:?}", self.worker);
-            self.tell(WorkerInput::Timer);
+            self.handle_input(WorkerInput::Timer);
         }
-        assert!(self.farewell.is_some(), "it does not end: {:?}", self.worker);
+        assert!(self.exit_reason.is_some(), "it does not end: {:?}", self.worker);
     }
 
     fn killed(&self) -> Vec<u64> {

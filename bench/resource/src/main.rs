@@ -19,13 +19,13 @@ const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-struct Place {
+struct LabNode {
     lab: PathBuf,
     dir: PathBuf,
     node: String,
 }
 
-impl Place {
+impl LabNode {
     fn of(program: &str) -> Option<Self> {
         let dir = Path::new(program).parent()?;
         let node = dir.file_name()?.to_str()?.to_owned();
@@ -70,10 +70,10 @@ impl Place {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().collect();
-    let [program, event, resource, ..] = words.as_slice() else { return ExitCode::from(BROKEN) };
-    let arguments = words.get(1..).unwrap_or_default().join(" ");
-    match Place::of(program).map(|place| place.call(event, resource, &arguments)) {
+    let args: Vec<String> = std::env::args().collect();
+    let [program, event, resource, ..] = args.as_slice() else { return ExitCode::from(BROKEN) };
+    let arguments = args.get(1..).unwrap_or_default().join(" ");
+    match LabNode::of(program).map(|place| place.call(event, resource, &arguments)) {
         Some(Ok(code)) => ExitCode::from(code),
         Some(Err(error)) => {
             // The daemon logs standard error.

@@ -18,13 +18,13 @@ mod figures {
 
     use criterion::{BatchSize, Criterion, SamplingMode, Throughput};
     use hastmon_core::config::{self, NodeName};
-    use hastmon_core::fitness::Unfit;
-    use hastmon_core::lease::{Ask, Kind, Verdict, Voters};
+    use hastmon_core::fitness::Readiness;
+    use hastmon_core::lease::{VoteKind, VoteReply, VoteRequest, Voters};
     use hastmon_core::types::{Role, State};
-    use hastmon_core::wire::detail::{Detail, NodeDetail};
+    use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
     use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, PLAINTEXT_LIMIT, Version};
     use hastmon_core::wire::nv::List;
-    use hastmon_core::wire::peer::{Heard, Said};
+    use hastmon_core::wire::peer::{HeartbeatReply, PeerMessage};
     use hastmon_core::wire::reply::{Entry, RemoteStatus, Reply, ResourceStatus, StatusReply, WorkerStatus};
 
     /// Number of resources in the large cases.
@@ -42,44 +42,52 @@ mod figures {
     }
 
     /// The heartbeat that a primary sends to each peer: its state and a request to renew the vote.
-    fn beat() -> Said {
+    fn heartbeat() -> PeerMessage {
         let voters = Voters::new(["a", "b", "w"].map(str::to_owned)).digest();
-        let ask = Ask {
+        let request = VoteRequest {
             node: "a".to_owned(),
-            kind: Kind::Renew,
+            kind: VoteKind::Renew,
             epoch: 7,
             hold: Duration::from_secs(4),
             round: 1234,
             voters,
-            kept: false,
-            kept_for: None,
-            carried: None,
+            pinned: false,
+            pinned_for: None,
+            has_quorum: None,
         };
-        Said::Beat { seq: 1234, state: State::Run, voters, ask: Some(ask), shared: None, pause: None, votes_kept: 0 }
+        PeerMessage::Heartbeat {
+            seq: 1234,
+            state: State::Run,
+            voters,
+            vote_request: Some(request),
+            shared: None,
+            pause: None,
+            pinned_votes: 0,
+        }
     }
 
     /// The peer's reply to the heartbeat.
-    fn heard() -> Heard {
+    fn heartbeat_reply() -> HeartbeatReply {
         let voters = Voters::new(["a", "b", "w"].map(str::to_owned)).digest();
-        Heard {
+        HeartbeatReply {
             seq: 1234,
             role: Role::Secondary,
             priority: 1,
             state: State::Stopped,
-            verdict: Some(Verdict { round: 1234, highest: 7, refused: None, kept: false }),
+            vote_reply: Some(VoteReply { round: 1234, highest_epoch: 7, refused: None, pinned: false }),
             bound: Some("a".to_owned()),
             bound_for: Duration::from_secs(4),
             epoch: 7,
             voters,
-            in_force: voters,
-            no_fetch: None,
-            bound_kept: false,
-            bound_holds: false,
-            waits_for_turn: false,
+            active_voters: voters,
+            handover_refusal: None,
+            is_pinned: false,
+            is_renewed: false,
+            waits_for_slot: false,
             is_forced: false,
-            misses: Some(Vec::new()),
+            missing_peers: Some(Vec::new()),
             pause: None,
-            unfit: Unfit::default(),
+            readiness: Readiness::default(),
         }
     }
 
@@ -90,19 +98,19 @@ mod figures {
             state: Some(State::Run),
             priority: Some(1),
             connected_for: Some(Duration::from_secs(3600)),
-            was: None,
+            last_report: None,
         };
-        let detail = Detail {
+        let detail = StatusDetail {
             node: "a".to_owned(),
             epoch: 7,
             lease_left: Some(Duration::from_secs(3)),
             votes: Some(3),
-            in_reach: Some(3),
+            reachable: Some(3),
             voters: 3,
             needed: 2,
             runs_on: Some("a".to_owned()),
-            nodes: vec![node("a", Role::Primary), node("b", Role::Secondary), node("w", Role::Watchdog)],
-            ..Detail::default()
+            nodes: vec![node("a", Role::Primary), node("b", Role::Secondary), node("w", Role::Witness)],
+            ..StatusDetail::default()
         };
         let remote =
             RemoteStatus { addr: "tcp4://192.0.2.2".to_owned(), state: Some("connected".to_owned()), role: None };
@@ -126,15 +134,19 @@ mod figures {
 
     fn codec(criterion: &mut Criterion) {
         let mut group = criterion.benchmark_group("codec");
-        let (said, answer) = (beat(), heard());
-        let (said_bytes, answer_bytes) = (peer_message(&said.encode()), peer_message(&answer.encode()));
-        group.bench_function("a heartbeat: to bytes", |b| b.iter(|| peer_message(&black_box(&said).encode())));
+        let (message_sent, answer) = (heartbeat(), heartbeat_reply());
+        let (sent_bytes, answer_bytes) = (peer_message(&message_sent.encode()), peer_message(&answer.encode()));
+        group.bench_function("a heartbeat: to bytes", |b| b.iter(|| peer_message(&black_box(&message_sent).encode())));
         group.bench_function("a heartbeat: from bytes", |b| {
-            b.iter(|| Said::decode(&list_of(black_box(&said_bytes), Version::V1, PLAINTEXT_LIMIT), "a").unwrap());
+            b.iter(|| {
+                PeerMessage::decode(&list_of(black_box(&sent_bytes), Version::V1, PLAINTEXT_LIMIT), "a").unwrap()
+            });
         });
         group.bench_function("its answer: to bytes", |b| b.iter(|| peer_message(&black_box(&answer).encode())));
         group.bench_function("its answer: from bytes", |b| {
-            b.iter(|| Heard::decode(&list_of(black_box(&answer_bytes), Version::V1, PLAINTEXT_LIMIT)).unwrap());
+            b.iter(|| {
+                HeartbeatReply::decode(&list_of(black_box(&answer_bytes), Version::V1, PLAINTEXT_LIMIT)).unwrap()
+            });
         });
         group.sampling_mode(SamplingMode::Flat);
         let reply: StatusReply = Reply::Entries((0..MANY).map(status_of).collect());
@@ -147,7 +159,7 @@ mod figures {
     }
 
     /// A configuration for three nodes, like the shipped example, with `resources` resources.
-    fn file(resources: usize) -> String {
+    fn config_text(resources: usize) -> String {
         let mut text =
             "heartbeat_interval 1\ntimeout 2\nkey {\n\talgorithm SHA256\n\tsecret \"put a long random text here\"\n}\n"
                 .to_owned();
@@ -170,7 +182,7 @@ mod figures {
         group.sampling_mode(SamplingMode::Flat);
         let node = NodeName::new("nodeA").unwrap();
         for (name, resources) in [("1 resource", 1), ("100 resources", MANY)] {
-            let text = file(resources);
+            let text = config_text(resources);
             assert_eq!(config::load(&text, &node).config.unwrap().resources.len(), resources);
             group.throughput(Throughput::Bytes(text.len() as u64));
             group.bench_function(name, |b| {

@@ -9,23 +9,23 @@ use alloc::vec::Vec;
 
 /// A node of a resource, with the peer addresses that it accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquainted {
+pub struct NodeAddresses {
     /// The node name.
     pub name: String,
     /// The addresses in its `remote` and `friends`. Connections from other addresses are refused.
-    pub knows: BTreeSet<String>,
+    pub allowed: BTreeSet<String>,
 }
 
 /// The address of each node, where it can be inferred from the nodes' address lists.
-pub fn addresses(nodes: &[Acquainted]) -> Vec<Option<&str>> {
-    let all: BTreeSet<&str> = nodes.iter().flat_map(|node| &node.knows).map(String::as_str).collect();
+pub fn infer_addresses(nodes: &[NodeAddresses]) -> Vec<Option<&str>> {
+    let all: BTreeSet<&str> = nodes.iter().flat_map(|node| &node.allowed).map(String::as_str).collect();
     let mut found: Vec<Option<&str>> = nodes.iter().map(|_| None).collect();
     // Each round finds at least one address, or is the last.
     for _ in nodes {
         let before = found.clone();
         for (node, own) in nodes.iter().zip(&mut found).filter(|(_, own)| own.is_none()) {
             let mut left =
-                all.iter().filter(|address| !node.knows.contains(**address) && !before.contains(&Some(**address)));
+                all.iter().filter(|address| !node.allowed.contains(**address) && !before.contains(&Some(**address)));
             *own = left.next().copied().filter(|_| left.next().is_none());
         }
         // If two nodes claim the same address, it is assigned to neither.
@@ -41,14 +41,14 @@ pub fn addresses(nodes: &[Acquainted]) -> Vec<Option<&str>> {
 }
 
 /// One message for each case in which a node's connections would be refused.
-pub fn strangers(nodes: &[Acquainted]) -> Vec<String> {
-    let addresses = addresses(nodes);
-    let all: BTreeSet<&String> = nodes.iter().flat_map(|node| &node.knows).collect();
+pub fn refusal_warnings(nodes: &[NodeAddresses]) -> Vec<String> {
+    let addresses = infer_addresses(nodes);
+    let all: BTreeSet<&String> = nodes.iter().flat_map(|node| &node.allowed).collect();
     let known = || nodes.iter().zip(&addresses);
     let mut found = Vec::new();
     for node in nodes {
         for (other, address) in known().filter(|(other, _)| other.name != node.name) {
-            if let Some(address) = address.filter(|address| !node.knows.contains(*address)) {
+            if let Some(address) = address.filter(|address| !node.allowed.contains(*address)) {
                 found.push(format!(
                     "{} refuses the calls of {} ({address}), which is neither in its `remote` nor in its `friends`: add it to `friends` in `on {}`.",
                     node.name, other.name, node.name
@@ -56,9 +56,9 @@ pub fn strangers(nodes: &[Acquainted]) -> Vec<String> {
             }
         }
     }
-    let mut nameless = known().filter(|(_, address)| address.is_none());
+    let mut without_address = known().filter(|(_, address)| address.is_none());
     let lacks_one = nodes.len() > 1 && all.len() + 1 == nodes.len();
-    if let (true, Some((node, _)), None) = (lacks_one, nameless.next(), nameless.next()) {
+    if let (true, Some((node, _)), None) = (lacks_one, without_address.next(), without_address.next()) {
         found.push(format!(
             "No other node knows the address of {}, so its calls are refused: add it to `friends` in the sections of the others.",
             node.name
@@ -71,37 +71,37 @@ pub fn strangers(nodes: &[Acquainted]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn nodes(list: &[(&str, &str)]) -> Vec<Acquainted> {
-        let node = |(name, knows): &(&str, &str)| Acquainted {
+    fn nodes(list: &[(&str, &str)]) -> Vec<NodeAddresses> {
+        let node = |(name, knows): &(&str, &str)| NodeAddresses {
             name: (*name).into(),
-            knows: knows.split_whitespace().map(Into::into).collect(),
+            allowed: knows.split_whitespace().map(Into::into).collect(),
         };
         list.iter().map(node).collect()
     }
 
     #[test]
-    fn the_address_of_a_node_is_the_one_that_it_does_not_list() {
+    fn node_address_is_the_one_it_does_not_list() {
         let usual = nodes(&[("a", "2 3"), ("b", "1 3"), ("w", "1 2")]);
-        assert_eq!(addresses(&usual), [Some("1"), Some("2"), Some("3")]);
-        assert!(strangers(&usual).is_empty());
+        assert_eq!(infer_addresses(&usual), [Some("1"), Some("2"), Some("3")]);
+        assert!(refusal_warnings(&usual).is_empty());
     }
 
     #[test]
-    fn a_watchdog_that_one_node_forgets_is_named() {
-        let found = strangers(&nodes(&[("a", "2 3"), ("b", "1"), ("w", "1 2")]));
+    fn witness_missing_from_one_list_is_reported() {
+        let found = refusal_warnings(&nodes(&[("a", "2 3"), ("b", "1"), ("w", "1 2")]));
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("b refuses the calls of w (3)"), "{found:?}");
     }
 
     #[test]
-    fn a_node_that_all_others_forget_is_named() {
-        let found = strangers(&nodes(&[("a", "2"), ("b", "1"), ("w", "1 2")]));
+    fn node_missing_from_all_lists_is_reported() {
+        let found = refusal_warnings(&nodes(&[("a", "2"), ("b", "1"), ("w", "1 2")]));
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("No other node knows the address of w"), "{found:?}");
     }
 
     #[test]
-    fn where_the_file_leaves_a_doubt_nothing_is_said() {
+    fn ambiguous_addresses_produce_no_warning() {
         for unclear in [
             // Every node lists all, itself included.
             &[("a", "1 2 3"), ("b", "1 2 3"), ("w", "1 2 3")][..],
@@ -114,7 +114,7 @@ mod tests {
             &[("a", "")],
             &[],
         ] {
-            assert_eq!(strangers(&nodes(unclear)), [""; 0], "{unclear:?}");
+            assert_eq!(refusal_warnings(&nodes(unclear)), [""; 0], "{unclear:?}");
         }
     }
 }

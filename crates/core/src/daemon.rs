@@ -15,13 +15,13 @@ use crate::config::Config;
 use crate::event::Event;
 use crate::hooks::Exit;
 use crate::rate_limit::RateLimit;
-use crate::succession::{Earlier, Found};
-use crate::supervisor::{Common, Context, Supervisor, WorkerExit};
+use crate::succession::{RecoveredResource, RecoveredState};
+use crate::supervisor::{Context, NodeShared, Supervisor, WorkerExit};
 use crate::time::{Duration, Instant};
-use crate::told::explain::refusal;
-use crate::ways::{self, Ways};
+use crate::told::explain::explain_refusal;
+use crate::ways::{self, PathHealth};
 use crate::wire::bundle;
-use crate::wire::bundle::Echo;
+use crate::wire::bundle::RepeatOutcome;
 use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
 
@@ -49,15 +49,15 @@ mod resources;
 pub(crate) mod routines;
 pub(crate) mod turns;
 
-pub use action::{Action, LinkCall, Loss, Probe};
-pub use caller::{Caller, Operator};
-use connections::Connections;
+pub use action::{Action, LinkError, LinkParams, StatusProbe};
+pub use caller::{Client, Operator};
+use connections::InboundLinks;
 pub use ids::{ConnId, LinkId, WorkerId};
-pub use input::{Checked, Input};
+pub use input::{Input, StatusResult};
 use leaving::STOPPING;
-pub use operators::MAX_ASKED;
-use pass::Pass;
-use pauses::WaitsForPause;
+pub use operators::MAX_REQUESTED_RESOURCES;
+use pass::DaemonStep;
+use pauses::PendingPause;
 use reloads::Reloads;
 use resources::Resources;
 
@@ -70,30 +70,30 @@ pub struct Daemon {
     resources: Resources,
     pids: BTreeMap<WorkerId, u32>,
     /// The text of the DNS cache file as last written; empty if its content is unknown.
-    recorded_names: String,
+    saved_dns_cache: String,
     /// The host names whose failed lookup has been logged.
-    unknown: BTreeSet<String>,
-    floods: RateLimit,
+    unresolved_names: BTreeSet<String>,
+    rate_limit: RateLimit,
     reloads: Reloads,
     /// During shutdown: when the next resource is stopped even if the concurrency limit is reached.
-    next_leaves: Instant,
+    next_stop_at: Instant,
     /// When the daemon was asked to exit and leave its resources to the next daemon.
-    makes_way_since: Option<Instant>,
-    peers: PeerProtocol,
-    connections: Connections,
-    common: Common,
+    leave_requested_at: Option<Instant>,
+    protocol: PeerProtocol,
+    connections: InboundLinks,
+    common: NodeShared,
     /// The state recovered at startup for resources that have not been set up since.
-    earlier: BTreeMap<String, Earlier>,
+    recovered: BTreeMap<String, RecoveredResource>,
     /// The pause and resume requests that wait until the peers have confirmed the change.
-    waiting: Vec<WaitsForPause>,
+    pending_pauses: Vec<PendingPause>,
     /// Whether a record can be written to the state directory, or why not.
-    room: Result<(), String>,
+    state_dir_writable: Result<(), String>,
     /// The timeout of the hardware watchdog, or why it is not armed; `None` if none is configured.
     hardware_watchdog: Option<Result<Duration, String>>,
     /// The network paths to peers that have failed.
-    ways: Ways,
+    path_health: PathHealth,
     /// The resources that could not be stopped at shutdown.
-    left_to_itself: Vec<String>,
+    unstopped_resources: Vec<String>,
 }
 
 /// The protocol used with peers.
@@ -110,68 +110,68 @@ impl Daemon {
     /// Creates a daemon that gives each resource its `role_on_start`.
     ///
     /// `seed` is an arbitrary number that must differ at each start.
-    pub fn new(now: Instant, config: Config, peers: PeerProtocol, seed: u64) -> (Self, Vec<Action>) {
-        Self::with_found(now, config, peers, seed, Found::default())
+    pub fn new(now: Instant, config: Config, protocol: PeerProtocol, seed: u64) -> (Self, Vec<Action>) {
+        Self::with_recovered(now, config, protocol, seed, RecoveredState::default())
     }
 
     /// Creates a daemon from the state that its predecessor left. A resource that is paused or has kept running resumes
     /// its previous role.
-    pub fn with_found(
+    pub fn with_recovered(
         now: Instant,
         config: Config,
-        peers: PeerProtocol,
+        protocol: PeerProtocol,
         seed: u64,
-        found: Found,
+        recovered: RecoveredState,
     ) -> (Self, Vec<Action>) {
-        let common = Common::new(seed, found.names.clone());
+        let common = NodeShared::new(seed, recovered.names.clone());
 
         let mut daemon = Self {
             config: Config { resources: Vec::new(), ..config.clone() },
             digest: 0,
             resources: Resources::default(),
             pids: BTreeMap::new(),
-            recorded_names: found.names.to_text(),
-            unknown: BTreeSet::new(),
-            floods: RateLimit::default(),
+            saved_dns_cache: recovered.names.to_text(),
+            unresolved_names: BTreeSet::new(),
+            rate_limit: RateLimit::default(),
             reloads: Reloads::default(),
 
-            next_leaves: now,
-            makes_way_since: None,
-            peers,
-            connections: Connections::default(),
+            next_stop_at: now,
+            leave_requested_at: None,
+            protocol,
+            connections: InboundLinks::default(),
             common,
-            earlier: found.sorted(),
-            waiting: Vec::new(),
-            room: Ok(()),
+            recovered: recovered.by_resource(),
+            pending_pauses: Vec::new(),
+            state_dir_writable: Ok(()),
             hardware_watchdog: None,
-            ways: Ways::default(),
-            left_to_itself: Vec::new(),
+            path_health: PathHealth::default(),
+            unstopped_resources: Vec::new(),
         };
         let mut out = Vec::new();
-        let mut pass = Pass { now, out: &mut out };
-        daemon.adopt_removed(&mut pass, &config);
-        daemon.apply(&mut pass, config);
-        daemon.end_forgotten(&mut pass);
-        daemon.give_turns(&mut pass);
-        daemon.settle(&mut pass);
+        let mut step = DaemonStep { now, out: &mut out };
+        daemon.adopt_removed(&mut step, &config);
+        daemon.apply(&mut step, config);
+        daemon.stop_removed(&mut step);
+        daemon.assign_start_slots(&mut step);
+        daemon.settle(&mut step);
         (daemon, out)
     }
 
     /// Returns the resources that could not be stopped at shutdown and may still be running unmanaged.
-    pub fn left_to_itself(&self) -> &[String] {
-        &self.left_to_itself
+    pub fn unstopped_resources(&self) -> &[String] {
+        &self.unstopped_resources
     }
 
     /// Handles one input and returns the actions to perform.
     pub fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
         let mut out = Vec::new();
-        self.note_lateness(now, &mut out);
-        let mut pass = Pass { now, out: &mut out };
-        self.hear(&mut pass, input);
-        self.settle(&mut pass);
+        self.log_late_wakeup(now, &mut out);
+        let mut step = DaemonStep { now, out: &mut out };
+        self.dispatch(&mut step, input);
+        self.settle(&mut step);
         if self.common.stopping && self.resources.is_empty() {
             out.push(Action::Exit);
-        } else if self.has_made_way(now) {
+        } else if self.take_leave_if_ready(now) {
             out.push(Action::Leave);
         }
         #[expect(clippy::result_large_err, reason = "no error: the other actions, which pass as they are")]
@@ -179,129 +179,133 @@ impl Daemon {
             Action::Event(resource, event) => Ok((resource, event)),
             other => Err(other),
         };
-        self.floods.hold_back(now, out, split, Action::Event)
+        self.rate_limit.filter_actions(now, out, split, Action::Event)
     }
 
     /// Dispatches an input to its handler.
-    fn hear(&mut self, pass: &mut Pass<'_>, input: Input) {
-        let now = pass.now;
+    fn dispatch(&mut self, step: &mut DaemonStep<'_>, input: Input) {
+        let now = step.now;
         match input {
             Input::Timer => {}
-            Input::Message { conn, caller, message, unix_now_s, random } => {
-                self.on_message(pass, conn, caller, &message, unix_now_s, random);
+            Input::Message { conn, client, message, unix_now_s, random } => {
+                self.on_message(step, conn, client, &message, unix_now_s, random);
             }
-            Input::Hello { conn, caller, message } => self.on_hello(pass, conn, caller, &message),
-            Input::Said(conn, message) => self.on_said(pass, conn, &message),
-            Input::Proved(conn, theirs) => self.on_proved(pass, conn, theirs),
-            Input::Gone { conn, why } => self.on_gone(pass, conn, why),
-            Input::RecordFound { resource, found } => {
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_record_found(cx, found));
+            Input::Hello { conn, client, message } => self.on_hello(step, conn, client, &message),
+            Input::PeerMessage(conn, message) => self.on_peer_message(step, conn, &message),
+            Input::KeyProved(conn, theirs) => self.on_key_proved(step, conn, theirs),
+            Input::PeerClosed { conn, why } => self.on_peer_closed(step, conn, why),
+            Input::VoteRecordLoaded { resource, found } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_record_found(cx, found));
             }
-            Input::Recorded { resource, id, result } => {
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_recorded(cx, id, result));
+            Input::VoteRecorded { resource, id, result } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_recorded(cx, id, result));
             }
-            Input::Room(room) => self.on_room(pass, room),
-            Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(pass, armed),
-            Input::Looked { resource, result } => {
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_looked(cx, result));
+            Input::StateDirWritable(writable) => self.on_state_dir_writable(step, writable),
+            Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
+            Input::PartsChecked { resource, result } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_parts_checked(cx, result));
             }
             Input::PauseRecorded { resource, id, result } => {
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
-            Input::Account(id, account) => self.of(pass, id, |supervisor, cx| supervisor.on_account(cx, account)),
-            Input::Original(id, said) => {
-                self.of(pass, id, |supervisor, cx| supervisor.attend(cx, |tenure| tenure.on_original(said)))
+            Input::WorkerReport(id, account) => {
+                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_report(cx, account))
             }
+            Input::Legacy(id, legacy_input) => self.with_worker(step, id, |supervisor, cx| {
+                supervisor.update_role(cx, |machine| machine.on_legacy(legacy_input))
+            }),
 
-            Input::HeardOut(id) => self.of(pass, id, |supervisor, cx| supervisor.on_heard_out(cx, id)),
-            Input::FenceLooked { resource, node, cut_off } => {
+            Input::WorkerDrained(id) => {
+                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_drained(cx, id))
+            }
+            Input::FencePrechecked { resource, node, cut_off } => {
                 if cut_off.is_some() {
-                    self.common.rivals.end_call(now, &resource, &node, false);
+                    self.common.shared_fence.end_run(now, &resource, &node, false);
                 }
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_fence_looked(cx, node, cut_off));
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_fence_precheck(cx, node, cut_off));
             }
             Input::FenceExited { resource, node, exit, output } => {
-                let counts_for_all = self.common.rivals.end_call(now, &resource, &node, exit == Exit::Code(0));
-                self.named(pass, &resource, |supervisor, cx| supervisor.on_fence_exited(cx, node, exit, output));
+                let counts_for_all = self.common.shared_fence.end_run(now, &resource, &node, exit == Exit::Code(0));
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_fence_exited(cx, node, exit, output));
                 if counts_for_all {
-                    self.each(pass, |supervisor, cx| supervisor.mind_fence(cx));
+                    self.for_each_resource(step, |supervisor, cx| supervisor.check_fencing(cx));
                 }
             }
-            Input::WorkerStarted(id, pid) => self.on_worker_started(pass, id, pid),
-            Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, pass.out),
-            Input::LinkSaid(id, message) => self.on_answer(pass, id, &message),
+            Input::WorkerStarted(id, pid) => self.on_worker_started(step, id, pid),
+            Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, step.out),
+            Input::LinkReply(id, message) => self.on_link_reply(step, id, &message),
             Input::LinkLost(id, loss) => self.common.links.on_lost(now, id, loss),
-            Input::Way(by, report) => self.on_way(pass, by, report),
-            Input::Checked(all) => all.into_iter().for_each(|checked| self.on_checked(pass, checked)),
-            Input::WorkerExited(id, exit) => self.on_worker_exited(pass, id, exit),
-            Input::Resolved(name, found) => self.on_resolved(pass, name, found),
-            Input::NamesRecorded(result) => self.on_names_recorded(&result),
-            Input::Stranger(address) => self.on_stranger(pass, address),
-            Input::Refused(address, why) => pass.refused(&address, why),
+            Input::PathReport(by, report) => self.on_path_report(step, by, report),
+            Input::StatusFinished(all) => all.into_iter().for_each(|checked| self.on_checked(step, checked)),
+            Input::WorkerExited(id, exit) => self.on_worker_exited(step, id, exit),
+            Input::Resolved(name, found) => self.on_resolved(step, name, found),
+            Input::DnsCacheSaved(result) => self.on_dns_cache_saved(&result),
+            Input::UnknownClient(address) => self.on_unknown_client(step, address),
+            Input::Refused(address, why) => step.log_refusal(&address, why),
             Input::Hangup => {
-                pass.commanded(None, "reload", &"the signal HUP");
-                self.on_reload_asked(pass, None);
+                step.log_command(None, "reload", &"the signal HUP");
+                self.on_reload_requested(step, None);
             }
-            Input::Reload(config) => self.on_config(pass, *config),
+            Input::Reload(config) => self.on_config(step, *config),
             Input::ReloadFailed { why, report, is_faulty } => {
                 let reply = if is_faulty { ReloadReply::Faulty(report) } else { ReloadReply::Refused(report) };
-                self.on_reload_failed(pass, why, Some(reply));
+                self.on_reload_failed(step, why, Some(reply));
             }
-            Input::Stop => self.on_stop(pass),
+            Input::Stop => self.on_stop(step),
         }
     }
 
-    fn on_room(&mut self, pass: &mut Pass<'_>, room: Result<(), String>) {
-        self.each(pass, |supervisor, _| supervisor.set_room(&room));
-        let event = match &room {
+    fn on_state_dir_writable(&mut self, step: &mut DaemonStep<'_>, writable: Result<(), String>) {
+        self.for_each_resource(step, |supervisor, _| supervisor.set_state_dir_writable(&writable));
+        let event = match &writable {
             Err(why) => Some(Event::NotRecorded { why: why.clone() }),
-            Ok(()) => self.room.is_err().then_some(Event::VotesAgain),
+            Ok(()) => self.state_dir_writable.is_err().then_some(Event::VotesAgain),
         };
-        pass.out.extend(event.map(|event| Action::Event(None, event)));
-        self.room = room;
+        step.out.extend(event.map(|event| Action::Event(None, event)));
+        self.state_dir_writable = writable;
     }
 
     /// Records the state of the hardware watchdog and logs a change.
-    fn on_hardware_watchdog(&mut self, pass: &mut Pass<'_>, armed: Option<Result<Duration, String>>) {
+    fn on_hardware_watchdog(&mut self, step: &mut DaemonStep<'_>, armed: Option<Result<Duration, String>>) {
         if self.hardware_watchdog != armed {
             let event = armed.clone().map(|armed| match armed {
                 Ok(after) => Event::HardwareWatchdogArmed { after },
                 Err(why) => Event::HardwareWatchdogMissing { why },
             });
-            pass.out.extend(event.map(|event| Action::Event(None, event)));
+            step.out.extend(event.map(|event| Action::Event(None, event)));
             self.hardware_watchdog = armed;
         }
     }
 
-    fn on_worker_started(&mut self, pass: &mut Pass<'_>, id: WorkerId, pid: u32) {
-        let now = pass.now;
-        if let Some((supervisor, mut cx)) = self.of_worker(pass, id) {
+    fn on_worker_started(&mut self, step: &mut DaemonStep<'_>, id: WorkerId, pid: u32) {
+        let now = step.now;
+        if let Some((supervisor, mut cx)) = self.worker_context(step, id) {
             supervisor.on_worker_started(now);
             cx.event(supervisor.settings(), Event::WorkerStarted { pid });
             self.pids.insert(id, pid);
         }
     }
 
-    fn on_worker_exited(&mut self, pass: &mut Pass<'_>, id: WorkerId, exit: WorkerExit) {
+    fn on_worker_exited(&mut self, step: &mut DaemonStep<'_>, id: WorkerId, exit: WorkerExit) {
         self.pids.remove(&id);
         self.common.links.close_all(id);
-        self.of(pass, id, |supervisor, cx| supervisor.on_worker_exit(cx, id, exit));
+        self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_exit(cx, id, exit));
     }
 
-    fn on_way(&mut self, pass: &mut Pass<'_>, by: LinkId, report: ways::Report) {
+    fn on_path_report(&mut self, step: &mut DaemonStep<'_>, by: LinkId, report: ways::PathReport) {
         let works = report.lost.is_none();
         if self.common.paths.insert(report.address.clone(), works) != Some(works) {
-            self.each(pass, |supervisor, cx| supervisor.on_path_changed(cx));
+            self.for_each_resource(step, |supervisor, cx| supervisor.on_path_changed(cx));
         }
         let all = self.resources.iter().map(Supervisor::settings);
-        let is_there = |by| self.common.links.has(by);
-        let told = self.ways.on_report(pass.now, (by, report), all, is_there);
-        pass.out.extend(told.map(|event| Action::Event(None, event)));
+        let link_exists = |by| self.common.links.has(by);
+        let logged = self.path_health.on_report(step.now, (by, report), all, link_exists);
+        step.out.extend(logged.map(|event| Action::Event(None, event)));
     }
 
     /// Logs a wake-up that is late by more than half of the shortest heartbeat, because a late vote is as bad as a
     /// missing one.
-    fn note_lateness(&self, now: Instant, out: &mut Vec<Action>) {
+    fn log_late_wakeup(&self, now: Instant, out: &mut Vec<Action>) {
         let late = self.next_deadline().map_or(Duration::ZERO, |deadline| now.since(deadline));
         if late.is_zero() {
             return;
@@ -312,86 +316,90 @@ impl Daemon {
     }
 
     /// Gives the free start slots to queued resources, and notifies those that must keep waiting.
-    fn give_turns(&mut self, pass: &mut Pass<'_>) {
+    fn assign_start_slots(&mut self, step: &mut DaemonStep<'_>) {
         let limit = self.config.max_hooks;
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         // None of these resources can be gone, because a resource that is being removed is never queued.
         while let Some(next) = self.resources.touch_next(limit) {
-            next.on_turn(&mut cx);
+            next.on_slot_granted(&mut cx);
             self.resources.settle();
         }
-        while let Some(at) = self.resources.take_untold() {
-            let why = self.resources.turns().told(limit);
-            self.resources.touch(at).into_iter().for_each(|waits| waits.on_no_turn(&mut cx, why.clone()));
+        while let Some(at) = self.resources.take_unnotified() {
+            let why = self.resources.start_queue().describe_wait(limit);
+            self.resources.touch(at).into_iter().for_each(|waits| waits.on_slot_queued(&mut cx, why.clone()));
             self.resources.settle();
         }
     }
 
     /// Processes everything that follows from an input and from the current time. Messages to peers are sent last, in
     /// batches.
-    fn settle(&mut self, pass: &mut Pass<'_>) {
-        let now = pass.now;
-        for _ in 0..MAX_STEPS {
-            for ((id, session), event) in core::mem::take(&mut self.common.links.news) {
-                self.of(pass, id, |supervisor, cx| supervisor.on_session(cx, session, event));
+    fn settle(&mut self, step: &mut DaemonStep<'_>) {
+        let now = step.now;
+        for _ in 0..MAX_SETTLE_ROUNDS {
+            for ((id, session), event) in core::mem::take(&mut self.common.links.events) {
+                self.with_worker(step, id, |supervisor, cx| supervisor.on_session(cx, session, event));
             }
-            let mut cx = Context { now, common: &mut self.common, out: pass.out };
+            let mut cx = Context { now, common: &mut self.common, out: step.out };
             self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));
-            while let Some((due, all)) = self.common.routines.take_due(now) {
-                all.into_iter().for_each(|id| self.calmly(pass, id, |supervisor, cx| supervisor.repeat(cx, id, due)));
+            while let Some((due, all)) = self.common.steady_timers.take_due(now) {
+                all.into_iter().for_each(|id| {
+                    self.with_steady(step, id, |supervisor, cx| supervisor.steady_heartbeat(cx, id, due))
+                });
             }
             for (id, why) in core::mem::take(&mut self.common.refusals) {
-                self.of(pass, id, |supervisor, cx| supervisor.on_hand_over_refused(cx, refusal(now, supervisor, why)));
+                self.with_worker(step, id, |supervisor, cx| {
+                    supervisor.on_hand_over_refused(cx, explain_refusal(now, supervisor, why))
+                });
             }
-            self.forget_gone(pass);
-            self.leave_some(pass);
-            self.forget_gone(pass);
-            self.give_turns(pass);
+            self.drop_gone(step);
+            self.stop_next_primaries(step);
+            self.drop_gone(step);
+            self.assign_start_slots(step);
             if self.resources.next_deadline().is_none_or(|at| at > now) {
-                self.common.links.flush(now, pass.out);
-                if self.common.links.news.is_empty() {
+                self.common.links.flush(now, step.out);
+                if self.common.links.events.is_empty() {
                     break;
                 }
             }
         }
-        self.common.links.flush(now, pass.out);
-        self.answer_waiting(pass);
-        self.connections.pack(self.common.stopping, pass.out);
+        self.common.links.flush(now, step.out);
+        self.answer_pending_pauses(step);
+        self.connections.pack(self.common.stopping, step.out);
     }
 
     /// Handles a peer's reply on an outbound link.
-    fn on_answer(&mut self, pass: &mut Pass<'_>, link: LinkId, message: &List) {
+    fn on_link_reply(&mut self, step: &mut DaemonStep<'_>, link: LinkId, message: &List) {
         if let Some(node) = self.common.links.node(link) {
-            self.common.rivals.note_heard(pass.now, node, Some(bundle::is_of_one_that_ends(message)));
+            self.common.shared_fence.note_heard(step.now, node, Some(bundle::has_shutdown_flag(message)));
         }
-        for (id, began, echo) in self.common.links.on_said(pass.now, link, message, pass.out) {
-            self.calmly(pass, id, |supervisor, cx| {
-                if echo != Echo::Other {
-                    supervisor.on_vote(cx, id, began);
+        for (id, began, outcome) in self.common.links.on_reply(step.now, link, message, step.out) {
+            self.with_steady(step, id, |supervisor, cx| {
+                if outcome != RepeatOutcome::Changed {
+                    supervisor.on_steady_vote(cx, id, began);
                 }
-                if echo != Echo::Same {
-                    supervisor.on_news(cx, echo == Echo::Other);
+                if outcome != RepeatOutcome::Unchanged {
+                    supervisor.on_peer_changed(cx, outcome == RepeatOutcome::Changed);
                 }
-                echo != Echo::Same
+                outcome != RepeatOutcome::Unchanged
             });
         }
     }
 
-    fn on_checked(&mut self, pass: &mut Pass<'_>, checked: Checked) {
-        if let Some(id) = self.common.routines.checks.end(pass.now, checked.id) {
-            self.calmly(pass, id, |supervisor, cx| supervisor.on_checked(cx, checked));
+    fn on_checked(&mut self, step: &mut DaemonStep<'_>, checked: StatusResult) {
+        if let Some(id) = self.common.steady_timers.status_backlog.finish(step.now, checked.id) {
+            self.with_steady(step, id, |supervisor, cx| supervisor.on_status_result(cx, checked));
         }
     }
 
     /// Runs one operation on the steady path. The resource is re-evaluated only if the operation returns true.
-    fn calmly(
+    fn with_steady(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         id: WorkerId,
-        step: impl FnOnce(&mut Supervisor, &mut Context<'_>) -> bool,
+        operation: impl FnOnce(&mut Supervisor, &mut Context<'_>) -> bool,
     ) {
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        if self.resources.prolong_of(id).is_some_and(|supervisor| step(supervisor, &mut cx)) {
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
+        if self.resources.worker_untracked(id).is_some_and(|supervisor| operation(supervisor, &mut cx)) {
             self.resources.touch_worker(id);
         }
     }
@@ -403,12 +411,12 @@ impl Daemon {
 
     /// Returns the latest time at which [`handle`](Self::handle) must be called with [`Input::Timer`].
     pub fn next_deadline(&self) -> Option<Instant> {
-        let waiting = self.waiting.iter().map(|waits| waits.until);
+        let waiting = self.pending_pauses.iter().map(|waits| waits.until);
         let others = [
             self.common.links.next_deadline(),
-            self.common.routines.next_deadline(),
-            self.floods.next_deadline(),
-            self.leaves_at(),
+            self.common.steady_timers.next_deadline(),
+            self.rate_limit.next_deadline(),
+            self.shutdown_deadline(),
         ]
         .into_iter()
         .flatten();
@@ -430,33 +438,52 @@ impl Daemon {
         self.find(name).map(|(_, supervisor)| supervisor)
     }
 
-    fn of_worker<'a>(&'a mut self, pass: &'a mut Pass<'_>, id: WorkerId) -> Option<(&'a mut Supervisor, Context<'a>)> {
+    fn worker_context<'a>(
+        &'a mut self,
+        step: &'a mut DaemonStep<'_>,
+        id: WorkerId,
+    ) -> Option<(&'a mut Supervisor, Context<'a>)> {
         let supervisor = self.resources.touch_worker(id)?;
-        Some((supervisor, Context { now: pass.now, common: &mut self.common, out: pass.out }))
+        Some((supervisor, Context { now: step.now, common: &mut self.common, out: step.out }))
     }
 
     /// Calls `act` on the resource of a worker, if that is still its current worker.
-    fn of(&mut self, pass: &mut Pass<'_>, id: WorkerId, act: impl FnOnce(&mut Supervisor, &mut Context<'_>)) {
-        if let Some((supervisor, mut cx)) = self.of_worker(pass, id) {
+    fn with_worker(
+        &mut self,
+        step: &mut DaemonStep<'_>,
+        id: WorkerId,
+        act: impl FnOnce(&mut Supervisor, &mut Context<'_>),
+    ) {
+        if let Some((supervisor, mut cx)) = self.worker_context(step, id) {
             act(supervisor, &mut cx);
         }
     }
 
-    fn each(&mut self, pass: &mut Pass<'_>, mut act: impl FnMut(&mut Supervisor, &mut Context<'_>)) {
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+    fn for_each_resource(&mut self, step: &mut DaemonStep<'_>, mut act: impl FnMut(&mut Supervisor, &mut Context<'_>)) {
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         self.resources.touch_all().for_each(|supervisor| act(supervisor, &mut cx));
     }
 
-    fn on(&mut self, pass: &mut Pass<'_>, at: usize, act: impl FnOnce(&mut Supervisor, &mut Context<'_>)) {
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+    fn with_resource(
+        &mut self,
+        step: &mut DaemonStep<'_>,
+        at: usize,
+        act: impl FnOnce(&mut Supervisor, &mut Context<'_>),
+    ) {
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         if let Some(supervisor) = self.resources.touch(at) {
             act(supervisor, &mut cx);
         }
     }
 
-    fn named(&mut self, pass: &mut Pass<'_>, name: &str, act: impl FnOnce(&mut Supervisor, &mut Context<'_>)) {
+    fn with_named(
+        &mut self,
+        step: &mut DaemonStep<'_>,
+        name: &str,
+        act: impl FnOnce(&mut Supervisor, &mut Context<'_>),
+    ) {
         if let Some((at, _)) = self.find(name) {
-            self.on(pass, at, act);
+            self.with_resource(step, at, act);
         }
     }
 
@@ -465,14 +492,14 @@ impl Daemon {
     }
 
     /// Returns why a queued resource has not started; `None` if it is not queued.
-    pub(crate) fn why_no_turn(&self, supervisor: &Supervisor) -> Option<String> {
-        supervisor.waits_for_turn().then(|| self.resources.turns().told(self.config.max_hooks))
+    pub(crate) fn queue_reason(&self, supervisor: &Supervisor) -> Option<String> {
+        supervisor.waits_for_slot().then(|| self.resources.start_queue().describe_wait(self.config.max_hooks))
     }
 }
 
 /// Maximum number of rounds in one step, each triggered by the previous one. A takeover needs about six. Any remaining
 /// work is due immediately.
-const MAX_STEPS: usize = 32;
+const MAX_SETTLE_ROUNDS: usize = 32;
 
 /// Maximum number of names listed in a message; more would not help the reader.
 const MAX_NAMES: usize = 10;

@@ -17,10 +17,10 @@ use alloc::string::{String, ToString as _};
 
 use crate::failures::Failure;
 use crate::fitness::NoTakeover;
-use crate::hooks::{Exit, Outcome};
+use crate::hooks::{Exit, HookOutcome};
 use crate::reason::Reason;
 use crate::types::{Role, State};
-use crate::wire::peer::Heard;
+use crate::wire::peer::HeartbeatReply;
 
 /// The exit codes of a shell for a program that cannot be run or is not found.
 const NOT_RUNNABLE: [i32; 2] = [126, 127];
@@ -102,15 +102,16 @@ impl Eligibility {
 
 /// Whether a failed call shows that the script cannot do its work at all.
 pub(crate) fn shows_broken_script(failure: &Failure) -> bool {
-    let is_not_runnable = matches!(failure.outcome, Outcome::Ended(Exit::Code(code)) if NOT_RUNNABLE.contains(&code));
-    failure.outcome.shows_broken_script(failure.hook) || (failure.is_of_status() && is_not_runnable)
+    let is_not_runnable =
+        matches!(failure.outcome, HookOutcome::Ended(Exit::Code(code)) if NOT_RUNNABLE.contains(&code));
+    failure.outcome.shows_broken_script(failure.hook) || (failure.is_status_unknown() && is_not_runnable)
 }
 
 /// Whether another node reports that it passes the test and would take over a resource that is given up.
-pub(crate) fn is_eligible_peer(heard: &Heard) -> bool {
+pub(crate) fn is_eligible_peer(heard: &HeartbeatReply) -> bool {
     // A standby reports `Unknown` before its first `status`, and after a `stop` that succeeded but is not confirmed.
-    let is_idle = heard.state == State::Stopped || (heard.state == State::Unknown && heard.unfit.script.is_some());
-    heard.role == Role::Secondary && is_idle && heard.unfit.would_follow()
+    let is_idle = heard.state == State::Stopped || (heard.state == State::Unknown && heard.readiness.script.is_some());
+    heard.role == Role::Secondary && is_idle && heard.readiness.would_follow()
 }
 
 #[cfg(test)]

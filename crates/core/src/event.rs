@@ -13,10 +13,10 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
-use crate::failures::in_words;
-use crate::hooks::{Exit, Hook, Outcome};
+use crate::failures::describe_outcome;
+use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::pause::Pause;
-use crate::time::{Duration, Told, as_ms, as_ms_or_none};
+use crate::time::{Duration, HumanDuration, as_ms, as_ms_or_none};
 use crate::types::{Role, State};
 
 mod classes;
@@ -25,9 +25,9 @@ mod reasons;
 mod weight;
 mod words;
 
-pub use classes::{Flood, Level};
+pub use classes::{FloodKind, Level};
 use reasons::in_minutes;
-pub use reasons::{GiveUp, RoleReason, StaysSecondary, VoteEnd, WorkerFault, WorkerNext};
+pub use reasons::{GiveUpReason, RoleReason, StaysSecondary, VoteFreedReason, WorkerFault, WorkerRecovery};
 
 /// An event that concerns one resource or the daemon as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, IntoStaticStr, VariantNames)]
@@ -183,7 +183,7 @@ pub enum Event {
         remote: String,
     },
     /// As far as this node knows, the resource is not running anywhere and no node will start it automatically.
-    #[error("nobody has run it for {}, as far as this node knows: {why}. Next: hastmonctl explain", Told(*.span))]
+    #[error("nobody has run it for {}, as far as this node knows: {why}. Next: hastmonctl explain", HumanDuration(*.span))]
     RunsNowhere {
         /// How long the resource has not been running.
         #[serde(rename = "span_ms", with = "as_ms")]
@@ -193,14 +193,14 @@ pub enum Event {
     },
     /// The primary gives up its role.
     #[error("giving up the role primary: {0}")]
-    GivingUp(GiveUp),
+    GivingUp(GiveUpReason),
     /// A hook has finished. A `status` call with the same result as the previous one is not reported.
-    #[error("{hook}: {} (after {})", in_words(*.hook, .outcome, .parts), Told(*.took))]
+    #[error("{hook}: {} (after {})", describe_outcome(*.hook, .outcome, .parts), HumanDuration(*.took))]
     HookEnded {
         /// The hook that ran.
         hook: Hook,
         /// The result of the hook.
-        outcome: Outcome,
+        outcome: HookOutcome,
         /// How long the hook ran.
         #[serde(rename = "took_ms", with = "as_ms")]
         took: Duration,
@@ -245,7 +245,7 @@ pub enum Event {
         why: String,
     },
     /// The primary has not reached a node for a long time. The resource keeps running without that node.
-    #[error("{node} has not been reached for {}{}", Told(*.span), words::what_is_left(*.is_last))]
+    #[error("{node} has not been reached for {}{}", HumanDuration(*.span), words::quorum_warning(*.is_last))]
     NodeMissed {
         /// The unreachable node.
         node: String,
@@ -262,7 +262,7 @@ pub enum Event {
         count: u32,
     },
     /// A complaint was received from a witness.
-    #[error("complaint {count} from {from}{}", words::of_complaints(*.threshold, *.is_advisory, *.stays))]
+    #[error("complaint {count} from {from}{}", words::complaint_effect(*.threshold, *.is_advisory, *.stays))]
     ComplaintHeard {
         /// The witness that complained.
         from: String,
@@ -304,7 +304,7 @@ pub enum Event {
         of: usize,
     },
     /// The lease has expired because no quorum renewed it in time.
-    #[error("the lease is lost: no majority has renewed it; it ended {} ago", Told(*.late))]
+    #[error("the lease is lost: no majority has renewed it; it ended {} ago", HumanDuration(*.late))]
     LeaseLost {
         /// The epoch of the lease; `None` if the lease belonged to an earlier worker.
         epoch: Option<u64>,
@@ -356,10 +356,10 @@ pub enum Event {
         /// The epoch of the vote.
         epoch: u64,
         /// Why the vote is free.
-        why: VoteEnd,
+        why: VoteFreedReason,
     },
     /// This node campaigned and did not get a quorum.
-    #[error("{}; asking again in {}", words::no_majority(.why), Told(*.again_in))]
+    #[error("{}; asking again in {}", words::no_majority(.why), HumanDuration(*.again_in))]
     VotesRefused {
         /// The voters that refused, with their reasons.
         why: String,
@@ -387,7 +387,7 @@ pub enum Event {
         role: Role,
     },
     /// The inbound connection from a peer has closed.
-    #[error("{node} has gone{}", words::said(.why.as_ref()))]
+    #[error("{node} has gone{}", words::detail_suffix(.why.as_ref()))]
     PeerGone {
         /// The peer's name.
         node: String,
@@ -451,7 +451,7 @@ pub enum Event {
         why: String,
     },
     /// The vote record is lost, so the earlier votes of this node are unknown.
-    #[error("{why}; whatever it says was promised: this node gives no vote for {}", Told(*.wait))]
+    #[error("{why}; whatever it says was promised: this node gives no vote for {}", HumanDuration(*.wait))]
     RecordLost {
         /// Why the record counts as lost.
         why: String,
@@ -477,7 +477,7 @@ pub enum Event {
     /// Two-node cluster: the fence script took longer than the other node waits before it runs its own fence script.
     #[error(
         "the fence script took {}, and fence_delay is {}: with the network cut between them, both hosts could turn each other off; set a longer \
-         fence_delay in the file of both", Told(*.took), Told(*.delay)
+         fence_delay in the file of both", HumanDuration(*.took), HumanDuration(*.delay)
     )]
     FenceSlow {
         /// How long the script took.
@@ -496,7 +496,7 @@ pub enum Event {
         why: String,
     },
     /// The fence script failed to fence the node.
-    #[error("the fence script did not turn {node} off: {}{}", words::how(.exit), words::said(.output.last()))]
+    #[error("the fence script did not turn {node} off: {}{}", words::describe_exit(.exit), words::detail_suffix(.output.last()))]
     FenceFailed {
         /// The node that was to be fenced.
         node: String,
@@ -579,7 +579,7 @@ pub enum Event {
         was_known: bool,
     },
     /// A host name that could not be resolved now resolves.
-    #[error("{name} is now known as {}", words::listed(.addresses))]
+    #[error("{name} is now known as {}", words::join_addresses(.addresses))]
     NameKnown {
         /// The host name.
         name: String,
@@ -587,7 +587,7 @@ pub enum Event {
         addresses: Vec<IpAddr>,
     },
     /// This process woke up so late that its information is out of date.
-    #[error("woke up {} late: this machine was frozen or overloaded", Told(*.by))]
+    #[error("woke up {} late: this machine was frozen or overloaded", HumanDuration(*.by))]
     WokeLate {
         /// The delay.
         #[serde(rename = "by_ms", with = "as_ms")]
@@ -668,7 +668,7 @@ pub enum Event {
         /// How the worker exited.
         how: String,
         /// The daemon's reaction.
-        then: WorkerNext,
+        then: WorkerRecovery,
     },
     /// A worker process could not be started.
     #[error("cannot start a worker process, trying again: {why}")]
@@ -702,7 +702,7 @@ pub enum Event {
         why: String,
     },
     /// The configuration of the resource changed.
-    #[error("configuration changed{}", words::what_follows(*.restart, *.after_pause))]
+    #[error("configuration changed{}", words::reload_effect(*.restart, *.after_pause))]
     Reconfigured {
         /// The script has changed, so the resource is stopped with the old script and started with the new one.
         restart: bool,
@@ -726,12 +726,12 @@ pub enum Event {
     #[error("the history is written again")]
     HistoryBack,
     /// The `notify` script failed.
-    #[error("notify {path}: {outcome}{}", words::said(.output.last()))]
+    #[error("notify {path}: {outcome}{}", words::detail_suffix(.output.last()))]
     NotifyFailed {
         /// The path of the script.
         path: String,
         /// How the script ended.
-        outcome: Outcome,
+        outcome: HookOutcome,
         /// The script's standard error output.
         output: Vec<String>,
     },

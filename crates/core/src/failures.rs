@@ -12,22 +12,22 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Part, Program};
-use crate::hooks::{Exit, Finished, Hook, Outcome, SignalName};
+use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
 use crate::wire::sentences::PART_RUNS;
 
 /// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
-const LINES: usize = 5;
+const MAX_OUTPUT_LINES: usize = 5;
 
 /// Prefix of the output lines about an `exec` part (a script among the parts).
-const EXEC: &str = "exec ";
+const EXEC_PREFIX: &str = "exec ";
 
 /// Prefix with which `status` reports on a standby that this node must not take over automatically, for example because
 /// its copy of the data is too old.
-const NOT_READY: &str = "not ready: ";
+const NOT_READY_PREFIX: &str = "not ready: ";
 
 /// The reason why this node is not ready to take over, if the output of `status` gives one.
 pub(crate) fn why_not_ready(output: &[String]) -> Option<&str> {
-    output.iter().rev().find_map(|line| line.strip_prefix(NOT_READY))
+    output.iter().rev().find_map(|line| line.strip_prefix(NOT_READY_PREFIX))
 }
 
 /// A hook run that failed.
@@ -37,7 +37,7 @@ pub struct Failure {
     pub hook: Hook,
     /// How the hook ended. This is a success for a `start` that exited with 0 but after which `status` did not report
     /// the resource as running.
-    pub outcome: Outcome,
+    pub outcome: HookOutcome,
     /// The last lines of the hook's output.
     pub output: Vec<String>,
     /// The output lines in which parts of the resource report a fault. Each line begins with the name of its part.
@@ -45,81 +45,82 @@ pub struct Failure {
     pub parts: Vec<String>,
     /// This is a `status` run which found that the resource has exited although nobody stopped it.
     #[serde(default)]
-    pub is_end: bool,
+    #[serde(rename = "is_end")]
+    pub is_unexpected_exit: bool,
 }
 
 impl Failure {
     /// The description of the failure, followed by the last output line unless the description already has the messages
     /// of parts.
     pub fn with_last_line(&self) -> String {
-        self.unsaid().last().map_or_else(|| self.to_string(), |line| format!("{self}: {line}"))
+        self.extra_output().last().map_or_else(|| self.to_string(), |line| format!("{self}: {line}"))
     }
 
     /// The output lines to show in addition to the description. Empty if the description already has the messages of
     /// parts.
-    pub fn unsaid(&self) -> impl DoubleEndedIterator<Item = &String> {
+    pub fn extra_output(&self) -> impl DoubleEndedIterator<Item = &String> {
         self.output.iter().filter(|_| self.parts.is_empty())
     }
 
     /// Problems that parts report although `status` succeeded.
-    pub(crate) fn troubles(&self) -> &[String] {
+    pub(crate) fn warnings(&self) -> &[String] {
         if self.hook == Hook::Status && self.outcome.is_success() { &self.parts } else { &[] }
     }
 
     /// Whether this is a `status` run that failed to report whether the resource runs.
-    pub fn is_of_status(&self) -> bool {
-        self.hook == Hook::Status && !self.is_end && !self.outcome.is_success()
+    pub fn is_status_unknown(&self) -> bool {
+        self.hook == Hook::Status && !self.is_unexpected_exit && !self.outcome.is_success()
     }
 }
 
 /// Examples: "start: exit code 1", "status: unit nginx: does not run".
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_end && self.parts.is_empty() {
+        if self.is_unexpected_exit && self.parts.is_empty() {
             return write!(f, "{}: it has ended by itself", self.hook);
         }
-        write!(f, "{}: {}", self.hook, in_words(self.hook, &self.outcome, &self.parts))?;
-        let is_doubted = self.hook == Hook::Start && self.outcome.is_success() && self.parts.is_empty();
-        if is_doubted { f.write_str(", but status does not say that it runs") } else { Ok(()) }
+        write!(f, "{}: {}", self.hook, describe_outcome(self.hook, &self.outcome, &self.parts))?;
+        let is_unconfirmed = self.hook == Hook::Start && self.outcome.is_success() && self.parts.is_empty();
+        if is_unconfirmed { f.write_str(", but status does not say that it runs") } else { Ok(()) }
     }
 }
 
 /// Extracts the fault messages of the resource's parts from `output`, the complete output of one hook run.
-pub(crate) fn said_by_parts(exec: &Program, output: &[String]) -> Vec<String> {
-    let names = names_of_parts(exec);
-    let (mut said, mut last) = (Vec::new(), None);
+pub(crate) fn part_faults(exec: &Program, output: &[String]) -> Vec<String> {
+    let names = part_names(exec);
+    let (mut faults, mut last) = (Vec::new(), None);
     for line in output {
-        match is_fault_of(&names, line) {
+        match is_part_fault(&names, line) {
             // A script part prints its own output before the line that reports its failure, so append its last line.
-            true if line.starts_with(EXEC) => {
-                said.push(last.take().map_or_else(|| line.clone(), |last: &String| format!("{line}: {last}")));
+            true if line.starts_with(EXEC_PREFIX) => {
+                faults.push(last.take().map_or_else(|| line.clone(), |last: &String| format!("{line}: {last}")));
             }
-            true => said.push(line.clone()),
+            true => faults.push(line.clone()),
             false if !names.iter().any(|name| line.starts_with(name.as_str())) => last = Some(line),
             false => {}
         }
     }
-    said
+    faults
 }
 
 /// The names of the resource's parts. Each part begins its output lines with its name.
-pub fn names_of_parts(exec: &Program) -> Vec<String> {
+pub fn part_names(exec: &Program) -> Vec<String> {
     let Program::Parts(parts) = exec else { return Vec::new() };
     parts.iter().map(Part::to_string).collect()
 }
 
 /// Whether `line` is a fault message from one of the parts in `names`.
-pub fn is_fault_of(names: &[String], line: &str) -> bool {
-    let said = names.iter().find_map(|name| line.strip_prefix(name.as_str())?.strip_prefix(": "));
-    said.is_some_and(|said| said != PART_RUNS)
+pub fn is_part_fault(names: &[String], line: &str) -> bool {
+    let message = names.iter().find_map(|name| line.strip_prefix(name.as_str())?.strip_prefix(": "));
+    message.is_some_and(|message| message != PART_RUNS)
 }
 
 /// Describes the outcome of a hook run, and explains an exit code of `status` other than 0 or 1. If there are fault
 /// messages in `parts`, they replace the exit code, which is only an internal signal from the parts to hastmon.
-pub(crate) fn in_words(hook: Hook, outcome: &Outcome, parts: &[String]) -> String {
+pub(crate) fn describe_outcome(hook: Hook, outcome: &HookOutcome, parts: &[String]) -> String {
     match (hook, outcome) {
-        (_, Outcome::Ended(Exit::Code(_))) if !parts.is_empty() => parts.join("; "),
-        (Hook::Status, Outcome::Ended(Exit::Code(code))) => match meaning(*code) {
+        (_, HookOutcome::Ended(Exit::Code(_))) if !parts.is_empty() => parts.join("; "),
+        (Hook::Status, HookOutcome::Ended(Exit::Code(code))) => match explain_status_code(*code) {
             Some(meaning) => format!("{outcome}, {meaning}"),
             None => outcome.to_string(),
         },
@@ -129,7 +130,7 @@ pub(crate) fn in_words(hook: Hook, outcome: &Outcome, parts: &[String]) -> Strin
 
 /// Explains how hastmon interprets an exit code of `status` other than 0 or 1, and how to fix a script that means
 /// something else by it.
-pub fn meaning(code: i32) -> Option<String> {
+pub fn explain_status_code(code: i32) -> Option<String> {
     let of_shell = match code {
         126 => Some("a program in the script cannot be run".to_string()),
         127 => Some("a program in the script was not found".to_string()),
@@ -159,78 +160,85 @@ pub(crate) struct Failures {
     stop: Option<Failure>,
     status: Option<Failure>,
     /// The `status` run that found the most recent unexpected exit of the resource.
-    end: Option<Failure>,
+    last_exit: Option<Failure>,
     /// The last `status` reported the resource as running, and it has not been stopped since.
     runs: bool,
     /// `status` has run since the last `start` and did not report the resource as running.
-    is_start_doubted: bool,
+    is_start_unconfirmed: bool,
 }
 
 impl Failures {
     /// Records a finished hook run of `exec`, with its output.
-    pub(crate) fn note(&mut self, Finished { hook, outcome, .. }: &Finished, exec: &Program, output: &[String]) {
-        let skip = output.len().saturating_sub(LINES);
+    pub(crate) fn record(
+        &mut self,
+        FinishedHook { hook, outcome, .. }: &FinishedHook,
+        exec: &Program,
+        output: &[String],
+    ) {
+        let skip = output.len().saturating_sub(MAX_OUTPUT_LINES);
         let call = || Failure {
             hook: *hook,
             outcome: outcome.clone(),
             output: output.iter().skip(skip).cloned().collect(),
-            parts: said_by_parts(exec, output),
-            is_end: false,
+            parts: part_faults(exec, output),
+            is_unexpected_exit: false,
         };
-        if hook.ends() {
+        if hook.is_stop() {
             self.runs = false;
         }
         match hook {
             // The hook was interrupted on purpose, which is not a failure.
-            Hook::Start | Hook::Stop | Hook::Kill | Hook::Status if *outcome == Outcome::CutShort => {}
-            Hook::Start => (self.start, self.is_start_doubted) = (Some(call()), false),
+            Hook::Start | Hook::Stop | Hook::Kill | Hook::Status if *outcome == HookOutcome::Interrupted => {}
+            Hook::Start => (self.start, self.is_start_unconfirmed) = (Some(call()), false),
             Hook::Stop | Hook::Kill => self.stop = (!outcome.is_success()).then(call),
             Hook::Status => {
                 // A running resource can still have a problem that a part reports, such as an address that another host
                 // also has.
-                let is_troubled = outcome.is_success() && !said_by_parts(exec, output).is_empty();
-                self.status = (is_troubled || !outcome.is_expected(Hook::Status)).then(call);
+                let has_warnings = outcome.is_success() && !part_faults(exec, output).is_empty();
+                self.status = (has_warnings || !outcome.is_expected(Hook::Status)).then(call);
                 // Only an exit code counts here: a `status` that times out indicates a problem of the host, not of the
                 // resource.
-                if let Outcome::Ended(Exit::Code(code)) = outcome {
+                if let HookOutcome::Ended(Exit::Code(code)) = outcome {
                     let ran = core::mem::replace(&mut self.runs, *code == 0);
                     if ran && !self.runs {
-                        self.end = Some(Failure { is_end: true, ..call() });
+                        self.last_exit = Some(Failure { is_unexpected_exit: true, ..call() });
                     }
                 }
                 match outcome {
-                    Outcome::Ended(Exit::Code(0)) => self.start = None,
-                    Outcome::Ended(Exit::Code(1)) => {
+                    HookOutcome::Ended(Exit::Code(0)) => self.start = None,
+                    HookOutcome::Ended(Exit::Code(1)) => {
                         self.stop = None;
-                        self.add_last_words(exec, output);
+                        self.add_exit_cause(exec, output);
                     }
                     _ => {}
                 }
-                self.is_start_doubted = self.start.is_some();
+                self.is_start_unconfirmed = self.start.is_some();
             }
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {}
         }
     }
 
     /// Problems that working parts reported in the last `status` run.
-    pub(crate) fn troubles(&self) -> &[String] {
-        self.status.as_ref().map_or(&[], Failure::troubles)
+    pub(crate) fn warnings(&self) -> &[String] {
+        self.status.as_ref().map_or(&[], Failure::warnings)
     }
 
     /// If the resource exits before the first `status` after its `start`, only that `status` shows the cause. Adds the
     /// cause to the `start` failure.
-    fn add_last_words(&mut self, exec: &Program, output: &[String]) {
-        if let Some(start) = self.start.as_mut().filter(|start| start.outcome.is_success() && !self.is_start_doubted) {
-            start.parts = said_by_parts(exec, output);
+    fn add_exit_cause(&mut self, exec: &Program, output: &[String]) {
+        if let Some(start) =
+            self.start.as_mut().filter(|start| start.outcome.is_success() && !self.is_start_unconfirmed)
+        {
+            start.parts = part_faults(exec, output);
         }
     }
 
     /// The failures that are relevant now, beginning with those that keep the resource from starting or stopping. If
-    /// `ends_often` is set, the resource keeps exiting, and its last unexpected exit is included too.
-    pub(crate) fn told(&self, ends_often: bool) -> impl Iterator<Item = &Failure> {
-        let start = self.start.as_ref().filter(|start| !start.outcome.is_success() || self.is_start_doubted);
+    /// `keeps_exiting` is set, the resource keeps exiting, and its last unexpected exit is included too.
+    pub(crate) fn current(&self, keeps_exiting: bool) -> impl Iterator<Item = &Failure> {
+        let start = self.start.as_ref().filter(|start| !start.outcome.is_success() || self.is_start_unconfirmed);
         // While the resource is down, the `status` failure may have the same message, so do not report both.
-        let end = self.end.as_ref().filter(|_| ends_often && self.status.is_none());
+        let end = self.last_exit.as_ref().filter(|_| keeps_exiting && self.status.is_none());
         [start, self.stop.as_ref(), self.status.as_ref(), end].into_iter().flatten()
     }
 }
@@ -241,161 +249,172 @@ mod tests {
     use crate::time::Duration;
 
     fn note(failures: &mut Failures, hook: Hook, code: i32, output: &str) {
-        let finished = Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
-        failures.note(&finished, &Program::default(), &output.lines().map(ToString::to_string).collect::<Vec<_>>());
+        let finished = FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
+        failures.record(&finished, &Program::default(), &output.lines().map(ToString::to_string).collect::<Vec<_>>());
     }
 
-    fn told(failures: &Failures) -> Vec<String> {
-        failures.told(false).map(|failure| format!("{failure} [{}]", failure.output.join("/"))).collect()
+    fn reported(failures: &Failures) -> Vec<String> {
+        failures.current(false).map(|failure| format!("{failure} [{}]", failure.output.join("/"))).collect()
     }
 
     #[test]
-    fn a_start_that_failed_is_told_with_what_it_printed_until_the_resource_runs() {
+    fn failed_start_is_reported_with_its_output_until_the_resource_runs() {
         let mut failures = Failures::default();
         note(&mut failures, Hook::Start, 1, "a\nb\nc\nd\ne\nno such device");
         note(&mut failures, Hook::Status, 1, "");
-        assert_eq!(told(&failures), ["start: exit code 1 [b/c/d/e/no such device]"]);
+        assert_eq!(reported(&failures), ["start: exit code 1 [b/c/d/e/no such device]"]);
         note(&mut failures, Hook::Status, 0, "");
-        assert_eq!(told(&failures), [""; 0]);
+        assert_eq!(reported(&failures), [""; 0]);
         // The resource has stopped running, but `start` has not been called again.
         note(&mut failures, Hook::Status, 1, "");
-        assert_eq!(told(&failures), [""; 0]);
+        assert_eq!(reported(&failures), [""; 0]);
     }
 
     #[test]
-    fn a_start_that_succeeds_is_told_when_status_says_otherwise() {
+    fn successful_start_is_reported_if_status_does_not_confirm_it() {
         let mut failures = Failures::default();
         note(&mut failures, Hook::Start, 0, "begun");
-        assert_eq!(told(&failures), [""; 0]);
+        assert_eq!(reported(&failures), [""; 0]);
         note(&mut failures, Hook::Status, 1, "");
-        assert_eq!(told(&failures), ["start: exit code 0, but status does not say that it runs [begun]"]);
+        assert_eq!(reported(&failures), ["start: exit code 0, but status does not say that it runs [begun]"]);
     }
 
     #[test]
-    fn a_stop_that_failed_is_told_until_one_works_or_nothing_runs() {
+    fn failed_stop_is_reported_until_a_stop_succeeds_or_nothing_runs() {
         for (hook, code) in [(Hook::Stop, 0), (Hook::Status, 1)] {
             let mut failures = Failures::default();
             note(&mut failures, Hook::Stop, 4, "busy");
             note(&mut failures, Hook::Status, 0, "");
-            assert_eq!(told(&failures), ["stop: exit code 4 [busy]"]);
+            assert_eq!(reported(&failures), ["stop: exit code 4 [busy]"]);
             note(&mut failures, hook, code, "");
-            assert_eq!(told(&failures), [""; 0]);
+            assert_eq!(reported(&failures), [""; 0]);
         }
     }
 
     #[test]
-    fn the_trouble_of_a_part_that_works_is_told_and_is_no_doubt_of_the_resource() {
+    fn warning_of_a_working_part_is_reported_but_is_not_a_status_failure() {
         let exec = Program::Parts([Part::Process(Vec::from(["/bin/webd".to_string()]))].into());
-        let finished = Finished { hook: Hook::Status, outcome: Outcome::Ended(Exit::Code(0)), took: Duration::ZERO };
+        let finished =
+            FinishedHook { hook: Hook::Status, outcome: HookOutcome::Ended(Exit::Code(0)), took: Duration::ZERO };
         let mut failures = Failures::default();
-        failures.note(&finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
-        let told = failures.told(false).cloned().collect::<Vec<_>>();
-        assert_eq!(told[0].with_last_line(), "status: process /bin/webd: it is on another host, too");
-        assert!(!told[0].is_of_status());
-        failures.note(&finished, &exec, &["process /bin/webd: runs".to_string()]);
-        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>(), []);
+        failures.record(&finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
+        let report = failures.current(false).cloned().collect::<Vec<_>>();
+        assert_eq!(report[0].with_last_line(), "status: process /bin/webd: it is on another host, too");
+        assert!(!report[0].is_status_unknown());
+        failures.record(&finished, &exec, &["process /bin/webd: runs".to_string()]);
+        assert_eq!(failures.current(false).cloned().collect::<Vec<_>>(), []);
     }
 
     #[test]
-    fn the_last_words_of_a_script_among_the_parts_are_told_with_its_failure() {
+    fn failure_of_a_script_part_includes_its_last_output_line() {
         let exec = Program::Parts([Part::Exec("/db.sh".to_string()), Part::Unit("x".to_string())].into());
         let output = ["unit x: runs", "checking", "NOT PROMOTED: too far behind", "exec /db.sh: start: exit status: 1"];
-        let said = said_by_parts(&exec, &output.map(ToString::to_string));
-        assert_eq!(said, ["exec /db.sh: start: exit status: 1: NOT PROMOTED: too far behind"]);
+        let faults = part_faults(&exec, &output.map(ToString::to_string));
+        assert_eq!(faults, ["exec /db.sh: start: exit status: 1: NOT PROMOTED: too far behind"]);
     }
 
     #[test]
-    fn what_a_resource_said_when_it_ended_by_itself_is_told_where_it_does_not_stay_up() {
+    fn unexpected_exit_is_reported_only_if_the_resource_keeps_exiting() {
         let exec = Program::Parts([Part::Process(Vec::from(["/bin/webd".to_string()]))].into());
-        let words =
+        let message =
             "process /bin/webd: /bin/webd has ended; its last words: Address already in use; all of them: /x.log";
-        let finished = |hook, code| Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
-        let told = |failures: &Failures, ends_often| {
-            failures.told(ends_often).map(Failure::with_last_line).collect::<Vec<_>>()
+        let finished =
+            |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
+        let report = |failures: &Failures, keeps_exiting| {
+            failures.current(keeps_exiting).map(Failure::with_last_line).collect::<Vec<_>>()
         };
         let mut failures = Failures::default();
-        failures.note(&finished(Hook::Start, 0), &exec, &[]);
-        failures.note(&finished(Hook::Status, 0), &exec, &[]);
-        failures.note(&finished(Hook::Status, 1), &exec, &[words.to_string()]);
-        let end = format!("status: {words}");
+        failures.record(&finished(Hook::Start, 0), &exec, &[]);
+        failures.record(&finished(Hook::Status, 0), &exec, &[]);
+        failures.record(&finished(Hook::Status, 1), &exec, &[message.to_string()]);
+        let end = format!("status: {message}");
         // The resource has just been restarted and runs for a moment.
-        failures.note(&finished(Hook::Start, 0), &exec, &[]);
-        failures.note(&finished(Hook::Status, 0), &exec, &[]);
-        assert_eq!((told(&failures, true), told(&failures, false)), (Vec::from([end.clone()]), Vec::new()));
-        assert!(!failures.told(true).cloned().collect::<Vec<_>>()[0].is_of_status(), "it does say whether it runs");
+        failures.record(&finished(Hook::Start, 0), &exec, &[]);
+        failures.record(&finished(Hook::Status, 0), &exec, &[]);
+        assert_eq!((report(&failures, true), report(&failures, false)), (Vec::from([end.clone()]), Vec::new()));
+        assert!(
+            !failures.current(true).cloned().collect::<Vec<_>>()[0].is_status_unknown(),
+            "it does say whether it runs"
+        );
         // A deliberate stop is not an unexpected exit.
-        failures.note(&finished(Hook::Stop, 0), &exec, &[]);
-        failures.note(&finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
-        assert_eq!(told(&failures, true), [end]);
+        failures.record(&finished(Hook::Stop, 0), &exec, &[]);
+        failures.record(&finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
+        assert_eq!(report(&failures, true), [end]);
         // A script may print nothing.
         let mut failures = Failures::default();
         note(&mut failures, Hook::Status, 0, "");
         note(&mut failures, Hook::Status, 1, "");
-        assert_eq!(told(&failures, true), ["status: it has ended by itself"]);
+        assert_eq!(report(&failures, true), ["status: it has ended by itself"]);
     }
 
     #[test]
-    fn what_ends_before_anybody_has_seen_it_run_is_a_start_that_fails_with_its_last_words() {
+    fn exit_before_the_first_status_is_reported_as_a_failed_start() {
         let exec = Program::Parts([Part::Process(Vec::from(["/bin/webd".to_string()]))].into());
-        let finished = |hook, code| Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
-        let words = "process /bin/webd: /bin/webd has ended; its last words: Address already in use";
+        let finished =
+            |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
+        let message = "process /bin/webd: /bin/webd has ended; its last words: Address already in use";
         let mut failures = Failures::default();
-        failures.note(&finished(Hook::Start, 0), &exec, &[]);
-        failures.note(&finished(Hook::Status, 1), &exec, &[words.to_string()]);
-        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
+        failures.record(&finished(Hook::Start, 0), &exec, &[]);
+        failures.record(&finished(Hook::Status, 1), &exec, &[message.to_string()]);
+        assert_eq!(failures.current(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {message}"));
         // Without another `start`, the reported failure does not change.
-        failures.note(&finished(Hook::Status, 1), &exec, &[]);
-        assert_eq!(failures.told(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {words}"));
+        failures.record(&finished(Hook::Status, 1), &exec, &[]);
+        assert_eq!(failures.current(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {message}"));
     }
 
     #[test]
-    fn parts_that_do_not_work_are_named_in_the_place_of_an_exit_code() {
+    fn failing_parts_are_named_instead_of_the_exit_code() {
         let exec = Program::Parts(["nginx", "db"].map(|unit| Part::Unit(unit.to_string())).into());
         let lines = ["a word of a script", "unit nginx: does not run", "unit db: runs"].map(ToString::to_string);
-        let finished = |hook, code| Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO };
+        let finished =
+            |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let mut failures = Failures::default();
-        failures.note(&finished(Hook::Status, 2), &exec, &lines);
-        let [said] = &failures.told(false).cloned().collect::<Vec<_>>()[..] else { panic!("{failures:?}") };
-        assert_eq!((said.to_string(), said.with_last_line()), {
-            let told = "status: unit nginx: does not run".to_string();
-            (told.clone(), told)
+        failures.record(&finished(Hook::Status, 2), &exec, &lines);
+        let [failure] = &failures.current(false).cloned().collect::<Vec<_>>()[..] else { panic!("{failures:?}") };
+        assert_eq!((failure.to_string(), failure.with_last_line()), {
+            let report = "status: unit nginx: does not run".to_string();
+            (report.clone(), report)
         });
         // Output that does not come from a part is reported like the output of a script.
-        failures.note(&finished(Hook::Start, 1), &exec, &lines[..1]);
+        failures.record(&finished(Hook::Start, 1), &exec, &lines[..1]);
         assert_eq!(
-            failures.told(false).cloned().collect::<Vec<_>>()[0].with_last_line(),
+            failures.current(false).cloned().collect::<Vec<_>>()[0].with_last_line(),
             "start: exit code 1: a word of a script"
         );
     }
 
     #[test]
-    fn exit_codes_of_other_programs_are_named_with_what_to_write_instead() {
+    fn exit_codes_of_other_programs_are_explained_with_a_fix() {
         for (code, who) in [(3, "systemctl"), (7, "OCF")] {
             let mut failures = Failures::default();
             note(&mut failures, Hook::Status, code, "");
-            let [said] = &told(&failures)[..] else { panic!("{failures:?}") };
-            assert!(said.starts_with(&format!("status: exit code {code}, which means")), "{said}");
-            assert!(said.contains(who) && said.contains("must exit with 1"), "{said}");
+            let [failure] = &reported(&failures)[..] else { panic!("{failures:?}") };
+            assert!(failure.starts_with(&format!("status: exit code {code}, which means")), "{failure}");
+            assert!(failure.contains(who) && failure.contains("must exit with 1"), "{failure}");
         }
-        assert!(meaning(2).unwrap().contains("cannot tell") && meaning(0).is_none() && meaning(1).is_none());
+        assert!(
+            explain_status_code(2).unwrap().contains("cannot tell")
+                && explain_status_code(0).is_none()
+                && explain_status_code(1).is_none()
+        );
         // Exit codes of other hooks are not explained.
-        assert_eq!(in_words(Hook::Start, &Outcome::Ended(Exit::Code(3)), &[]), "exit code 3");
+        assert_eq!(describe_outcome(Hook::Start, &HookOutcome::Ended(Exit::Code(3)), &[]), "exit code 3");
     }
 
     #[test]
-    fn a_program_that_was_killed_is_said_to_have_been_killed() {
-        let status = |exit| in_words(Hook::Status, &Outcome::Ended(exit), &[]);
+    fn killed_program_is_reported_with_its_signal() {
+        let status = |exit| describe_outcome(Hook::Status, &HookOutcome::Ended(exit), &[]);
         assert_eq!(status(Exit::Signal(9)), "ended by signal 9 (KILL)");
         assert_eq!(status(Exit::Signal(60)), "ended by signal 60");
-        let told = status(Exit::Code(137));
-        assert!(told.contains("a program in the script was ended by signal 9 (KILL)"), "{told}");
+        let report = status(Exit::Code(137));
+        assert!(report.contains("a program in the script was ended by signal 9 (KILL)"), "{report}");
         assert!(status(Exit::Code(127)).contains("was not found"));
     }
 
     #[test]
-    fn the_log_has_what_parts_say_in_the_place_of_their_exit_code() {
+    fn log_shows_the_messages_of_parts_instead_of_their_exit_code() {
         let parts = Vec::from(["process /bin/webd: does not run: webd has ended".to_string()]);
-        let outcome = Outcome::Ended(Exit::Code(2));
+        let outcome = HookOutcome::Ended(Exit::Code(2));
         let event = crate::event::Event::HookEnded {
             hook: Hook::Status,
             outcome,

@@ -8,7 +8,7 @@ use crate::lease::Refusal;
 use crate::reason::{Kind, Reason};
 
 /// The maximum length, in characters, of a reason received from a peer. The text ends up in logs and on terminals.
-pub(crate) const MAX_TOLD: usize = 300;
+pub(crate) const MAX_REASON_CHARS: usize = 300;
 
 /// Why no candidate could get a node's vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub enum NoVote {
 impl Kind for NoVote {
     fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Leaving => write!(f, "{}", Refusal::Leaving),
-            Self::Kept => write!(f, "{}", Refusal::Kept { holder: detail.to_string() }),
+            Self::Leaving => write!(f, "{}", Refusal::ShuttingDown),
+            Self::Kept => write!(f, "{}", Refusal::Pinned { holder: detail.to_string() }),
             Self::Other => f.write_str(detail),
         }
     }
@@ -42,8 +42,8 @@ impl Reason<NoVote> {
 impl From<Refusal> for Reason<NoVote> {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Leaving => Self::new(NoVote::Leaving, ""),
-            Refusal::Kept { holder } => Self::new(NoVote::Kept, holder),
+            Refusal::ShuttingDown => Self::new(NoVote::Leaving, ""),
+            Refusal::Pinned { holder } => Self::new(NoVote::Kept, holder),
             other => other.to_string().into(),
         }
     }
@@ -90,7 +90,7 @@ impl Kind for NoTakeover {
 
 /// A node's own reasons why it cannot vote or take over. Each text stays the same as long as its cause does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unfit {
+pub struct Readiness {
     /// Why the node cannot vote for anyone.
     pub vote: Option<Reason<NoVote>>,
     /// Why the node would not take over.
@@ -109,7 +109,7 @@ pub struct Unfit {
     pub reaches_network: bool,
 }
 
-impl Unfit {
+impl Readiness {
     /// Whether the node would take over if the primary gave up.
     pub(crate) const fn would_follow(&self) -> bool {
         (self.takeover.is_none() || self.needs_primary) && self.parts.is_none()
@@ -128,13 +128,13 @@ impl Unfit {
 
 /// Removes control characters. Overlong text is cut after a whole word and marked with an ellipsis, because half a path
 /// could be mistaken for the full path.
-pub(crate) fn clean(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     const MORE: &str = " ...";
-    let letters = || text.chars().filter(|c| !c.is_control());
-    if letters().nth(MAX_TOLD).is_none() {
-        return letters().collect();
+    let chars = || text.chars().filter(|c| !c.is_control());
+    if chars().nth(MAX_REASON_CHARS).is_none() {
+        return chars().collect();
     }
-    let head: String = letters().take(MAX_TOLD - MORE.len()).collect();
+    let head: String = chars().take(MAX_REASON_CHARS - MORE.len()).collect();
     [head.rsplit_once(' ').map_or(head.as_str(), |(words, _)| words), MORE].concat()
 }
 
@@ -143,10 +143,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_long_ends_with_a_whole_word_and_says_so() {
-        let fits = "\u{e4}".repeat(MAX_TOLD);
-        assert_eq!(clean(&fits), fits);
-        assert_eq!(clean(&["there is no /srv/", &fits].concat()), "there is no ...");
-        assert_eq!(clean(&fits.repeat(2)).chars().count(), MAX_TOLD);
+    fn overlong_reason_is_cut_after_a_whole_word_with_an_ellipsis() {
+        let fits = "\u{e4}".repeat(MAX_REASON_CHARS);
+        assert_eq!(sanitize(&fits), fits);
+        assert_eq!(sanitize(&["there is no /srv/", &fits].concat()), "there is no ...");
+        assert_eq!(sanitize(&fits.repeat(2)).chars().count(), MAX_REASON_CHARS);
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
 use crate::config::{LONGEST_ADVISED_STOP, Resource, StopDefaults};
-use crate::lease::rules::{Rule, is_off};
+use crate::lease::rules::{Rule, is_disabled};
 use crate::time::{Duration, Instant, as_ms};
 use crate::types::Role;
 
@@ -23,7 +23,7 @@ pub const TERM_GRACE: Duration = Duration::from_secs(2);
 /// A process that survives KILL for this long is hanging in the kernel. The queue continues without it.
 pub const KILL_GRACE: Duration = Duration::from_secs(2);
 /// A hook that runs longer than this is reported, as hastmon 0.3 did.
-pub const REPORT_AFTER: Duration = Duration::from_secs(30);
+pub const SLOW_HOOK_THRESHOLD: Duration = Duration::from_secs(30);
 /// The queue length at which notifications are dropped. A longer queue means that hooks take longer than the events
 /// that cause them, and outdated notifications are useless.
 pub const MAX_WAITING: usize = 64;
@@ -32,13 +32,13 @@ pub const MAX_WAITING: usize = 64;
 pub const MAX_WAITING_COMPLAINTS: usize = 8;
 /// The maximum number of killed hook processes that have not exited. At this limit, new hooks fail at once until one
 /// exits, because each one holds memory.
-pub const MAX_LEFT_OVER: usize = 4;
+pub const MAX_UNREAPED: usize = 4;
 /// The higher limit of killed but unexited processes that applies to `stop`, which keeps the resource from running on
 /// two nodes.
-pub const MAX_LEFT_OVER_FOR_STOP: usize = 8;
+pub const MAX_UNREAPED_FOR_STOP: usize = 8;
 /// The minimum timeout for stopping. With a timeout of zero, a hook's deadline would be due before the hook has
 /// started.
-const LEAST_BUDGET: Duration = Duration::from_millis(1);
+const MIN_STOP_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// An event that the exec script is called for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, IntoStaticStr, VariantNames)]
@@ -88,24 +88,24 @@ impl Hook {
     }
 
     /// Whether this hook stops the resource, cleanly or by force.
-    pub const fn ends(self) -> bool {
+    pub const fn is_stop(self) -> bool {
         matches!(self, Self::Stop | Self::Kill)
     }
 
     /// Whether this hook is of the given kind. A `kill` also counts as a `stop`.
-    pub(crate) fn is(self, kind: Self) -> bool {
+    pub(crate) fn counts_as(self, kind: Self) -> bool {
         self == kind || (self, kind) == (Self::Kill, Self::Stop)
     }
 
     /// Whether this hook only informs the script, so that its result changes no state.
-    pub(crate) const fn is_notice(self) -> bool {
+    pub(crate) const fn is_notification(self) -> bool {
         matches!(self, Self::Connect | Self::Disconnect | Self::Complain)
     }
 }
 
 /// The timeout of each kind of hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
+pub struct HookTimeouts {
     pub(crate) start: Duration,
     pub(crate) stop: Duration,
     /// `None` if the script does not support `kill`.
@@ -116,7 +116,7 @@ pub struct Limits {
     pub(crate) defaults: StopDefaults,
 }
 
-impl Limits {
+impl HookTimeouts {
     /// The timeouts configured for `resource`.
     pub fn of(resource: &Resource) -> Self {
         Self {
@@ -129,29 +129,29 @@ impl Limits {
         }
     }
 
-    pub(crate) const fn knows_kill(&self) -> bool {
+    pub(crate) const fn supports_kill(&self) -> bool {
         self.kill.is_some() || self.defaults.kill.is_some()
     }
 
     /// These timeouts, with the one for `kill` (or for `stop`, if there is no `kill`) capped to the stop budget of a
     /// lease.
-    pub(crate) fn ending_within(mut self, budget: Duration) -> Self {
-        if !self.knows_kill() {
+    pub(crate) fn capped_to(mut self, budget: Duration) -> Self {
+        if !self.supports_kill() {
             self.defaults = StopDefaults::default();
         }
         let last = self.kill.as_mut().or(self.defaults.kill.as_mut()).unwrap_or(&mut self.stop);
-        *last = budget.max(LEAST_BUDGET).min(*last);
+        *last = budget.max(MIN_STOP_TIMEOUT).min(*last);
         self
     }
 
     /// When a call is ended from outside. Where agents advise their own limits, the parts process enforces those.
     fn cutoff(&self, hook: Hook) -> Duration {
         let is_advised = hook == Hook::Stop && self.defaults.least_for_agent.is_some();
-        if is_advised { LONGEST_ADVISED_STOP } else { self.of_hook(hook) }
+        if is_advised { LONGEST_ADVISED_STOP } else { self.for_hook(hook) }
     }
 
     /// The timeout of `hook`.
-    pub fn of_hook(&self, hook: Hook) -> Duration {
+    pub fn for_hook(&self, hook: Hook) -> Duration {
         match hook {
             Hook::Start => self.start,
             Hook::Stop => self.stop,
@@ -167,7 +167,7 @@ pub type Reason = Cow<'static, str>;
 
 /// One run of the script. An `id` is never used twice within a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct HookRun {
     /// Identifies the run when it is signalled and when it exits.
     pub id: u64,
     /// The hook to run.
@@ -194,7 +194,7 @@ pub enum Exit {
 /// The result of a hook run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum HookOutcome {
     /// The hook ended by itself, or by a signal that hastmon did not send.
     #[error("{0}")]
     Ended(Exit),
@@ -204,13 +204,14 @@ pub enum Outcome {
     TimedOut(Duration),
     /// The hook was terminated because a `stop` could not wait for it.
     #[error("cut short for a stop")]
-    CutShort,
+    #[serde(rename = "cut_short")]
+    Interrupted,
     /// The hook survived KILL: it is hanging in the kernel.
     #[error("hangs in the kernel: KILL did not end it")]
     Unkillable,
 }
 
-impl Outcome {
+impl HookOutcome {
     /// Whether the hook exited with code 0.
     pub const fn is_success(&self) -> bool {
         matches!(self, Self::Ended(Exit::Code(0)))
@@ -222,19 +223,19 @@ impl Outcome {
     }
 
     /// Whether the hook failed to finish within its timeout.
-    pub const fn hangs(&self) -> bool {
+    pub const fn is_timeout(&self) -> bool {
         matches!(self, Self::TimedOut(_) | Self::Unkillable)
     }
 
     /// Whether the script could not be started. Such an outcome says nothing about the resource.
-    pub const fn is_unasked(&self) -> bool {
+    pub const fn failed_to_spawn(&self) -> bool {
         matches!(self, Self::Ended(Exit::NotStarted(_)))
     }
 
     /// Whether the script is unusable on this node, whatever the state of the resource. A standby with such a script
     /// could not check a resource that it has started.
     pub const fn shows_broken_script(&self, hook: Hook) -> bool {
-        self.is_unasked() || (matches!(hook, Hook::Status) && self.hangs())
+        self.failed_to_spawn() || (matches!(hook, Hook::Status) && self.is_timeout())
     }
 }
 
@@ -266,11 +267,11 @@ impl fmt::Display for SignalName {
 
 /// A finished hook run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finished {
+pub struct FinishedHook {
     /// The hook that was run.
     pub hook: Hook,
     /// The result of the run.
-    pub outcome: Outcome,
+    pub outcome: HookOutcome,
     /// How long the hook ran.
     pub took: Duration,
 }
@@ -279,64 +280,64 @@ pub struct Finished {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HookAction {
     /// Start the script.
-    Run(Call),
+    Run(HookRun),
     /// Send TERM to the process group of this hook run.
     Terminate(u64),
     /// Send KILL to the process group of this hook run.
     Kill(u64),
     /// This hook has finished.
-    Finished(Finished),
-    /// This hook has been running for [`REPORT_AFTER`].
+    Finished(FinishedHook),
+    /// This hook has been running for [`SLOW_HOOK_THRESHOLD`].
     Slow(Hook),
     /// This hook will not run, because the queue is full.
     Dropped(Hook),
 }
 
 #[derive(Debug)]
-struct Running {
-    call: Call,
+struct RunningHook {
+    run: HookRun,
     since: Instant,
-    limit: Duration,
-    stage: Stage,
+    timeout: Duration,
+    stage: SignalStage,
     reported_slow: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Stage {
+enum SignalStage {
     /// No signal has been sent yet.
-    Free,
+    NotSignalled,
     /// TERM was sent, and KILL follows at `until`. The exit will be reported as `outcome`.
-    Terminated { until: Instant, outcome: Outcome },
+    Terminated { until: Instant, outcome: HookOutcome },
     /// KILL was sent. The queue stops waiting for the process at `until`.
-    Killed { until: Instant, outcome: Outcome },
+    Killed { until: Instant, outcome: HookOutcome },
 }
 
 /// The hook queue of one resource.
 #[derive(Debug, Default)]
 pub struct HookQueue {
-    limits: Limits,
+    timeouts: HookTimeouts,
     next_id: u64,
-    running: Option<Running>,
-    waiting: VecDeque<Call>,
+    running: Option<RunningHook>,
+    waiting: VecDeque<HookRun>,
     /// Notifications are held back in the queue, so that all other hooks pass them.
-    holds_notices: bool,
-    left_over: Vec<u64>,
+    holds_notifications: bool,
+    unreaped: Vec<u64>,
 }
 
 impl HookQueue {
     /// An empty queue.
-    pub fn new(limits: Limits) -> Self {
-        Self { limits, next_id: 1, ..Self::default() }
+    pub fn new(timeouts: HookTimeouts) -> Self {
+        Self { timeouts, next_id: 1, ..Self::default() }
     }
 
     /// Sets the timeouts for hooks that start from now on.
-    pub const fn set_limits(&mut self, limits: Limits) {
-        self.limits = limits;
+    pub const fn set_timeouts(&mut self, timeouts: HookTimeouts) {
+        self.timeouts = timeouts;
     }
 
     /// The timeouts for hooks that start now.
-    pub(crate) const fn limits(&self) -> Limits {
-        self.limits
+    pub(crate) const fn timeouts(&self) -> HookTimeouts {
+        self.timeouts
     }
 
     /// Whether no hook is running or queued.
@@ -345,47 +346,47 @@ impl HookQueue {
     }
 
     /// The running hook, followed by the queued ones.
-    pub fn calls(&self) -> impl Iterator<Item = Hook> {
-        self.running.iter().map(|running| &running.call).chain(&self.waiting).map(|call| call.hook)
+    pub fn pending(&self) -> impl Iterator<Item = Hook> {
+        self.running.iter().map(|running| &running.run).chain(&self.waiting).map(|run| run.hook)
     }
 
     /// The id of the running hook.
     pub fn running(&self) -> Option<u64> {
-        self.running.as_ref().map(|running| running.call.id)
+        self.running.as_ref().map(|running| running.run.id)
     }
 
     /// Whether some killed hook processes have not exited yet.
-    pub const fn has_left_over(&self) -> bool {
-        !self.left_over.is_empty()
+    pub const fn has_unreaped(&self) -> bool {
+        !self.unreaped.is_empty()
     }
 
     /// Whether a hook of this kind is running or queued. A `kill` also counts as a `stop`.
     pub fn has(&self, hook: Hook) -> bool {
-        self.calls().any(|call| call.is(hook))
+        self.pending().any(|run| run.counts_as(hook))
     }
 
     /// Queues a hook behind the others. A `stop` or `kill` instead goes to the front, removes any queued `status`,
     /// `start`, `stop` and `kill`, and kills a running `status` at once.
     pub fn push(&mut self, now: Instant, hook: Hook, reason: impl Into<Reason>, out: &mut Vec<HookAction>) {
         // One more complaint would add nothing to those already queued.
-        let complaints = self.waiting.iter().filter(|call| call.hook == Hook::Complain).count();
+        let complaints = self.waiting.iter().filter(|run| run.hook == Hook::Complain).count();
         if hook == Hook::Complain && complaints >= MAX_WAITING_COMPLAINTS {
             return;
         }
-        if hook.is_notice() && self.waiting.len() >= MAX_WAITING {
+        if hook.is_notification() && self.waiting.len() >= MAX_WAITING {
             out.push(HookAction::Dropped(hook));
             return;
         }
-        let call = Call { id: self.next_id, hook, reason: reason.into() };
+        let run = HookRun { id: self.next_id, hook, reason: reason.into() };
         self.next_id += 1;
-        if hook.ends() {
-            self.waiting.retain(|call| !call.hook.ends() && !matches!(call.hook, Hook::Start | Hook::Status));
-            self.waiting.push_front(call);
-            if self.running.as_ref().is_some_and(|running| running.call.hook == Hook::Status) {
-                self.leave_running_behind(out);
+        if hook.is_stop() {
+            self.waiting.retain(|run| !run.hook.is_stop() && !matches!(run.hook, Hook::Start | Hook::Status));
+            self.waiting.push_front(run);
+            if self.running.as_ref().is_some_and(|running| running.run.hook == Hook::Status) {
+                self.abandon_running(out);
             }
         } else {
-            self.waiting.push_back(call);
+            self.waiting.push_back(run);
         }
         self.run_next(now, out);
     }
@@ -393,19 +394,19 @@ impl HookQueue {
     /// Queues a `stop` or `kill` that must not wait, and terminates any other running hook. The hook is not queued
     /// twice. A `kill` replaces a `stop`, even a running one.
     pub fn push_urgent_stop(&mut self, now: Instant, hook: Hook, reason: impl Into<Reason>, out: &mut Vec<HookAction>) {
-        if hook == Hook::Kill && self.running.as_ref().is_some_and(|running| running.call.hook == Hook::Stop) {
-            self.leave_running_behind(out);
+        if hook == Hook::Kill && self.running.as_ref().is_some_and(|running| running.run.hook == Hook::Stop) {
+            self.abandon_running(out);
         }
         if let Some(running) = &mut self.running
-            && !running.call.hook.ends()
-            && running.call.hook != Hook::Status
-            && running.stage == Stage::Free
+            && !running.run.hook.is_stop()
+            && running.run.hook != Hook::Status
+            && running.stage == SignalStage::NotSignalled
         {
-            running.stage = Stage::Terminated { until: now + TERM_GRACE, outcome: Outcome::CutShort };
-            out.push(HookAction::Terminate(running.call.id));
+            running.stage = SignalStage::Terminated { until: now + TERM_GRACE, outcome: HookOutcome::Interrupted };
+            out.push(HookAction::Terminate(running.run.id));
         }
         // Remove a queued `start` even if a `stop` is already running.
-        self.waiting.retain(|call| call.hook != Hook::Start);
+        self.waiting.retain(|run| run.hook != Hook::Start);
         if !self.has(hook) {
             self.push(now, hook, reason, out);
         }
@@ -414,49 +415,49 @@ impl HookQueue {
     /// Sends KILL to the running hook because a queued `stop` can wait no longer. The queue then waits only for a
     /// killed `start`, which could undo the work of `stop`. That process exits within moments, unless it hangs in the
     /// kernel.
-    pub fn make_way_for_stop(&mut self, now: Instant, out: &mut Vec<HookAction>) {
-        if self.has_made_way() || is_off(Rule::MakeWay) {
+    pub fn preempt_for_stop(&mut self, now: Instant, out: &mut Vec<HookAction>) {
+        if self.is_preemption_done() || is_disabled(Rule::MakeWay) {
             return;
         }
         let Some(running) = &mut self.running else { return };
-        if running.call.hook == Hook::Start {
-            running.stage = Stage::Killed { until: now + KILL_GRACE, outcome: Outcome::CutShort };
-            out.push(HookAction::Kill(running.call.id));
+        if running.run.hook == Hook::Start {
+            running.stage = SignalStage::Killed { until: now + KILL_GRACE, outcome: HookOutcome::Interrupted };
+            out.push(HookAction::Kill(running.run.id));
         } else {
-            self.leave_running_behind(out);
+            self.abandon_running(out);
             self.run_next(now, out);
         }
     }
 
-    /// Whether [`make_way_for_stop`](Self::make_way_for_stop) has nothing (more) to do.
-    pub fn has_made_way(&self) -> bool {
-        let is_waiting = self.waiting.iter().any(|call| call.hook.ends());
+    /// Whether [`preempt_for_stop`](Self::preempt_for_stop) has nothing (more) to do.
+    pub fn is_preemption_done(&self) -> bool {
+        let is_waiting = self.waiting.iter().any(|run| run.hook.is_stop());
         !is_waiting
-            || is_off(Rule::MakeWay)
-            || !self.running.as_ref().is_some_and(|running| !matches!(running.stage, Stage::Killed { .. }))
+            || is_disabled(Rule::MakeWay)
+            || !self.running.as_ref().is_some_and(|running| !matches!(running.stage, SignalStage::Killed { .. }))
     }
 
     /// Holds back notifications from now on, so that a `stop` and the `status` that verifies it do not wait behind
     /// them.
-    pub const fn hold_notices(&mut self) {
-        self.holds_notices = true;
+    pub const fn hold_notifications(&mut self) {
+        self.holds_notifications = true;
     }
 
-    /// Ends [`hold_notices`](Self::hold_notices).
-    pub fn release_notices(&mut self, now: Instant, out: &mut Vec<HookAction>) {
-        self.holds_notices = false;
+    /// Ends [`hold_notifications`](Self::hold_notifications).
+    pub fn release_notifications(&mut self, now: Instant, out: &mut Vec<HookAction>) {
+        self.holds_notifications = false;
         self.run_next(now, out);
     }
 
     /// Handles the exit of a hook's process.
     pub fn on_exit(&mut self, now: Instant, id: u64, exit: Exit, out: &mut Vec<HookAction>) {
-        self.left_over.retain(|left| *left != id);
-        if let Some(running) = self.running.take_if(|running| running.call.id == id) {
+        self.unreaped.retain(|left| *left != id);
+        if let Some(running) = self.running.take_if(|running| running.run.id == id) {
             let outcome = match running.stage {
-                Stage::Free => Outcome::Ended(exit),
-                Stage::Terminated { outcome, .. } | Stage::Killed { outcome, .. } => outcome,
+                SignalStage::NotSignalled => HookOutcome::Ended(exit),
+                SignalStage::Terminated { outcome, .. } | SignalStage::Killed { outcome, .. } => outcome,
             };
-            out.push(finished(&running.call, outcome, now.since(running.since)));
+            out.push(finished(&running.run, outcome, now.since(running.since)));
         }
         self.run_next(now, out);
     }
@@ -465,12 +466,12 @@ impl HookQueue {
     pub fn next_deadline(&self) -> Option<Instant> {
         let running = self.running.as_ref()?;
         Some(match &running.stage {
-            Stage::Free => {
-                let end = running.since + running.limit;
-                let report = running.since + REPORT_AFTER;
+            SignalStage::NotSignalled => {
+                let end = running.since + running.timeout;
+                let report = running.since + SLOW_HOOK_THRESHOLD;
                 if running.reported_slow || report > end { end } else { report }
             }
-            Stage::Terminated { until, .. } | Stage::Killed { until, .. } => *until,
+            SignalStage::Terminated { until, .. } | SignalStage::Killed { until, .. } => *until,
         })
     }
 
@@ -478,62 +479,63 @@ impl HookQueue {
     pub fn on_timer(&mut self, now: Instant, out: &mut Vec<HookAction>) {
         let Some(running) = &mut self.running else { return };
         match &running.stage {
-            Stage::Free if now >= running.since + running.limit => {
-                let outcome = Outcome::TimedOut(running.limit);
-                running.stage = Stage::Terminated { until: now + TERM_GRACE, outcome };
-                out.push(HookAction::Terminate(running.call.id));
+            SignalStage::NotSignalled if now >= running.since + running.timeout => {
+                let outcome = HookOutcome::TimedOut(running.timeout);
+                running.stage = SignalStage::Terminated { until: now + TERM_GRACE, outcome };
+                out.push(HookAction::Terminate(running.run.id));
             }
-            Stage::Free if now >= running.since + REPORT_AFTER && !running.reported_slow => {
+            SignalStage::NotSignalled if now >= running.since + SLOW_HOOK_THRESHOLD && !running.reported_slow => {
                 running.reported_slow = true;
-                out.push(HookAction::Slow(running.call.hook));
+                out.push(HookAction::Slow(running.run.hook));
             }
-            Stage::Terminated { until, outcome } if now >= *until => {
-                running.stage = Stage::Killed { until: now + KILL_GRACE, outcome: outcome.clone() };
-                out.push(HookAction::Kill(running.call.id));
+            SignalStage::Terminated { until, outcome } if now >= *until => {
+                running.stage = SignalStage::Killed { until: now + KILL_GRACE, outcome: outcome.clone() };
+                out.push(HookAction::Kill(running.run.id));
             }
-            Stage::Killed { until, .. } if now >= *until => {
-                out.push(finished(&running.call, Outcome::Unkillable, now.since(running.since)));
-                self.left_over.push(running.call.id);
+            SignalStage::Killed { until, .. } if now >= *until => {
+                out.push(finished(&running.run, HookOutcome::Unkillable, now.since(running.since)));
+                self.unreaped.push(running.run.id);
                 self.running = None;
                 self.run_next(now, out);
             }
-            Stage::Free | Stage::Terminated { .. } | Stage::Killed { .. } => {}
+            SignalStage::NotSignalled | SignalStage::Terminated { .. } | SignalStage::Killed { .. } => {}
         }
     }
 
     /// Kills the running hook without waiting for its exit. Used when a `stop` makes its result irrelevant.
-    fn leave_running_behind(&mut self, out: &mut Vec<HookAction>) {
+    fn abandon_running(&mut self, out: &mut Vec<HookAction>) {
         if let Some(running) = self.running.take() {
-            out.push(HookAction::Kill(running.call.id));
-            self.left_over.push(running.call.id);
+            out.push(HookAction::Kill(running.run.id));
+            self.unreaped.push(running.run.id);
         }
     }
 
-    fn next_waiting(&mut self) -> Option<Call> {
-        let may_run = |call: &Call| !(self.holds_notices && call.hook.is_notice());
+    fn next_waiting(&mut self) -> Option<HookRun> {
+        let may_run = |run: &HookRun| !(self.holds_notifications && run.hook.is_notification());
         self.waiting.iter().position(may_run).and_then(|at| self.waiting.remove(at))
     }
 
     fn run_next(&mut self, now: Instant, out: &mut Vec<HookAction>) {
         while self.running.is_none()
-            && let Some(call) = self.next_waiting()
+            && let Some(run) = self.next_waiting()
         {
-            let limit = if call.hook.ends() { MAX_LEFT_OVER_FOR_STOP } else { MAX_LEFT_OVER };
-            let left_over = self.left_over.len();
-            if left_over >= limit {
+            let timeout = if run.hook.is_stop() { MAX_UNREAPED_FOR_STOP } else { MAX_UNREAPED };
+            let left_over = self.unreaped.len();
+            if left_over >= timeout {
                 let why = format!("{left_over} earlier calls hang in the kernel");
-                out.push(finished(&call, Outcome::Ended(Exit::NotStarted(why)), Duration::ZERO));
+                out.push(finished(&run, HookOutcome::Ended(Exit::NotStarted(why)), Duration::ZERO));
                 continue;
             }
-            out.push(HookAction::Run(call.clone()));
-            let limit = self.limits.cutoff(call.hook);
-            self.running = Some(Running { call, since: now, limit, stage: Stage::Free, reported_slow: false });
+            out.push(HookAction::Run(run.clone()));
+            let timeout = self.timeouts.cutoff(run.hook);
+            self.running =
+                Some(RunningHook { run, since: now, timeout, stage: SignalStage::NotSignalled, reported_slow: false });
         }
     }
 }
 
-fn finished(call: &Call, outcome: Outcome, took: Duration) -> HookAction {
-    HookAction::Finished(Finished { hook: call.hook, outcome, took })
+fn finished(run: &HookRun, outcome: HookOutcome, took: Duration) -> HookAction {
+    HookAction::Finished(FinishedHook { hook: run.hook, outcome, took })
 }
 
 #[cfg(test)]

@@ -13,155 +13,155 @@ use alloc::vec::Vec;
 
 use crate::time::{Duration, Instant};
 use crate::wire::nv::List;
-use crate::wire::way::Place;
-use crate::wire::{Lacks, way};
+use crate::wire::way::SequenceHeader;
+use crate::wire::{MissingField, way};
 
 /// Maximum number of unacknowledged messages. This is more than may be queued for any node; a peer that is this far
 /// behind counts as lost.
-pub const MAX_UNHEARD: usize = 2048;
+pub const MAX_UNACKED: usize = 2048;
 /// Send an explicit acknowledgement after this many messages were received without a reply, so that the peer can
 /// discard them.
-const TELL_AFTER: u32 = 16;
+const ACK_AFTER: u32 = 16;
 /// A path that lags behind another path for this long is dropped and reconnected. The kernel retransmits lost packets
 /// after 0.2, 0.6 and 1.4 seconds.
-pub const LATE: Duration = Duration::from_secs(2);
+pub const PATH_LAG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A protocol violation by the peer, after which the path is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum PathError {
     /// The message has no valid sequence header.
     #[error(transparent)]
-    Lacks(#[from] Lacks),
+    MissingField(#[from] MissingField),
     /// An earlier message is missing.
     #[error("a message is missing before number {0}")]
     Gap(u64),
     /// The peer acknowledged a message that was never sent.
     #[error("it has heard message {0}, which was not said")]
-    Unsaid(u64),
+    InvalidAck(u64),
 }
 
 /// Error: the peer has left too many messages unacknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FarBehind;
+pub struct TooManyUnacked;
 
 /// The local end of a multipath link.
 #[derive(Debug, Default)]
-pub struct Link {
+pub struct MultipathLink {
     /// Unacknowledged messages with their sequence numbers, oldest first.
-    unheard: VecDeque<(u64, List)>,
-    said: u64,
-    taken: u64,
+    unacked: VecDeque<(u64, List)>,
+    last_sent: u64,
+    last_received: u64,
     /// The number of messages received since the last acknowledgement was sent.
-    untold: u32,
-    ways: Vec<Way>,
+    received_since_ack: u32,
+    paths: Vec<PathState>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Way {
+struct PathState {
     is_up: bool,
     /// The highest sequence number received over this path.
-    brought: u64,
+    highest_received: u64,
     /// A sequence number that has arrived over another path but not over this one, and the time at which the lag was
     /// noticed.
-    owes: Option<(u64, Instant)>,
+    lag: Option<(u64, Instant)>,
 }
 
-impl Link {
+impl MultipathLink {
     /// Creates a link with the given number of paths, all of them down.
-    pub fn new(ways: usize) -> Self {
-        Self { ways: alloc::vec![Way::default(); ways], ..Self::default() }
+    pub fn new(paths: usize) -> Self {
+        Self { paths: alloc::vec![PathState::default(); paths], ..Self::default() }
     }
 
     /// Whether the given path is up.
-    pub fn has(&self, way: usize) -> bool {
-        self.ways.get(way).is_some_and(|way| way.is_up)
+    pub fn is_path_up(&self, path: usize) -> bool {
+        self.paths.get(path).is_some_and(|path| path.is_up)
     }
 
     /// Whether any path is up.
     pub fn is_up(&self) -> bool {
-        self.ways.iter().any(|way| way.is_up)
+        self.paths.iter().any(|path| path.is_up)
     }
 
     /// Marks a path as up, and returns the messages that must be sent over it first.
-    pub fn join(&mut self, way: usize) -> Vec<List> {
-        let Some(way) = self.ways.get_mut(way) else { return Vec::new() };
-        *way = Way { is_up: true, brought: self.taken, owes: None };
-        self.unheard.iter().map(|(number, message)| placed(message, Some(*number), self.taken)).collect()
+    pub fn add_path(&mut self, path: usize) -> Vec<List> {
+        let Some(path) = self.paths.get_mut(path) else { return Vec::new() };
+        *path = PathState { is_up: true, highest_received: self.last_received, lag: None };
+        self.unacked.iter().map(|(number, message)| with_sequence(message, Some(*number), self.last_received)).collect()
     }
 
     /// Marks a path as down.
-    pub fn lose(&mut self, way: usize) {
-        self.ways.get_mut(way).into_iter().for_each(|way| *way = Way::default());
+    pub fn remove_path(&mut self, path: usize) {
+        self.paths.get_mut(path).into_iter().for_each(|path| *path = PathState::default());
     }
 
     /// Numbers a message and returns it for sending over every path that is up.
     ///
     /// # Errors
     /// Fails if too many messages are unacknowledged. The link is then lost.
-    pub fn say(&mut self, message: List) -> Result<List, FarBehind> {
-        if self.unheard.len() == MAX_UNHEARD {
-            return Err(FarBehind);
+    pub fn send(&mut self, message: List) -> Result<List, TooManyUnacked> {
+        if self.unacked.len() == MAX_UNACKED {
+            return Err(TooManyUnacked);
         }
-        self.said += 1;
-        self.untold = 0;
-        let placed = placed(&message, Some(self.said), self.taken);
-        self.unheard.push_back((self.said, message));
-        Ok(placed)
+        self.last_sent += 1;
+        self.received_since_ack = 0;
+        let numbered = with_sequence(&message, Some(self.last_sent), self.last_received);
+        self.unacked.push_back((self.last_sent, message));
+        Ok(numbered)
     }
 
     /// Handles a message received over a path. Returns the message if it is the first copy.
     ///
     /// # Errors
     /// Fails if the peer violates the protocol. The path must then be dropped.
-    pub fn hear(&mut self, now: Instant, at: usize, message: List) -> Result<Option<List>, Fault> {
-        let Place { number, heard } = way::Place::of(&message)?;
-        if heard > self.said {
-            return Err(Fault::Unsaid(heard));
+    pub fn receive(&mut self, now: Instant, at: usize, message: List) -> Result<Option<List>, PathError> {
+        let SequenceHeader { number, acked } = way::SequenceHeader::decode(&message)?;
+        if acked > self.last_sent {
+            return Err(PathError::InvalidAck(acked));
         }
-        while self.unheard.front().is_some_and(|(number, _)| *number <= heard) {
-            self.unheard.pop_front();
+        while self.unacked.front().is_some_and(|(number, _)| *number <= acked) {
+            self.unacked.pop_front();
         }
         let Some(number) = number else { return Ok(None) };
-        if number > self.taken + 1 {
-            return Err(Fault::Gap(number));
+        if number > self.last_received + 1 {
+            return Err(PathError::Gap(number));
         }
-        let is_new = number > self.taken;
-        self.taken = self.taken.max(number);
-        self.untold += u32::from(is_new);
-        for (index, way) in self.ways.iter_mut().enumerate().filter(|(_, way)| way.is_up) {
+        let is_new = number > self.last_received;
+        self.last_received = self.last_received.max(number);
+        self.received_since_ack += u32::from(is_new);
+        for (index, path) in self.paths.iter_mut().enumerate().filter(|(_, path)| path.is_up) {
             if index == at {
-                way.brought = way.brought.max(number);
-                way.owes = way.owes.filter(|(owed, _)| *owed > number);
+                path.highest_received = path.highest_received.max(number);
+                path.lag = path.lag.filter(|(missing, _)| *missing > number);
             }
-            if way.brought < self.taken && way.owes.is_none() {
-                way.owes = Some((self.taken, now));
+            if path.highest_received < self.last_received && path.lag.is_none() {
+                path.lag = Some((self.last_received, now));
             }
         }
         Ok(is_new.then_some(message))
     }
 
     /// Returns a standalone acknowledgement if one is due.
-    pub fn receipt(&mut self) -> Option<List> {
-        let is_due = self.untold >= TELL_AFTER;
+    pub fn take_ack(&mut self) -> Option<List> {
+        let is_due = self.received_since_ack >= ACK_AFTER;
         is_due.then(|| {
-            self.untold = 0;
-            placed(&List::new(), None, self.taken)
+            self.received_since_ack = 0;
+            with_sequence(&List::new(), None, self.last_received)
         })
     }
 
     /// Returns a path that is up but has lagged behind another path for too long.
-    pub fn late(&self, now: Instant) -> Option<usize> {
-        self.ways.iter().position(|way| way.owes.is_some_and(|(_, since)| now.since(since) >= LATE))
+    pub fn lagging_path(&self, now: Instant) -> Option<usize> {
+        self.paths.iter().position(|path| path.lag.is_some_and(|(_, since)| now.since(since) >= PATH_LAG_TIMEOUT))
     }
 
     /// Returns the time of the next check for a lagging path.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.ways.iter().filter_map(|way| way.owes.map(|(_, since)| since + LATE)).min()
+        self.paths.iter().filter_map(|path| path.lag.map(|(_, since)| since + PATH_LAG_TIMEOUT)).min()
     }
 }
 
-fn placed(message: &List, number: Option<u64>, heard: u64) -> List {
-    Place { number, heard }.add_to(message.clone())
+fn with_sequence(message: &List, number: Option<u64>, acked: u64) -> List {
+    SequenceHeader { number, acked }.add_to(message.clone())
 }
 
 #[cfg(test)]

@@ -7,18 +7,18 @@ use crate::time::Duration;
 
 /// The delay between the fencing attempts of successive nodes, in heartbeats. The node that would take over first
 /// fences first, and the others learn in the meantime that fencing is in progress.
-pub(crate) const STEP_BEATS: u32 = 2;
+pub(crate) const FENCE_STAGGER_BEATS: u32 = 2;
 
 /// How much earlier the holder fences its peer when two nodes lose contact, so that the peer is off before its own
 /// attempt is due. The two nodes may notice the loss up to two heartbeats apart.
 pub(crate) fn head_start(settings: &Resource) -> Duration {
-    settings.fence_delay + settings.heartbeat_interval * STEP_BEATS
+    settings.fence_delay + settings.heartbeat_interval * FENCE_STAGGER_BEATS
 }
 
 /// The lease time. With two nodes and a fence script it includes `fence_timeout`, so that the holder keeps running
 /// while it fences its peer. The peer cannot get the lease without fencing the holder, however long the lease is.
 pub(crate) fn lease_with_fencing(settings: &Resource) -> Duration {
-    let longest = MAX_DURATION.saturating_sub(settings.last_budget()).max(settings.lease);
+    let longest = MAX_DURATION.saturating_sub(settings.stop_budget()).max(settings.lease);
     if is_fenced_pair(settings) { (settings.lease + settings.fence_timeout).min(longest) } else { settings.lease }
 }
 
@@ -40,6 +40,6 @@ pub(crate) fn is_fenced_pair(settings: &Resource) -> bool {
 /// Whether voters pin the votes that they give, so that a missing holder must be fenced before another node starts the
 /// resource. Two nodes with a fence script always do, whatever `fence_required` says, because the remaining node cannot
 /// win without fencing anyway.
-pub(crate) fn keeps_votes(settings: &Resource) -> bool {
+pub(crate) fn pins_votes(settings: &Resource) -> bool {
     settings.fence_required || is_fenced_pair(settings)
 }

@@ -4,8 +4,8 @@
 //! This module decides which of two values wins, and how a value is stored and displayed. It does not decide what a
 //! pause means. Safety does not depend on the nodes agreeing about the flag, only on pinned votes ([`crate::lease`]).
 //!
-//! Pinned votes are what allows a worker to exit without `stop`. `Members::mind_pause` requests them,
-//! `Tenure::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for the
+//! Pinned votes are what allows a worker to exit without `stop`. `Quorum::update_pinning` requests them,
+//! `RoleMachine::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for the
 //! next daemon, whose primary then starts with an unlimited `keep_until`.
 
 use alloc::format;
@@ -16,8 +16,8 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MAX_NAME_LEN;
-use crate::lease::record::{checksum, content};
-use crate::started::Started;
+use crate::lease::record::{checksum, verified_content};
+use crate::started::StartedBy;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -34,7 +34,7 @@ const MAX_PROGRAM_LEN: usize = 64 * 1024;
 pub const MAX_TEXT_LEN: usize = 2 * MAX_NAME_LEN + MAX_OPERATOR_LEN + MAX_PROGRAM_LEN + 400;
 /// A pause that has lasted this long may have been forgotten. It is logged repeatedly, because nothing fails over
 /// during a pause.
-pub const TOO_LONG: Duration = Duration::from_secs(24 * 3600);
+pub const LONG_PAUSE_THRESHOLD: Duration = Duration::from_secs(24 * 3600);
 
 /// Whether a resource is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -45,12 +45,12 @@ pub struct Pause {
     /// wins.
     pub node: String,
     /// The details of the pause. `None` if the resource is not paused.
-    pub paused: Option<Paused>,
+    pub paused: Option<PauseDetails>,
 }
 
 /// Who paused a resource, when, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Paused {
+pub struct PauseDetails {
     /// The operator.
     pub by: String,
     /// When the resource was paused, in seconds since 1970, by the clock of the node where that was done. For display
@@ -68,18 +68,18 @@ impl Pause {
     }
 
     /// Whether both values come from the same change, ignoring the remaining time.
-    pub fn is(&self, other: &Self) -> bool {
+    pub fn is_same_version(&self, other: &Self) -> bool {
         (self.version, &self.node) == (other.version, &other.node)
     }
 
     /// The error message for an operator whose command is not allowed during a pause.
-    pub fn forbids(&self, resource: &str) -> String {
+    pub fn refusal_message(&self, resource: &str) -> String {
         format!("{resource} is {self}; hastmonctl resume {resource} first")
     }
 
     /// Explains the consequences, and what to do, when this node (`me`) has its vote pinned to an unreachable `holder`.
     /// `left` is the remaining time of a timed pin.
-    pub(crate) fn holds_back(&self, resource: &str, me: &str, holder: &str, left: Option<Duration>) -> String {
+    pub(crate) fn pinned_vote_advice(&self, resource: &str, me: &str, holder: &str, left: Option<Duration>) -> String {
         let timed = |left: Duration| format!(" for another {} s, as long as the pause was to last, or", left.as_secs());
         let span = left.map_or(",".to_string(), timed);
         // A role change is refused during a pause, so the operator must resume first.
@@ -93,7 +93,7 @@ impl Pause {
 
     /// The next version of the value, for a change made on `node`.
     #[must_use]
-    pub fn next(&self, node: &str, paused: Option<Paused>) -> Self {
+    pub fn next(&self, node: &str, paused: Option<PauseDetails>) -> Self {
         Self { version: (self.version + 1).min(MAX_VERSION), node: node.to_string(), paused }
     }
 }
@@ -106,7 +106,7 @@ impl fmt::Display for Pause {
     }
 }
 
-impl Paused {
+impl PauseDetails {
     /// By whom, on which node, since when and for how long.
     pub(crate) fn describe(&self, node: &str) -> String {
         let left = self.left.map_or(String::new(), |left| format!(", for another {} s", left.as_secs()));
@@ -126,7 +126,7 @@ pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
 }
 
 /// Removes control characters from an operator's name and truncates it, because it is written to logs and files.
-pub fn operator(name: &str) -> String {
+pub fn sanitize_operator(name: &str) -> String {
     let name: String = name.chars().filter(|c| !c.is_control()).take(MAX_OPERATOR_LEN / 4).collect();
     if name.is_empty() { "somebody".to_string() } else { name }
 }
@@ -152,12 +152,12 @@ impl fmt::Display for TimeOfDay {
 
 /// A [`Pause`] as held in memory, with its end converted to this host's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Flag {
+pub(crate) struct PauseFlag {
     pause: Pause,
     ends: Option<Instant>,
 }
 
-impl Flag {
+impl PauseFlag {
     pub(crate) fn new(now: Instant, pause: Pause) -> Self {
         let ends = pause.paused.as_ref().and_then(|paused| paused.left).map(|left| now + left);
         Self { pause, ends }
@@ -179,22 +179,22 @@ impl Flag {
 
     /// The value without its remaining time, so that its description stays true for the whole pause.
     pub(crate) fn without_end(&self) -> Pause {
-        let paused = self.pause.paused.clone().map(|paused| Paused { left: None, ..paused });
+        let paused = self.pause.paused.clone().map(|paused| PauseDetails { left: None, ..paused });
         Pause { paused, ..self.pause.clone() }
     }
 
     /// The value with its remaining time as of `now`, for reporting to others.
-    pub(crate) fn told(&self, now: Instant) -> Pause {
-        let mut told = self.pause.clone();
-        if let (Some(paused), Some(ends)) = (&mut told.paused, self.ends) {
+    pub(crate) fn current(&self, now: Instant) -> Pause {
+        let mut pause = self.pause.clone();
+        if let (Some(paused), Some(ends)) = (&mut pause.paused, self.ends) {
             paused.left = Some(ends.since(now));
         }
-        told
+        pause
     }
 
     /// The current value for a peer message. `None` if the resource was never paused.
     pub(crate) fn message(&self, now: Instant) -> Option<Pause> {
-        (self.pause.version > 0).then(|| self.told(now))
+        (self.pause.version > 0).then(|| self.current(now))
     }
 }
 
@@ -208,27 +208,27 @@ pub struct PauseRecord {
     /// The role of this node.
     pub role: Role,
     /// A quorum had pinned its votes to this node, so the resource may keep running here.
-    pub kept: bool,
+    pub pinned: bool,
     /// The script or parts that run the resource. At the next start the configuration may name different ones, which
     /// would not find the running resource.
-    pub runs: Option<Started>,
+    pub started_by: Option<StartedBy>,
 }
 
 /// Prefix of each line that describes the script or parts.
-const RUNS: &str = "runs ";
+const RUNS_PREFIX: &str = "runs ";
 const TITLE: &str = "hastmon pause 1\n";
 
 impl PauseRecord {
     /// The record of a resource that was never paused.
     pub(crate) fn none(resource: String) -> Self {
-        Self { resource, pause: Pause::default(), role: Role::Init, kept: false, runs: None }
+        Self { resource, pause: Pause::default(), role: Role::Init, pinned: false, started_by: None }
     }
 
     /// Formats the record as text. `unix_now_s` is the current time in seconds since 1970.
     pub fn to_text(&self, unix_now_s: u64) -> String {
         let Pause { version, node, paused } = &self.pause;
-        let mut text = format!("{TITLE}version {version}\nrole {}\nkept {}\n", self.role, u8::from(self.kept));
-        if let Some(Paused { by, since_unix_s, left }) = paused {
+        let mut text = format!("{TITLE}version {version}\nrole {}\nkept {}\n", self.role, u8::from(self.pinned));
+        if let Some(PauseDetails { by, since_unix_s, left }) = paused {
             text += &format!("since {since_unix_s}\n");
             if let Some(left) = left {
                 // Round up to whole seconds.
@@ -237,8 +237,9 @@ impl PauseRecord {
             }
             text += &format!("by {by}\n");
         }
-        let runs = self.runs.as_ref().and_then(Started::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
-        runs.iter().flat_map(|lines| lines.lines()).for_each(|line| text += &format!("{RUNS}{line}\n"));
+        let runs =
+            self.started_by.as_ref().and_then(StartedBy::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
+        runs.iter().flat_map(|lines| lines.lines()).for_each(|line| text += &format!("{RUNS_PREFIX}{line}\n"));
         // No name contains a line break.
         text += &format!("node {node}\nresource {}\n", self.resource);
         let checksum = checksum(&text);
@@ -247,14 +248,14 @@ impl PauseRecord {
 
     /// Parses exactly what [`to_text`](Self::to_text) writes. `None` if the text is damaged.
     pub fn from_text(text: &str, unix_now_s: u64) -> Option<Self> {
-        let fields = content(text)?.strip_prefix(TITLE)?;
+        let fields = verified_content(text)?.strip_prefix(TITLE)?;
         let field = |name: &str| fields.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let number = |name: &str| field(name)?.parse::<u64>().ok();
         let paused = field("by").map(|by| {
             let left = number("until").map(|until| Duration::from_secs(until.saturating_sub(unix_now_s)));
-            Paused { by: by.to_string(), since_unix_s: number("since").unwrap_or_default(), left }
+            PauseDetails { by: by.to_string(), since_unix_s: number("since").unwrap_or_default(), left }
         });
-        let runs: Vec<&str> = fields.lines().filter_map(|line| line.strip_prefix(RUNS)).collect();
+        let runs: Vec<&str> = fields.lines().filter_map(|line| line.strip_prefix(RUNS_PREFIX)).collect();
         Some(Self {
             resource: field("resource")?.to_string(),
             pause: Pause {
@@ -263,8 +264,8 @@ impl PauseRecord {
                 paused,
             },
             role: field("role")?.parse().ok()?,
-            kept: number("kept")? != 0,
-            runs: Started::from_lines(&runs.join("\n")).filter(|_| !runs.is_empty()),
+            pinned: number("kept")? != 0,
+            started_by: StartedBy::from_lines(&runs.join("\n")).filter(|_| !runs.is_empty()),
         })
     }
 }
@@ -274,17 +275,17 @@ mod tests {
     use super::*;
 
     fn paused(left: Option<Duration>) -> Pause {
-        let paused = Paused { by: "root".into(), since_unix_s: 1_795_392_000, left };
+        let paused = PauseDetails { by: "root".into(), since_unix_s: 1_795_392_000, left };
         Pause { version: 3, node: "a".into(), paused: Some(paused) }
     }
 
     fn record(pause: Pause) -> PauseRecord {
-        let runs = Some(Started::from_lines("exec \"/srv/my web.sh\"\nlimits_ms 1 2 3 4 5").unwrap());
-        PauseRecord { resource: "web".into(), pause, role: Role::Primary, kept: true, runs }
+        let started_by = Some(StartedBy::from_lines("exec \"/srv/my web.sh\"\nlimits_ms 1 2 3 4 5").unwrap());
+        PauseRecord { resource: "web".into(), pause, role: Role::Primary, pinned: true, started_by }
     }
 
     #[test]
-    fn the_higher_version_holds_and_of_equal_ones_that_of_the_higher_name() {
+    fn higher_version_wins_and_the_higher_node_name_breaks_ties() {
         let value = |version, node: &str| Pause { version, node: node.into(), paused: None };
         assert!(value(2, "a").is_newer_than(&value(1, "b")));
         assert!(value(2, "b").is_newer_than(&value(2, "a")));
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written_and_what_is_left_goes_by_the_time_of_day() {
+    fn record_round_trips_and_the_remaining_time_follows_the_wall_clock() {
         let timed = record(paused(Some(Duration::from_secs(100))));
         let text = timed.to_text(5000);
         assert!(
@@ -304,7 +305,7 @@ mod tests {
         assert_eq!(PauseRecord::from_text(&text, 5000), Some(timed));
         assert_eq!(PauseRecord::from_text(&text, 5060), Some(record(paused(Some(Duration::from_secs(40))))));
         assert_eq!(PauseRecord::from_text(&text, 9000), Some(record(paused(Some(Duration::ZERO)))));
-        let without = PauseRecord { runs: None, ..record(paused(None)) };
+        let without = PauseRecord { started_by: None, ..record(paused(None)) };
         assert_eq!(PauseRecord::from_text(&without.to_text(0), 0), Some(without), "as earlier versions write it");
         for pause in [paused(None), Pause { paused: None, ..paused(None) }] {
             assert_eq!(PauseRecord::from_text(&record(pause.clone()).to_text(0), 7), Some(record(pause)));
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_changed_is_no_record() {
+    fn truncated_or_changed_record_is_rejected() {
         let text = record(paused(None)).to_text(0);
         for end in 0..text.len() {
             assert_eq!(PauseRecord::from_text(&text[..end], 0), None);
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_told_who_paused_it_where_and_since_when() {
+    fn display_shows_who_paused_where_and_since_when() {
         assert_eq!(paused(None).to_string(), "paused by root on a since 2026-11-23 00:00:00 UTC");
         let told = "paused by root on a since 2026-11-23 00:00:00 UTC, for another 90 s";
         assert_eq!(paused(Some(Duration::from_millis(90_500))).to_string(), told);
@@ -336,11 +337,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_goes_down_with_the_clock() {
+    fn remaining_time_decreases_with_the_clock() {
         let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
-        let flag = Flag::new(at(5), paused(Some(Duration::from_secs(60))));
-        assert_eq!(flag.told(at(15)), paused(Some(Duration::from_secs(50))));
+        let flag = PauseFlag::new(at(5), paused(Some(Duration::from_secs(60))));
+        assert_eq!(flag.current(at(15)), paused(Some(Duration::from_secs(50))));
         assert_eq!(flag.ends(), Some(at(65)));
-        assert_eq!(Flag::default().message(at(0)), None);
+        assert_eq!(PauseFlag::default().message(at(0)), None);
     }
 }

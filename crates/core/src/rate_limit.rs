@@ -1,6 +1,6 @@
 //! Prevents peers from flooding the log. For each category of event that peers can trigger at will, a short burst is
 //! logged event by event, and a flood is logged as one line per second with a count. An identical refusal, such as that
-//! of a node that keeps retrying with the wrong key, is logged once a minute. [`Event::flood`] determines which events
+//! of a node that keeps retrying with the wrong key, is logged once a minute. [`Event::flood_kind`] determines which events
 //! are limited.
 
 use alloc::boxed::Box;
@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::event::{Event, Flood};
+use crate::event::{Event, FloodKind};
 use crate::time::{Duration, Instant};
 
 /// Number of consecutive events that are logged individually: about as many as an administrator will read.
@@ -17,43 +17,43 @@ pub const BURST: u32 = 20;
 pub const INTERVAL: Duration = Duration::from_secs(1);
 
 /// An identical refusal is logged again after this time, often enough to be visible at the end of the log.
-pub const SAME_INTERVAL: Duration = Duration::from_secs(60);
+pub const DUPLICATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of refusals tracked for duplicates. This is more than the number of misconfigured nodes a cluster has
 /// at once; unknown clients from more addresses count as a flood.
-const MAX_SAME: usize = 16;
+const MAX_TRACKED_REFUSALS: usize = 16;
 
 /// The resource (`None` for the daemon as a whole) and the event category.
-type Key = (Option<String>, Flood);
+type Key = (Option<String>, FloodKind);
 
 /// Decides which events are logged at once. The others are held back and counted.
 #[derive(Debug, Default)]
 pub struct RateLimit {
-    kinds: BTreeMap<Key, Bucket>,
+    buckets: BTreeMap<Key, Bucket>,
     /// When the first held-back event is due. Cached so that each step need not scan the buckets of a thousand
     /// resources.
     due: Option<Instant>,
-    same: Vec<Same>,
+    refusals: Vec<LoggedRefusal>,
 }
 
 /// A logged refusal and the number of repeats since it was logged.
 #[derive(Debug)]
-struct Same {
+struct LoggedRefusal {
     key: Key,
     event: Event,
-    told: Instant,
-    again: u64,
+    due_messages: Instant,
+    repeats: u64,
 }
 
 #[derive(Debug)]
 struct Bucket {
-    left: u32,
+    tokens: u32,
     refilled: Instant,
     /// Boxed, because a map node reserves space for eleven values.
-    held: Option<Box<Held>>,
+    held: Option<Box<HeldEvents>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct HeldEvents {
     last: Event,
     /// The number of held-back events before `last`.
     others: u64,
@@ -66,7 +66,7 @@ impl RateLimit {
     ///
     /// `split` extracts the resource and the event from an action, or returns the action unchanged if it is not an
     /// event. `join` builds an action from a resource and an event.
-    pub fn hold_back<A>(
+    pub fn filter_actions<A>(
         &mut self,
         now: Instant,
         actions: Vec<A>,
@@ -85,19 +85,19 @@ impl RateLimit {
         if due.is_empty() {
             return kept.collect();
         }
-        let mut told: Vec<A> = due.into_iter().map(|(resource, event)| join(resource, event)).collect();
-        told.extend(kept);
-        told
+        let mut result: Vec<A> = due.into_iter().map(|(resource, event)| join(resource, event)).collect();
+        result.extend(kept);
+        result
     }
 
     /// Returns the event, or holds it back if there have been too many similar ones.
     pub fn admit(&mut self, now: Instant, resource: Option<&str>, event: Event) -> Option<Event> {
-        let Some(flood) = event.flood() else { return Some(event) };
+        let Some(flood) = event.flood_kind() else { return Some(event) };
         let key = (resource.map(Into::into), flood);
-        if matches!(flood, Flood::Strangers | Flood::Refusals) && self.is_same(now, &key, &event) {
+        if matches!(flood, FloodKind::UnknownClients | FloodKind::Refusals) && self.is_duplicate(now, &key, &event) {
             return None;
         }
-        let bucket = self.kinds.entry(key).or_insert(Bucket { left: BURST, refilled: now, held: None });
+        let bucket = self.buckets.entry(key).or_insert(Bucket { tokens: BURST, refilled: now, held: None });
         let admitted = bucket.admit(now, event);
         let due = bucket.held.as_ref().map(|held| held.due);
         self.due = self.due.into_iter().chain(due).min();
@@ -105,58 +105,63 @@ impl RateLimit {
     }
 
     /// Returns whether an identical event was logged recently. Otherwise records this event as logged.
-    fn is_same(&mut self, now: Instant, key: &Key, event: &Event) -> bool {
-        if let Some(same) = self.same.iter_mut().find(|same| same.key == *key && same.event == *event) {
-            same.again += 1;
+    fn is_duplicate(&mut self, now: Instant, key: &Key, event: &Event) -> bool {
+        if let Some(entry) = self.refusals.iter_mut().find(|entry| entry.key == *key && entry.event == *event) {
+            entry.repeats += 1;
             return true;
         }
-        if self.same.len() == MAX_SAME {
-            self.same.remove(0);
+        if self.refusals.len() == MAX_TRACKED_REFUSALS {
+            self.refusals.remove(0);
         }
-        self.same.push(Same { key: key.clone(), event: event.clone(), told: now, again: 0 });
+        self.refusals.push(LoggedRefusal { key: key.clone(), event: event.clone(), due_messages: now, repeats: 0 });
         false
     }
 
     /// Returns summaries of the refusals that were repeated within the last minute, and forgets those that were not.
-    fn take_same(&mut self, now: Instant) -> Vec<(Option<String>, Event)> {
-        let mut told = Vec::new();
-        self.same.retain_mut(|same| {
-            if now < same.told + SAME_INTERVAL {
+    fn take_duplicates(&mut self, now: Instant) -> Vec<(Option<String>, Event)> {
+        let mut result = Vec::new();
+        self.refusals.retain_mut(|entry| {
+            if now < entry.due_messages + DUPLICATE_INTERVAL {
                 return true;
             }
-            let again = core::mem::take(&mut same.again);
-            if again > 0 {
-                same.told = now;
-                told.push((same.key.0.clone(), repeated(same.event.clone(), again - 1)));
+            let repeats = core::mem::take(&mut entry.repeats);
+            if repeats > 0 {
+                entry.due_messages = now;
+                result.push((entry.key.0.clone(), repeated(entry.event.clone(), repeats - 1)));
             }
-            again > 0
+            repeats > 0
         });
-        told
+        result
     }
 
     /// Returns the held-back events that are due, each with its resource.
     pub fn take_due(&mut self, now: Instant) -> Vec<(Option<String>, Event)> {
-        let mut told = Vec::new();
+        let mut result = Vec::new();
         if self.due.is_some_and(|due| now >= due) {
-            let due = self.kinds.iter_mut().filter_map(|((resource, _), bucket)| {
+            let due = self.buckets.iter_mut().filter_map(|((resource, _), bucket)| {
                 let held = bucket.held.take_if(|held| now >= held.due)?;
                 bucket.refill(now);
-                bucket.left = bucket.left.saturating_sub(1);
-                let Held { last, others, .. } = *held;
+                bucket.tokens = bucket.tokens.saturating_sub(1);
+                let HeldEvents { last, others, .. } = *held;
                 Some((resource.clone(), repeated(last, others)))
             });
-            told.extend(due);
-            self.due = self.kinds.values().filter_map(|bucket| Some(bucket.held.as_ref()?.due)).min();
+            result.extend(due);
+            self.due = self.buckets.values().filter_map(|bucket| Some(bucket.held.as_ref()?.due)).min();
         }
-        told.extend(self.take_same(now));
-        told
+        result.extend(self.take_duplicates(now));
+        result
     }
 
     /// Returns the next time at which [`take_due`](Self::take_due) has events to return.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.due
             .into_iter()
-            .chain(self.same.iter().filter(|same| same.again > 0).map(|same| same.told + SAME_INTERVAL))
+            .chain(
+                self.refusals
+                    .iter()
+                    .filter(|entry| entry.repeats > 0)
+                    .map(|entry| entry.due_messages + DUPLICATE_INTERVAL),
+            )
             .min()
     }
 }
@@ -169,7 +174,7 @@ impl Bucket {
     fn refill(&mut self, now: Instant) {
         let earned = now.since(self.refilled).as_nanos() / INTERVAL.as_nanos();
         if earned > 0 {
-            self.left = self.left.saturating_add(u32::try_from(earned).unwrap_or(BURST)).min(BURST);
+            self.tokens = self.tokens.saturating_add(u32::try_from(earned).unwrap_or(BURST)).min(BURST);
             self.refilled = now;
         }
     }
@@ -181,11 +186,11 @@ impl Bucket {
             return None;
         }
         self.refill(now);
-        if self.left > 0 {
-            self.left -= 1;
+        if self.tokens > 0 {
+            self.tokens -= 1;
             return Some(event);
         }
-        self.held = Some(Box::new(Held { last: event, others: 0, due: now + INTERVAL }));
+        self.held = Some(Box::new(HeldEvents { last: event, others: 0, due: now + INTERVAL }));
         None
     }
 }
@@ -200,23 +205,23 @@ mod tests {
         Event::StrangerRefused { address: format!("192.0.2.{number}"), expected: String::new() }
     }
 
-    fn told(limit: &mut RateLimit, now: Instant) -> Vec<String> {
+    fn due_messages(limit: &mut RateLimit, now: Instant) -> Vec<String> {
         limit.take_due(now).into_iter().map(|(_, event)| event.to_string()).collect()
     }
 
     #[test]
-    fn a_flood_is_told_as_a_count_for_each_second_and_at_its_end() {
+    fn flood_is_summarized_once_per_second_and_at_its_end() {
         let mut limit = RateLimit::default();
         let start = Instant::from_nanos(0);
         assert_eq!((0..1000).filter_map(|number| limit.admit(start, None, refused(number))).count(), 20);
         assert_eq!(limit.next_deadline(), Some(start + INTERVAL));
-        assert_eq!(told(&mut limit, start), [""; 0]);
+        assert_eq!(due_messages(&mut limit, start), [""; 0]);
         let expected = "refused 192.0.2.999: it is in no friends and no remote (and 979 more like this)";
-        assert_eq!(told(&mut limit, start + INTERVAL), [expected]);
+        assert_eq!(due_messages(&mut limit, start + INTERVAL), [expected]);
         // The flood continues: the summary line has used up the allowance of the elapsed second.
         assert_eq!(limit.admit(start + INTERVAL, None, refused(1)), None);
         assert_eq!(
-            told(&mut limit, start + INTERVAL * 2),
+            due_messages(&mut limit, start + INTERVAL * 2),
             ["refused 192.0.2.1: it is in no friends and no remote"],
             "one that was held back alone is told as it is"
         );
@@ -225,41 +230,41 @@ mod tests {
     }
 
     #[test]
-    fn the_same_refusal_is_told_once_a_minute_and_hides_no_other() {
+    fn identical_refusal_is_logged_once_a_minute_and_hides_no_other() {
         let mut limit = RateLimit::default();
         let start = Instant::from_nanos(0);
         assert!(limit.admit(start, None, refused(1)).is_some());
         for second in 1..=59 {
             let now = start + INTERVAL * second;
             assert_eq!(limit.admit(now, None, refused(1)), None);
-            assert_eq!(told(&mut limit, now), [""; 0]);
+            assert_eq!(due_messages(&mut limit, now), [""; 0]);
         }
         assert!(limit.admit(start + INTERVAL * 59, None, refused(2)).is_some());
         assert!(limit.admit(start + INTERVAL * 59, Some("web"), refused(1)).is_some(), "of another resource");
-        assert_eq!(limit.next_deadline(), Some(start + SAME_INTERVAL));
+        assert_eq!(limit.next_deadline(), Some(start + DUPLICATE_INTERVAL));
         let expected = "refused 192.0.2.1: it is in no friends and no remote (and 58 more like this)";
-        assert_eq!(told(&mut limit, start + SAME_INTERVAL), [expected]);
+        assert_eq!(due_messages(&mut limit, start + DUPLICATE_INTERVAL), [expected]);
         assert_eq!(limit.next_deadline(), None, "it has not come again since");
-        assert_eq!(told(&mut limit, start + SAME_INTERVAL * 2), [""; 0]);
-        assert!(limit.admit(start + SAME_INTERVAL * 2, None, refused(1)).is_some(), "that was long ago");
+        assert_eq!(due_messages(&mut limit, start + DUPLICATE_INTERVAL * 2), [""; 0]);
+        assert!(limit.admit(start + DUPLICATE_INTERVAL * 2, None, refused(1)).is_some(), "that was long ago");
     }
 
     #[test]
-    fn a_flood_of_one_kind_hides_neither_another_kind_nor_another_resource() {
+    fn flood_does_not_hide_other_categories_or_resources() {
         let mut limit = RateLimit::default();
         let now = Instant::from_nanos(0);
         let refusal = || Event::CallerRefused { caller: "192.0.2.1".to_string(), why: "set role".to_string() };
-        let heard = || Event::HookDropped(crate::hooks::Hook::Complain);
+        let dropped = || Event::HookDropped(crate::hooks::Hook::Complain);
         for number in 0..1000 {
             limit.admit(now, None, refused(number));
-            limit.admit(now, Some("web"), heard());
+            limit.admit(now, Some("web"), dropped());
         }
         assert_eq!(limit.admit(now, None, refusal()), Some(refusal()));
-        assert_eq!(limit.admit(now, Some("mail"), heard()), Some(heard()));
+        assert_eq!(limit.admit(now, Some("mail"), dropped()), Some(dropped()));
     }
 
     #[test]
-    fn what_no_peer_can_cause_at_will_is_never_held_back() {
+    fn events_that_peers_cannot_trigger_are_never_limited() {
         let mut limit = RateLimit::default();
         let now = Instant::from_nanos(0);
         assert!((0..1000).all(|_| limit.admit(now, None, Event::MayStillRun).is_some()));

@@ -6,49 +6,49 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
-use crate::lease::record::{checksum, content};
+use crate::lease::record::{checksum, verified_content};
 use crate::supervisor::Supervisor;
 use crate::types::Role;
 
-const TITLE: &str = "hastmon roles 1\n";
+const HEADER: &str = "hastmon roles 1\n";
 
 /// The saved roles, by resource name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roles(pub(crate) BTreeMap<String, Kept>);
+pub struct SavedRoles(pub(crate) BTreeMap<String, SavedRole>);
 
 /// A role that differs from the configured `role_on_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct SavedRole {
     role: Role,
     in_file: Role,
 }
 
-impl Kept {
+impl SavedRole {
     /// Returns the saved role, unless the configured role has changed since it was saved.
-    pub(crate) fn beside(self, in_file: Role) -> Option<Role> {
+    pub(crate) fn role_if_unchanged(self, in_file: Role) -> Option<Role> {
         (self.in_file == in_file).then_some(self.role)
     }
 }
 
-impl Roles {
+impl SavedRoles {
     /// Collects the roles to save. The primary role is never saved: a primary with a running resource waits for the
     /// next daemon, and any other primary may have been replaced by another node. If the configured role is `init`, a
     /// primary is saved as secondary.
-    pub fn of(resources: &[Supervisor]) -> Self {
-        let kept = |of: &Supervisor| {
+    pub fn from_resources(resources: &[Supervisor]) -> Self {
+        let to_save = |of: &Supervisor| {
             let (role, in_file) = (of.role(), of.settings().role_on_start);
             let role = if (role, in_file) == (Role::Primary, Role::Init) { Role::Secondary } else { role };
-            let is_kept = role != in_file && role != Role::Primary && !of.is_to_be_primary();
-            is_kept.then(|| (of.settings().name.clone(), Kept { role, in_file }))
+            let needs_saving = role != in_file && role != Role::Primary && !of.is_pending_primary();
+            needs_saving.then(|| (of.settings().name.clone(), SavedRole { role, in_file }))
         };
-        Self(resources.iter().filter_map(kept).collect())
+        Self(resources.iter().filter_map(to_save).collect())
     }
 
     /// Serializes the state file, or returns `None` if there is nothing to save. Later versions read this file, so its
     /// format must not change.
     pub fn to_text(&self) -> Option<String> {
-        let lines = self.0.iter().map(|(name, Kept { role, in_file })| format!("{role} {in_file} {name}\n"));
-        let text = TITLE.to_string() + &lines.collect::<String>();
+        let lines = self.0.iter().map(|(name, SavedRole { role, in_file })| format!("{role} {in_file} {name}\n"));
+        let text = HEADER.to_string() + &lines.collect::<String>();
         let checksum = checksum(&text);
         (!self.0.is_empty()).then(|| text + &checksum)
     }
@@ -58,9 +58,9 @@ impl Roles {
         let read = |line: &str| {
             let (role, rest) = line.split_once(' ')?;
             let (in_file, name) = rest.split_once(' ')?;
-            Some((name.to_string(), Kept { role: role.parse().ok()?, in_file: in_file.parse().ok()? }))
+            Some((name.to_string(), SavedRole { role: role.parse().ok()?, in_file: in_file.parse().ok()? }))
         };
-        content(text)?.strip_prefix(TITLE)?.lines().map(read).collect::<Option<_>>().map(Self)
+        verified_content(text)?.strip_prefix(HEADER)?.lines().map(read).collect::<Option<_>>().map(Self)
     }
 }
 
@@ -68,7 +68,7 @@ impl Roles {
 mod tests {
     use super::*;
     use crate::daemon::PeerProtocol;
-    use crate::succession::Found;
+    use crate::succession::RecoveredState;
     use crate::testing::DaemonBench;
     use crate::testing::lease::lease_config;
 
@@ -77,29 +77,30 @@ mod tests {
         let config = |role: Role| lease_config(&["b", "c"], "", &format!("role_on_start {role}"));
         let mut bench = DaemonBench::without_record(config(before));
         bench.set_role(role);
-        let note = Roles::of(bench.daemon.resources()).to_text();
-        let roles = note.map(|text| Roles::from_text(&text).unwrap()).unwrap_or_default();
-        let found = Found { roles, ..Found::default() };
+        let saved = SavedRoles::from_resources(bench.daemon.resources()).to_text();
+        let roles = saved.map(|text| SavedRoles::from_text(&text).unwrap()).unwrap_or_default();
+        let found = RecoveredState { roles, ..RecoveredState::default() };
         DaemonBench::bare(bench.now, config(after), PeerProtocol::Lease, found).0.resources()[0].role()
     }
 
     #[test]
-    fn a_restart_keeps_the_role_unless_the_file_has_a_new_one() {
-        use Role::{Init, Primary, Secondary, Watchdog};
+    fn restart_keeps_the_role_unless_role_on_start_changed() {
+        use Role::{Init, Primary, Secondary, Witness};
         assert_eq!(after_restart(Init, Secondary, Secondary), Init);
         assert_eq!(after_restart(Secondary, Init, Init), Secondary);
         assert_eq!(after_restart(Secondary, Primary, Primary), Secondary, "no failback");
-        assert_eq!(after_restart(Init, Secondary, Watchdog), Watchdog);
+        assert_eq!(after_restart(Init, Secondary, Witness), Witness);
         assert_eq!(after_restart(Primary, Secondary, Secondary), Secondary, "nothing waits");
         assert_eq!(after_restart(Primary, Init, Init), Secondary, "it has a part in it still");
     }
 
     #[test]
-    fn the_form_of_the_note_stays_and_it_counts_only_as_a_whole() {
-        let roles = Roles([("my web".to_string(), Kept { role: Role::Init, in_file: Role::Secondary })].into());
+    fn state_file_format_is_stable_and_truncation_is_rejected() {
+        let roles =
+            SavedRoles([("my web".to_string(), SavedRole { role: Role::Init, in_file: Role::Secondary })].into());
         let text = roles.to_text().unwrap();
         assert!(text.starts_with("hastmon roles 1\ninit secondary my web\n"));
-        assert_eq!(Roles::from_text(&text), Some(roles));
-        assert!((0..text.len()).all(|end| Roles::from_text(&text[..end]).is_none()));
+        assert_eq!(SavedRoles::from_text(&text), Some(roles));
+        assert!((0..text.len()).all(|end| SavedRoles::from_text(&text[..end]).is_none()));
     }
 }

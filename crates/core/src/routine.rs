@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use crate::lease::Ask;
+use crate::lease::VoteRequest;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 
@@ -14,20 +14,20 @@ pub(crate) const REST_BEATS: u32 = 3;
 
 /// The maximum delay, in heartbeats, before reconnecting to a missing node, even though that node would connect by
 /// itself when it returns.
-pub(crate) const CALL_BEATS: u32 = 64;
+pub(crate) const MAX_RECONNECT_BEATS: u32 = 64;
 
 /// The minimum delay, in heartbeats, before reconnecting to a missing node. Between the two limits, the delay is half
 /// the time since the node was lost, so that the reported reason stays current.
-pub(crate) const FIRST_CALL_BEATS: u32 = 8;
+pub(crate) const MIN_RECONNECT_BEATS: u32 = 8;
 
 /// What to do at each heartbeat while a resource is steady.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Routine {
+pub(crate) struct SteadyPlan {
     /// The sessions on which the last heartbeat is repeated.
     pub(crate) sessions: Vec<SessionId>,
     /// Repeat the heartbeat once in this many intervals.
     pub(crate) beats: u32,
-    pub(crate) lease: Option<Held>,
+    pub(crate) lease: Option<SteadyLease>,
     /// The exit code that `status` returns while nothing changes. `None` if `status` is not run.
     pub(crate) status: Option<i32>,
     /// Run `status` once in this many heartbeats. This is 1 unless the worker monitors what `status` would check.
@@ -40,10 +40,10 @@ pub(crate) struct Routine {
 
 /// A lease that the steady path renews.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct SteadyLease {
     /// The renewal request for the voters.
-    pub(crate) ask: Ask,
+    pub(crate) request: VoteRequest,
     /// The lease time, counted from before the request is sent, if a quorum grants it.
     pub(crate) lease: Duration,
-    pub(crate) majority: usize,
+    pub(crate) quorum: usize,
 }

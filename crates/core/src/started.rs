@@ -9,47 +9,48 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Program, Resource, StopDefaults};
-use crate::hooks::Limits;
+use crate::hooks::HookTimeouts;
 use crate::time::Duration;
 
 /// Prefix of the last line, which lists the timeouts of `start`, `stop`, `status`, the other hooks and, if supported,
 /// `kill`.
-const LIMITS: &str = "\nlimits_ms";
+const TIMEOUTS_PREFIX: &str = "\nlimits_ms";
 
 /// The script or parts that started a resource, with the timeouts that were configured for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Started {
+pub struct StartedBy {
     /// The script or parts that ran `start`.
     pub exec: Program,
     /// The hook timeouts. `None` if an earlier version of hastmon did not record them.
-    pub limits: Option<Limits>,
+    #[serde(rename = "limits")]
+    pub timeouts: Option<HookTimeouts>,
 }
 
-impl Started {
+impl StartedBy {
     /// The program and timeouts with which a worker starts `resource`.
-    pub fn by(resource: &Resource) -> Self {
-        Self { exec: resource.exec.clone(), limits: Some(Limits::of(resource)) }
+    pub fn of(resource: &Resource) -> Self {
+        Self { exec: resource.exec.clone(), timeouts: Some(HookTimeouts::of(resource)) }
     }
 
-    /// The configuration to use for this program: `today`, but with the recorded program and timeouts if `today` names
-    /// a different program. The stop budget is at least that of `today`, because the hardware watchdog's timeout is
+    /// The configuration to use for this program: `current`, but with the recorded program and timeouts if `current` names
+    /// a different program. The stop budget is at least that of `current`, because the hardware watchdog's timeout is
     /// based on it.
-    pub(crate) fn settings<'a>(&self, today: &'a Resource) -> Cow<'a, Resource> {
-        if self.exec == today.exec {
-            return Cow::Borrowed(today);
+    pub(crate) fn settings<'a>(&self, current: &'a Resource) -> Cow<'a, Resource> {
+        if self.exec == current.exec {
+            return Cow::Borrowed(current);
         }
-        let mut own = self.in_place_of(today);
+        let mut own = self.applied_to(current);
         let last = own.kill_timeout.as_mut().or(own.stop_defaults.kill.as_mut()).unwrap_or(&mut own.stop_timeout);
-        *last = today.last_budget().max(*last);
+        *last = current.stop_budget().max(*last);
         Cow::Owned(own)
     }
 
     /// A copy of `other` with this program and its timeouts. A script is called with `kill` only if its own
     /// configuration declared support for it: any other script would report success and stop nothing.
-    pub(crate) fn in_place_of(&self, other: &Resource) -> Resource {
+    pub(crate) fn applied_to(&self, other: &Resource) -> Resource {
         let other = other.without_stop_defaults();
         let kill = other.kill_timeout.filter(|_| self.exec.scripts().next().is_none());
-        let limits = self.limits.unwrap_or(Limits { kill, ..Limits::of(&other) });
+        let limits = self.timeouts.unwrap_or(HookTimeouts { kill, ..HookTimeouts::of(&other) });
         Resource {
             exec: self.exec.clone(),
             start_timeout: limits.start,
@@ -65,38 +66,43 @@ impl Started {
     /// Removes the `kill` timeout, for cases in which there is always time for a clean `stop`.
     #[must_use]
     pub(crate) fn without_kill(self) -> Self {
-        let without =
-            |limits: Limits| Limits { kill: None, defaults: StopDefaults { kill: None, ..limits.defaults }, ..limits };
-        Self { limits: self.limits.map(without), ..self }
+        let without = |limits: HookTimeouts| HookTimeouts {
+            kill: None,
+            defaults: StopDefaults { kill: None, ..limits.defaults },
+            ..limits
+        };
+        Self { timeouts: self.timeouts.map(without), ..self }
     }
 
     /// Formats the value for hastmon's state files. `None` if an argument contains a line break.
     pub(crate) fn lines(&self) -> Option<String> {
         let exec = self.exec.lines()?;
-        let Some(Limits { start, stop, kill, status, other, defaults }) = self.limits else { return Some(exec) };
+        let Some(HookTimeouts { start, stop, kill, status, other, defaults }) = self.timeouts else {
+            return Some(exec);
+        };
         // The format cannot express a `kill` that scripts do not know. Their `stop` must then fit into the time for that.
         let stop = defaults.kill.filter(|_| kill.is_none()).unwrap_or(stop);
         let all = [start, stop, status, other].into_iter().chain(kill);
-        Some(all.fold(exec + LIMITS, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))
+        Some(all.fold(exec + TIMEOUTS_PREFIX, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))
     }
 
     /// Parses the output of [`lines`](Self::lines).
     pub(crate) fn from_lines(lines: &str) -> Option<Self> {
-        let Some((exec, limits)) = lines.rsplit_once(LIMITS) else {
-            return Some(Self { exec: Program::from_lines(lines)?, limits: None });
+        let Some((exec, limits)) = lines.rsplit_once(TIMEOUTS_PREFIX) else {
+            return Some(Self { exec: Program::from_lines(lines)?, timeouts: None });
         };
         let limits = limits.split_whitespace().map(|ms| ms.parse().ok().map(Duration::from_millis));
         let [start, stop, status, other, ref kill @ ..] = limits.collect::<Option<Vec<_>>>()?[..] else { return None };
         let limits =
-            Limits { start, stop, kill: kill.first().copied(), status, other, defaults: StopDefaults::default() };
-        Some(Self { exec: Program::from_lines(exec)?, limits: Some(limits) })
+            HookTimeouts { start, stop, kill: kill.first().copied(), status, other, defaults: StopDefaults::default() };
+        Some(Self { exec: Program::from_lines(exec)?, timeouts: Some(limits) })
     }
 }
 
 /// A script whose timeouts are unknown.
-impl From<&str> for Started {
+impl From<&str> for StartedBy {
     fn from(path: &str) -> Self {
-        Self { exec: path.into(), limits: None }
+        Self { exec: path.into(), timeouts: None }
     }
 }
 
@@ -111,32 +117,36 @@ mod tests {
     }
 
     #[test]
-    fn it_is_read_as_it_was_written() {
-        let knows_kill = Started::by(&resource("/srv/my web", "kill_timeout 333ms"));
+    fn text_round_trips() {
+        let knows_kill = StartedBy::of(&resource("/srv/my web", "kill_timeout 333ms"));
         assert_eq!(knows_kill.lines().unwrap(), "exec \"/srv/my web\"\nlimits_ms 60000 60000 5000 20000 333");
         for started in [knows_kill.clone(), knows_kill.without_kill(), "/srv/web".into()] {
-            assert_eq!(Started::from_lines(&started.lines().unwrap()), Some(started));
+            assert_eq!(StartedBy::from_lines(&started.lines().unwrap()), Some(started));
         }
-        assert_eq!(Started::from_lines("exec /srv/web\nlimits_ms 1 2 3"), None);
-        assert_eq!(Started::from_lines("exec /srv/web\nlimits_ms 1 2 3 soon"), None);
+        assert_eq!(StartedBy::from_lines("exec /srv/web\nlimits_ms 1 2 3"), None);
+        assert_eq!(StartedBy::from_lines("exec /srv/web\nlimits_ms 1 2 3 soon"), None);
     }
 
     #[test]
-    fn a_script_of_before_has_the_limits_of_its_own_file() {
-        let today = resource("/new", "kill_timeout 200ms");
+    fn previous_script_keeps_its_own_timeouts() {
+        let current = resource("/new", "kill_timeout 200ms");
         for inside in ["stop_timeout 20 kill_timeout 1", "stop_timeout 3"] {
             let old = resource("/old", inside);
-            assert_eq!(Limits::of(&Started::by(&old).settings(&today)), Limits::of(&old));
+            assert_eq!(HookTimeouts::of(&StartedBy::of(&old).settings(&current)), HookTimeouts::of(&old));
         }
-        assert_eq!(*Started::by(&resource("/new", "stop_timeout 3")).settings(&today), today, "that is its own now");
-        let quick = Started::by(&resource("/old", "stop_timeout 100ms"));
-        assert_eq!(quick.settings(&today).last_budget(), today.last_budget());
+        assert_eq!(
+            *StartedBy::of(&resource("/new", "stop_timeout 3")).settings(&current),
+            current,
+            "that is its own now"
+        );
+        let quick = StartedBy::of(&resource("/old", "stop_timeout 100ms"));
+        assert_eq!(quick.settings(&current).stop_budget(), current.stop_budget());
     }
 
     #[test]
-    fn where_no_limits_were_written_down_only_parts_are_killed() {
-        let today = resource("/new", "kill_timeout 200ms");
-        let kill = |lines| Started::from_lines(lines).unwrap().settings(&today).kill_timeout;
+    fn without_recorded_timeouts_only_parts_are_killed() {
+        let current = resource("/new", "kill_timeout 200ms");
+        let kill = |lines| StartedBy::from_lines(lines).unwrap().settings(&current).kill_timeout;
         assert_eq!([kill("exec /old"), kill("address 192.0.2.9/24")], [None, Some(ms(200))]);
     }
 }

@@ -10,20 +10,20 @@ use core::net::{IpAddr, SocketAddr};
 
 use crate as machines;
 use crate::config::{Address, Config, NodeName, Resource, load};
-use crate::daemon::{self, Caller, ConnId, Daemon, PeerProtocol, WorkerId};
+use crate::daemon::{self, Client, ConnId, Daemon, PeerProtocol, WorkerId};
 use crate::event::Event;
-use crate::hooks::{Call, Exit, Hook};
-use crate::originals::action::OriginalAction;
-use crate::originals::input::OriginalInput;
+use crate::hooks::{Exit, Hook, HookRun};
+use crate::originals::action::LegacyAction;
+use crate::originals::input::LegacyInput;
 use crate::supervisor::WorkerExit;
-use crate::tenure::{Assignment, Farewell, SessionEvent, SessionId};
-use crate::testing::orders::Order;
+use crate::tenure::{ExitReason, RoleSetup, SessionEvent, SessionId};
+use crate::testing::orders::RoleCall;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
-use crate::wire::session::Answer;
-use worker::{Action, Input, Worker};
+use crate::wire::session::LegacyReply;
+use worker::{Action, Input, RoleAndWorker};
 
 mod bench;
 pub(crate) mod lease;
@@ -38,22 +38,22 @@ pub(crate) use bench::DaemonBench;
 pub(crate) const B: &str = "tcp4://10.0.0.2";
 pub(crate) const C: &str = "tcp4://10.0.0.3";
 /// The address of a witness, which is only a friend.
-pub(crate) const WATCHDOG: &str = "10.0.0.9";
+pub(crate) const WITNESS: &str = "10.0.0.9";
 pub(crate) const RESOURCE: &str = "r";
 
 /// Returns the setup of a newly started role in legacy mode, for a resource with these settings.
-pub(crate) fn assignment(role: Role, settings: &str) -> Assignment {
+pub(crate) fn role_setup(role: Role, settings: &str) -> RoleSetup {
     let resource = resource(settings);
-    Assignment {
+    RoleSetup {
         node: "a".to_string(),
         resource: resource.into(),
         role,
         changed_from: None,
         replaces: None,
         lease: None,
-        in_haste: false,
-        is_again: false,
-        is_one_of_many: true,
+        uses_lease: false,
+        is_stop_retry: false,
+        sheds_load: true,
         adopted: None,
     }
 }
@@ -84,9 +84,9 @@ pub(crate) fn config(settings: &str) -> Config {
         ("status_timeout", "5"),
         ("hook_timeout", "20"),
         ("exec", "/r"),
-        ("friends", WATCHDOG),
+        ("friends", WITNESS),
     ];
-    let sets = |name: &str| settings.split_whitespace().any(|word| word == name);
+    let sets = |name: &str| settings.split_whitespace().any(|token| token == name);
     let mut inside = String::new();
     for (name, value) in base {
         let is_left_out = sets(name) || (friendless && name == "friends");
@@ -101,8 +101,8 @@ pub(crate) fn config(settings: &str) -> Config {
 
 pub(crate) fn config_of(text: &str) -> Config {
     let outcome = load(text, &NodeName::new("a").unwrap());
-    let told: Vec<String> = outcome.diagnostics.iter().map(|diagnostic| diagnostic.render("f", text)).collect();
-    outcome.config.unwrap_or_else(|| panic!("{}", told.join("\n")))
+    let messages: Vec<String> = outcome.diagnostics.iter().map(|diagnostic| diagnostic.render("f", text)).collect();
+    outcome.config.unwrap_or_else(|| panic!("{}", messages.join("\n")))
 }
 
 pub(crate) fn resource(settings: &str) -> Resource {
@@ -144,31 +144,32 @@ impl Script {
 
 /// A role machine and its worker on a virtual clock.
 pub(crate) struct Bench {
-    pub(crate) worker: Box<Worker>,
+    pub(crate) worker: Box<RoleAndWorker>,
     pub(crate) now: Instant,
     /// The actions that the test has not consumed yet, each with the time since the start.
     pub(crate) actions: Vec<(Duration, Action)>,
     /// The script that finishes every hook at once. Without it, the test finishes them.
     pub(crate) script: Option<Script>,
-    pub(crate) running: Vec<Call>,
-    pub(crate) farewell: Option<Farewell>,
+    pub(crate) running: Vec<HookRun>,
+    pub(crate) exit_reason: Option<ExitReason>,
 }
 
 impl Bench {
     /// Creates a bench on which the test finishes each hook.
     pub(crate) fn new(role: Role, settings: &str) -> Self {
-        Self::of(assignment(role, settings), None)
+        Self::of(role_setup(role, settings), None)
     }
 
     /// Creates a bench on which hooks finish at once.
     pub(crate) fn with_script(role: Role, settings: &str) -> Self {
-        Self::of(assignment(role, settings), Some(Script::GOOD))
+        Self::of(role_setup(role, settings), Some(Script::GOOD))
     }
 
-    pub(crate) fn of(assignment: Assignment, script: Option<Script>) -> Self {
-        let (worker, actions) = Worker::new(START, assignment);
-        let mut bench = Self { worker, now: START, actions: Vec::new(), script, running: Vec::new(), farewell: None };
-        bench.note(actions);
+    pub(crate) fn of(setup: RoleSetup, script: Option<Script>) -> Self {
+        let (worker, actions) = RoleAndWorker::new(START, setup);
+        let mut bench =
+            Self { worker, now: START, actions: Vec::new(), script, running: Vec::new(), exit_reason: None };
+        bench.record(actions);
         bench.play();
         bench
     }
@@ -177,24 +178,24 @@ impl Bench {
         self.now.since(START)
     }
 
-    fn note(&mut self, actions: Vec<Action>) {
+    fn record(&mut self, actions: Vec<Action>) {
         for action in actions {
-            assert_eq!(self.farewell, None, "it does something after its end: {action:?}");
+            assert_eq!(self.exit_reason, None, "it does something after its end: {action:?}");
             match &action {
                 Action::RunHook(call) => self.running.push(call.clone()),
 
-                Action::Exit(farewell) => self.farewell = Some(farewell.clone()),
+                Action::Exit(reason) => self.exit_reason = Some(reason.clone()),
                 _ => {}
             }
             self.actions.push((self.since_start(), action));
         }
         let deadline = self.worker.next_deadline();
-        let ended = self.farewell.is_some();
+        let ended = self.exit_reason.is_some();
         assert!(ended || deadline.is_none_or(|deadline| deadline > self.now), "the deadline has passed");
     }
 
     fn play(&mut self) {
-        while self.farewell.is_none()
+        while self.exit_reason.is_none()
             && let Some(script) = &mut self.script
             && let Some(call) = self.running.first().cloned()
         {
@@ -205,28 +206,28 @@ impl Bench {
 
     pub(crate) fn give(&mut self, input: Input) {
         let actions = self.worker.handle(self.now, input);
-        self.note(actions);
+        self.record(actions);
         self.play();
     }
 
-    pub(crate) fn order(&mut self, order: Order) {
-        self.give(Input::Order(order));
+    pub(crate) fn order(&mut self, order: RoleCall) {
+        self.give(Input::Call(order));
     }
 
     pub(crate) fn end(&mut self) {
-        self.order(Order::End { reason: "the test is over".to_string(), successor: None });
+        self.order(RoleCall::End { reason: "the test is over".to_string(), successor: None });
     }
 
     fn exited(&mut self, id: u64, exit: Exit) {
         self.running.retain(|call| call.id != id);
         let actions = self.worker.handle(self.now, Input::HookExited { id, exit, output: Vec::new() });
-        self.note(actions);
+        self.record(actions);
     }
 
     /// Advances the clock, and fires each timer on time.
     pub(crate) fn wait(&mut self, span: Duration) {
         let until = self.now + span;
-        while self.farewell.is_none()
+        while self.exit_reason.is_none()
             && let Some(deadline) = self.worker.next_deadline().filter(|deadline| *deadline <= until)
         {
             self.now = deadline;
@@ -277,7 +278,7 @@ impl Bench {
     }
 
     /// Takes the events logged since the last check.
-    pub(crate) fn told(&mut self) -> Vec<Event> {
+    pub(crate) fn events(&mut self) -> Vec<Event> {
         let event = |action| match action {
             Action::Event(event) => Some(event),
             _ => None,
@@ -285,18 +286,18 @@ impl Bench {
         self.take().into_iter().filter_map(event).collect()
     }
 
-    pub(crate) fn tenure(&self) -> &crate::tenure::Tenure {
-        self.worker.tenure.as_ref().unwrap()
+    pub(crate) fn machine(&self) -> &crate::tenure::RoleMachine {
+        self.worker.machine.as_ref().unwrap()
     }
 
     pub(crate) fn state(&self) -> State {
-        self.tenure().state()
+        self.machine().state()
     }
 
     /// Returns the latest connection attempt or poll for a remote node.
     pub(crate) fn link(&self, remote: &str) -> SessionId {
         let link = |(_, action): &(Duration, Action)| match action {
-            Action::Connect(link, to) | Action::Original(OriginalAction::Poll(link, to)) if *to == address(remote) => {
+            Action::Connect(link, to) | Action::Legacy(LegacyAction::Poll(link, to)) if *to == address(remote) => {
                 Some(*link)
             }
             _ => None,
@@ -304,30 +305,30 @@ impl Bench {
         self.actions.iter().rev().find_map(link).unwrap_or_else(|| panic!("nobody connects to {remote}"))
     }
 
-    pub(crate) fn news(&mut self, link: SessionId, event: SessionEvent) {
+    pub(crate) fn session_event(&mut self, link: SessionId, event: SessionEvent) {
         self.give(Input::Link(link, event));
     }
 
     /// Completes the connection to a secondary and answers its first heartbeat.
     pub(crate) fn connect(&mut self, remote: &str, state: State) -> SessionId {
         let link = self.link(remote);
-        self.news(link, SessionEvent::Up);
+        self.session_event(link, SessionEvent::Up);
         self.answer(link, 1, state);
         link
     }
 
     pub(crate) fn refuse(&mut self, remote: &str, message: &str, priority: Option<i32>) {
         let link = self.link(remote);
-        self.news(link, SessionEvent::Refused { message: message.to_string(), priority });
+        self.session_event(link, SessionEvent::Refused { message: message.to_string(), priority });
     }
 
     pub(crate) fn fail(&mut self, remote: &str) {
         let link = self.link(remote);
-        self.news(link, SessionEvent::Failed("no answer".to_string()));
+        self.session_event(link, SessionEvent::Failed("no answer".to_string()));
     }
 
     pub(crate) fn answer(&mut self, link: SessionId, seq: u64, state: State) {
-        self.news(link, SessionEvent::Answer { seq, state: Ok(state) });
+        self.session_event(link, SessionEvent::LegacyReply { seq, state: Ok(state) });
     }
 
     /// Advances the clock while answering the heartbeats on these connections.
@@ -346,7 +347,7 @@ impl Bench {
 
     pub(crate) fn last_heartbeat(&self, link: SessionId) -> Option<u64> {
         self.actions.iter().rev().find_map(|(_, action)| match action {
-            Action::Original(OriginalAction::SendHeartbeat { link: on, seq, .. }) if *on == link => Some(*seq),
+            Action::Legacy(LegacyAction::SendHeartbeat { link: on, seq, .. }) if *on == link => Some(*seq),
             _ => None,
         })
     }
@@ -354,14 +355,14 @@ impl Bench {
     /// Delivers the result of a witness's poll.
     pub(crate) fn polled(&mut self, remote: &str, answer: Result<(Role, State), &str>) {
         let link = self.link(remote);
-        self.give(Input::Original(OriginalInput::Polled { link, answer: answer.map_err(ToString::to_string) }));
+        self.give(Input::Legacy(LegacyInput::Polled { link, answer: answer.map_err(ToString::to_string) }));
     }
 
     pub(crate) fn heartbeat(&mut self, link: u64, seq: u64) {
-        self.give(Input::Original(OriginalInput::Heartbeat { link: SessionId(link), seq }));
+        self.give(Input::Legacy(LegacyInput::Heartbeat { link: SessionId(link), seq }));
     }
 
     pub(crate) fn primary_connects(&mut self, link: u64) {
-        self.give(Input::Original(OriginalInput::PrimaryConnected { link: SessionId(link), from: B.to_string() }));
+        self.give(Input::Legacy(LegacyInput::PrimaryConnected { link: SessionId(link), from: B.to_string() }));
     }
 }

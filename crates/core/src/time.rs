@@ -54,9 +54,9 @@ impl Sub<Duration> for Instant {
 /// Displays a measured duration for people, without fractions of a millisecond. Seconds have one decimal, unless the
 /// format specifies a precision.
 #[derive(Clone, Copy, Debug)]
-pub struct Told(pub Duration);
+pub struct HumanDuration(pub Duration);
 
-impl fmt::Display for Told {
+impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MS: Duration = Duration::from_millis(1);
         match self.0 {
@@ -70,7 +70,7 @@ impl fmt::Display for Told {
 /// How long to set a timer whose clock may be slewed, if `left` remains on the unslewed clock. The result is a tenth
 /// shorter, which is more than any clock is slewed. Check the time again when the timer fires.
 #[must_use]
-pub fn look_after(left: Duration) -> Duration {
+pub fn slew_safe_wait(left: Duration) -> Duration {
     /// For a wait this short, the error from slewing is below normal scheduling delays.
     const SHORT: Duration = Duration::from_millis(20);
     if left <= SHORT { left } else { left - left / 10 }
@@ -155,9 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn people_are_told_of_no_parts_of_a_millisecond() {
-        let told = |us| alloc::format!("{}", Told(Duration::from_micros(us)));
-        assert_eq!([0, 292, 1_999, 12_345, 3_412_000].map(told), ["<1ms", "<1ms", "1ms", "12ms", "3.4s"]);
-        assert_eq!(alloc::format!("{:.0}", Told(Duration::from_millis(40_200))), "40s");
+    fn human_duration_omits_fractions_of_a_millisecond() {
+        let display = |us| alloc::format!("{}", HumanDuration(Duration::from_micros(us)));
+        assert_eq!([0, 292, 1_999, 12_345, 3_412_000].map(display), ["<1ms", "<1ms", "1ms", "12ms", "3.4s"]);
+        assert_eq!(alloc::format!("{:.0}", HumanDuration(Duration::from_millis(40_200))), "40s");
     }
 }

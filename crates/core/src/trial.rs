@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use crate::reason::{NoContact, Reason};
 use crate::types::Role;
-use crate::wire::detail::Detail;
+use crate::wire::detail::StatusDetail;
 use crate::wire::reply::ResourceStatus;
 
 /// The reasons against a test run, as sentences without a final period.
@@ -21,38 +21,38 @@ pub struct Objections {
 }
 
 /// A peer's name and its status, or the reason why the status is unavailable.
-pub type Answer = (String, Result<ResourceStatus, Reason<NoContact>>);
+pub type PeerStatusResult = (String, Result<ResourceStatus, Reason<NoContact>>);
 
 impl Objections {
     /// Collects the objections. `here` is the status from the local daemon; `others` has an entry for each other node
     /// of the resource.
-    pub fn to(name: &str, here: &ResourceStatus, others: &[Answer]) -> Self {
+    pub fn collect(name: &str, here: &ResourceStatus, others: &[PeerStatusResult]) -> Self {
         let mut found = Self::default();
         let me = here.detail.as_ref().map_or("", |detail| &detail.node);
-        found.look_at_role_here(name, here);
-        here.detail.iter().for_each(|detail| found.look_at_detail(name, me, me, detail));
+        found.check_local_role(name, here);
+        here.detail.iter().for_each(|detail| found.check_detail(name, me, me, detail));
         for (node, answer) in others {
             match answer {
-                Ok(status) => found.look_at_other(name, me, node, status),
-                Err(why) => found.may(format!("{node} cannot be asked, and {name} may run there: {why}")),
+                Ok(status) => found.check_peer(name, me, node, status),
+                Err(why) => found.add_possible(format!("{node} cannot be asked, and {name} may run there: {why}")),
             }
         }
         found
     }
 
-    fn may(&mut self, why: String) {
-        add(&mut self.possible, why);
+    fn add_possible(&mut self, why: String) {
+        add_unique(&mut self.possible, why);
     }
 
-    fn look_at_role_here(&mut self, name: &str, here: &ResourceStatus) {
+    fn check_local_role(&mut self, name: &str, here: &ResourceStatus) {
         // Another objection names the node that runs the resource, which is more informative.
         if here.detail.as_ref().is_some_and(|detail| detail.runs_on.is_some()) {
             return;
         }
         match here.role {
             Role::Init if here.workerpid == 0 => {}
-            Role::Init => add(&mut self.certain, format!("{name} is still being stopped here")),
-            role => add(
+            Role::Init => add_unique(&mut self.certain, format!("{name} is still being stopped here")),
+            role => add_unique(
                 &mut self.certain,
                 format!(
                     "{name} has the role {role} here, and hastmon would interfere. Before: hastmonctl role init {name}, on all nodes"
@@ -61,47 +61,49 @@ impl Objections {
         }
     }
 
-    fn look_at_other(&mut self, name: &str, me: &str, node: &str, status: &ResourceStatus) {
+    fn check_peer(&mut self, name: &str, me: &str, node: &str, status: &ResourceStatus) {
         match status.role {
-            Role::Primary | Role::Secondary => self.may(format!(
+            Role::Primary | Role::Secondary => self.add_possible(format!(
                 "{name} has the role {} on {node}, which may start it at any moment. Before: hastmonctl role init {name}, on all nodes",
                 status.role
             )),
-            Role::Init if status.workerpid != 0 => self.may(format!("{name} is still being stopped on {node}")),
-            Role::Init | Role::Watchdog => {}
+            Role::Init if status.workerpid != 0 => self.add_possible(format!("{name} is still being stopped on {node}")),
+            Role::Init | Role::Witness => {}
         }
-        status.detail.iter().for_each(|detail| self.look_at_detail(name, me, node, detail));
+        status.detail.iter().for_each(|detail| self.check_detail(name, me, node, detail));
     }
 
     /// Checks what one node, local or remote, knows about the cluster.
-    fn look_at_detail(&mut self, name: &str, me: &str, node: &str, detail: &Detail) {
+    fn check_detail(&mut self, name: &str, me: &str, node: &str, detail: &StatusDetail) {
         if let Some(runs_on) = &detail.runs_on {
-            add(&mut self.certain, format!("{name} runs on {runs_on}"));
+            add_unique(&mut self.certain, format!("{name} runs on {runs_on}"));
         }
         if let Some((on, paused)) = &detail.pause {
             let by = &paused.by;
-            self.may(format!("{name} is paused by {by} on {on}, and may have been left running without hastmon"));
+            self.add_possible(format!(
+                "{name} is paused by {by} on {on}, and may have been left running without hastmon"
+            ));
         }
         match &detail.bound {
             // A vote bound to this node covers only what this node runs, and that is the subject of the test run.
             Some((holder, _)) if holder == me => {}
-            Some((holder, _)) if detail.is_bound_kept => {
-                self.may(format!("{node} keeps its vote for {holder}, where {name} may run"));
+            Some((holder, _)) if detail.is_vote_pinned => {
+                self.add_possible(format!("{node} keeps its vote for {holder}, where {name} may run"));
             }
-            Some((holder, left)) => self.may(format!(
+            Some((holder, left)) => self.add_possible(format!(
                 "{node} has voted for {holder}, where {name} may run; that vote ends in {:.0} s",
                 left.as_secs_f64().ceil()
             )),
             None => {}
         }
-        if let Some(why) = &detail.no_votes {
-            self.may(format!("{node} does not know for whom it has voted: {why}"));
+        if let Some(why) = &detail.why_no_votes {
+            self.add_possible(format!("{node} does not know for whom it has voted: {why}"));
         }
     }
 }
 
 /// Adds a reason unless it is already listed; two nodes may report the same fact.
-fn add(list: &mut Vec<String>, why: String) {
+fn add_unique(list: &mut Vec<String>, why: String) {
     if !list.contains(&why) {
         list.push(why.to_string());
     }
@@ -112,7 +114,7 @@ mod tests {
     use core::time::Duration;
 
     use super::*;
-    use crate::pause::Paused;
+    use crate::pause::PauseDetails;
 
     fn status(node: &str, role: Role) -> ResourceStatus {
         ResourceStatus {
@@ -128,30 +130,30 @@ mod tests {
             worker: None,
             stuck_for: None,
             lines: Vec::new(),
-            detail: Some(Detail { node: node.into(), ..Detail::default() }),
+            detail: Some(StatusDetail { node: node.into(), ..StatusDetail::default() }),
         }
     }
 
-    fn with(mut status: ResourceStatus, change: impl FnOnce(&mut Detail)) -> ResourceStatus {
+    fn with(mut status: ResourceStatus, change: impl FnOnce(&mut StatusDetail)) -> ResourceStatus {
         change(status.detail.as_mut().unwrap());
         status
     }
 
-    fn others(a: Result<ResourceStatus, Reason<NoContact>>) -> Vec<Answer> {
-        Vec::from([("a".into(), a), ("w".into(), Ok(status("w", Role::Watchdog)))])
+    fn others(a: Result<ResourceStatus, Reason<NoContact>>) -> Vec<PeerStatusResult> {
+        Vec::from([("a".into(), a), ("w".into(), Ok(status("w", Role::Witness)))])
     }
 
     #[test]
-    fn a_resource_that_is_off_on_all_nodes_may_be_tried() {
-        let found = Objections::to("web", &status("b", Role::Init), &others(Ok(status("a", Role::Init))));
+    fn test_run_is_allowed_if_the_resource_is_off_on_all_nodes() {
+        let found = Objections::collect("web", &status("b", Role::Init), &others(Ok(status("a", Role::Init))));
         assert_eq!(found, Objections::default());
         // This node's vote for itself is left over from an earlier lease.
         let here = with(status("b", Role::Init), |detail| detail.bound = Some(("b".into(), Duration::from_secs(3))));
-        assert_eq!(Objections::to("web", &here, &others(Ok(status("a", Role::Init)))), Objections::default());
+        assert_eq!(Objections::collect("web", &here, &others(Ok(status("a", Role::Init)))), Objections::default());
     }
 
     #[test]
-    fn where_it_runs_no_word_of_an_operator_helps_whoever_knows_it() {
+    fn running_resource_is_a_certain_objection_whichever_node_reports_it() {
         let runs = |node, role| with(status(node, role), |detail| detail.runs_on = Some("a".into()));
         let init = || status("b", Role::Init);
         for (here, a) in [
@@ -159,21 +161,21 @@ mod tests {
             (init(), Ok(runs("a", Role::Primary))),
             (runs("b", Role::Init), Err("it is silent".into())),
         ] {
-            assert_eq!(Objections::to("web", &here, &others(a)).certain, ["web runs on a"]);
+            assert_eq!(Objections::collect("web", &here, &others(a)).certain, ["web runs on a"]);
         }
-        let found = Objections::to("web", &status("b", Role::Secondary), &others(Ok(status("a", Role::Init))));
+        let found = Objections::collect("web", &status("b", Role::Secondary), &others(Ok(status("a", Role::Init))));
         assert!(found.certain[0].contains("has the role secondary here"), "{found:?}");
     }
 
     #[test]
-    fn where_it_may_run_unseen_an_operator_has_to_know_better() {
+    fn possibly_running_resource_is_an_objection_that_can_be_overridden() {
         let init = |node| status(node, Role::Init);
         let bound = |kept| {
             with(init("b"), |detail| {
-                (detail.bound, detail.is_bound_kept) = (Some(("a".into(), Duration::from_millis(2100))), kept);
+                (detail.bound, detail.is_vote_pinned) = (Some(("a".into(), Duration::from_millis(2100))), kept);
             })
         };
-        let paused = Paused { by: "eve".into(), since_unix_s: 0, left: None };
+        let paused = PauseDetails { by: "eve".into(), since_unix_s: 0, left: None };
         let paused = with(init("b"), |detail| detail.pause = Some(("a".into(), paused)));
         for (here, a, part) in [
             (bound(true), Ok(init("a")), "b keeps its vote for a, where web may run"),
@@ -182,7 +184,7 @@ mod tests {
             (init("b"), Err("it is off".into()), "a cannot be asked, and web may run there: it is off"),
             (init("b"), Ok(status("a", Role::Secondary)), "web has the role secondary on a"),
         ] {
-            let found = Objections::to("web", &here, &others(a));
+            let found = Objections::collect("web", &here, &others(a));
             assert!(found.certain.is_empty() && found.possible.len() == 1, "{part}: {found:?}");
             assert!(found.possible[0].contains(part), "{part}: {found:?}");
         }

@@ -31,12 +31,14 @@ pub enum Role {
     Secondary = 3,
     /// Runs nothing, but votes and complains to the secondaries if no primary runs the resource. In legacy mode it
     /// polls all nodes. The configuration keyword is `watchdog`.
-    Watchdog = 4,
+    #[serde(rename = "watchdog")]
+    #[strum(serialize = "watchdog")]
+    Witness = 4,
 }
 
 impl Role {
     /// All roles, in the order of their numbers.
-    pub const ALL: [Self; 4] = [Self::Init, Self::Primary, Self::Secondary, Self::Watchdog];
+    pub const ALL: [Self; 4] = [Self::Init, Self::Primary, Self::Secondary, Self::Witness];
 
     /// The number of this role in protocol 0.
     pub const fn to_wire(self) -> u8 {
@@ -62,8 +64,8 @@ pub struct NotARole;
 impl FromStr for Role {
     type Err = NotARole;
 
-    fn from_str(word: &str) -> Result<Self, NotARole> {
-        Self::ALL.into_iter().find(|role| role.as_str() == word).ok_or(NotARole)
+    fn from_str(name: &str) -> Result<Self, NotARole> {
+        Self::ALL.into_iter().find(|role| role.as_str() == name).ok_or(NotARole)
     }
 }
 
@@ -145,7 +147,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn every_role_survives_its_number_and_its_word() {
+    fn every_role_round_trips_through_its_number_and_name() {
         for role in Role::ALL {
             assert_eq!(Role::from_wire(role.to_wire()), Some(role));
             assert_eq!(role.to_string().parse(), Ok(role));
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn every_state_survives_its_number_and_an_unknown_number_is_unknown() {
+    fn every_state_round_trips_and_an_unknown_number_is_unknown() {
         for state in State::ALL {
             assert_eq!(State::from_wire(state.to_wire()), state);
         }

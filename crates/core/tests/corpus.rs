@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-use hastmon_core::fence::Missed;
-use hastmon_core::lease::{Ask, Kind as AskKind, Refusal, Release, Verdict, Voters};
+use hastmon_core::fence::MissedNode;
+use hastmon_core::lease::{Refusal, Release, VoteKind as AskKind, VoteReply, VoteRequest, Voters};
 use hastmon_core::time::Duration;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::bundle::{Bundle, Item};
+use hastmon_core::wire::bundle::{Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
+use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use serde_json::Value as Json;
 
 /// Size limit of the whole corpus. It must stay small enough to review, so it does not keep everything that a fuzzer
@@ -36,7 +36,7 @@ fn files(target: &str) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn every_file_of_the_corpus_goes_through_its_target() {
+fn every_corpus_file_passes_its_target() {
     for (target, run) in fuzz::TARGETS {
         let files = files(target);
         assert!(!files.is_empty(), "{target}");
@@ -49,7 +49,7 @@ fn every_file_of_the_corpus_goes_through_its_target() {
 }
 
 #[test]
-fn the_corpus_is_small_and_each_target_is_known_to_the_fuzzer_and_has_its_directory() {
+fn corpus_is_small_and_every_target_has_a_binary_and_directory() {
     let expected: BTreeSet<String> = fuzz::TARGETS.iter().map(|(target, _)| (*target).to_owned()).collect();
     let manifest = fs::read_to_string(fuzz_directory().join("Cargo.toml")).unwrap();
     let programs = manifest.split("[[bin]]\n").skip(1).map(|part| part.split('"').nth(1).unwrap().to_owned());
@@ -62,11 +62,13 @@ fn the_corpus_is_small_and_each_target_is_known_to_the_fuzzer_and_has_its_direct
 }
 
 #[test]
-fn the_seeds_of_the_corpus_are_what_the_recordings_and_the_sequences_here_say() {
+fn committed_seeds_are_up_to_date() {
     for (target, seeds) in seeds() {
         let files = files(target);
-        let written =
-            files.iter().filter(|(name, _)| name.starts_with(SEED)).map(|(name, bytes)| (name.clone(), bytes.clone()));
+        let written = files
+            .iter()
+            .filter(|(name, _)| name.starts_with(SEED_PREFIX))
+            .map(|(name, bytes)| (name.clone(), bytes.clone()));
         let same = written.collect::<BTreeMap<_, _>>() == seeds;
         assert!(
             same,
@@ -82,7 +84,7 @@ fn write_the_seeds() {
         let directory = fuzz_directory().join("corpus").join(target);
         fs::create_dir_all(&directory).unwrap();
         for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
-            if entry.file_name().to_str().unwrap().starts_with(SEED) {
+            if entry.file_name().to_str().unwrap().starts_with(SEED_PREFIX) {
                 fs::remove_file(entry.path()).unwrap();
             }
         }
@@ -93,14 +95,14 @@ fn write_the_seeds() {
 }
 
 /// The file name prefix of seeds. Other files were found by a fuzzer.
-const SEED: &str = "seed-";
+const SEED_PREFIX: &str = "seed-";
 
 type Seeds = BTreeMap<&'static str, BTreeMap<String, Vec<u8>>>;
 
 fn seeds() -> Seeds {
     let mut seeds = Seeds::new();
     let mut add = |target: &'static str, name: &str, bytes: Vec<u8>| {
-        let known = seeds.entry(target).or_default().insert(format!("{SEED}{name}"), bytes);
+        let known = seeds.entry(target).or_default().insert(format!("{SEED_PREFIX}{name}"), bytes);
         assert!(known.is_none(), "{target} {name}");
     };
     for name in ["nokey", "key-SHA256"] {
@@ -115,7 +117,7 @@ fn seeds() -> Seeds {
             Kind::Reply => "reply",
         };
         if kind == Kind::Request {
-            add("daemon", &format!("message-{name}"), heard_by_daemon(&body));
+            add("daemon", &format!("message-{name}"), daemon_step(&body));
         }
         add(target, &name, body);
     }
@@ -134,11 +136,15 @@ fn seeds() -> Seeds {
     for (name, steps) in LEASE_DAEMON_SEQUENCES {
         add("daemon", name, [&[WITH_LEASE][..], &steps.concat()].concat());
     }
-    for (name, list) in words_of_nodes() {
+    for (name, list) in peer_messages() {
         add("peer", name, list.encode());
     }
-    let items = vec![(1, Item::Open(vec![1])), (1, Item::Say(Said::Fetch.encode().encode())), (u64::MAX, Item::Close)];
-    add("peer", "bundle", Bundle { voted: Vec::new(), round: 1, again: vec![2, 3], items }.encode().encode());
+    let items = vec![
+        (1, BundleItem::Open(vec![1])),
+        (1, BundleItem::Message(PeerMessage::RequestHandover.encode().encode())),
+        (u64::MAX, BundleItem::Close),
+    ];
+    add("peer", "bundle", Bundle { voted: Vec::new(), round: 1, repeated: vec![2, 3], items }.encode().encode());
     add("peer", "record", RECORD.into());
     seeds
 }
@@ -150,68 +156,74 @@ const RECORD: &str = "hastmon vote 1\nepoch 7\nhold_ms 40000\nholder node-a\nsha
 
 /// Sequences for a worker in lease mode: its role, no grant, a small random seed, then steps.
 const LEASE_WORKER_SEQUENCES: &[(&str, &[&[u8]])] = &[
-    ("lease-a-primary-that-wins", &[&[1, 0, 0, 1], WELCOMED, HEARD, &[11, 1, 0, 1, 9], HOOK_OK, HOOK_OK, &[2, 2]]),
+    ("lease-a-primary-that-wins", &[&[1, 0, 0, 1], WELCOMED, REPLIES, &[11, 1, 0, 1, 9], HOOK_OK, HOOK_OK, &[2, 2]]),
     ("lease-a-forced-primary", &[&[1, 2, 0, 1], HOOK_OK, HOOK_OK, &[2, 2, 4, 0, 1], &[15, 0x55, 0]]),
-    ("lease-a-secondary-that-stands", &[&[2, 0, 0, 1], WELCOMED, HEARD, &[13, 0], &[11, 1, 0, 1, 9], &[2, 2]]),
-    ("lease-a-watchdog-that-complains", &[&[3, 0, 0, 1], WELCOMED, HEARD, &[2, 2, 2, 2], &[13, 4], &[2]]),
+    ("lease-a-secondary-that-stands", &[&[2, 0, 0, 1], WELCOMED, REPLIES, &[13, 0], &[11, 1, 0, 1, 9], &[2, 2]]),
+    ("lease-a-watchdog-that-complains", &[&[3, 0, 0, 1], WELCOMED, REPLIES, &[2, 2, 2, 2], &[13, 4], &[2]]),
 ];
 /// Step: the first connection comes up, with `b` as the peer.
 const WELCOMED: &[u8] = &[6, 0, 1, 0];
 /// Step: the peer replies, with an extreme number.
-const HEARD: &[u8] = &[6, 0, 5, 0, 1, 2, 1, 0, 0, 0, 2, 0, 1, 9, 4];
+const REPLIES: &[u8] = &[6, 0, 5, 0, 1, 2, 1, 0, 0, 0, 2, 0, 1, 9, 4];
 
 /// Sequences for a daemon in lease mode.
 const LEASE_DAEMON_SEQUENCES: &[(&str, &[&[u8]])] = &[
-    ("lease-a-vote", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 1], ASKS, &[2, 2]]),
-    ("lease-a-vote-that-is-not-recorded", &[&[0, 1], FOUND, HELLO, ASKS, &[10, 0], ASKS, &[10, 0]]),
-    ("lease-a-calm-primary", CALM_PRIMARY),
-    ("lease-a-switchover", &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL, &[14, 2, 1, 0], GOES_WELL]),
+    ("lease-a-vote", &[&[0, 1], RECORD_LOADED, HELLO, REQUESTS_VOTE, &[10, 1], REQUESTS_VOTE, &[2, 2]]),
+    (
+        "lease-a-vote-that-is-not-recorded",
+        &[&[0, 1], RECORD_LOADED, HELLO, REQUESTS_VOTE, &[10, 0], REQUESTS_VOTE, &[10, 0]],
+    ),
+    ("lease-a-calm-primary", STEADY_PRIMARY),
+    (
+        "lease-a-switchover",
+        &[&[0, 1], RECORD_LOADED, &[14, 0, 1, 0], RUN_HEALTHY, RUN_HEALTHY, &[14, 2, 1, 0], RUN_HEALTHY],
+    ),
 ];
-const CALM_PRIMARY: &[&[u8]] = &[&[0, 1], FOUND, &[14, 0, 1, 0], GOES_WELL, GOES_WELL];
+const STEADY_PRIMARY: &[&[u8]] = &[&[0, 1], RECORD_LOADED, &[14, 0, 1, 0], RUN_HEALTHY, RUN_HEALTHY];
 /// Step: run without faults for seven seconds.
-const GOES_WELL: &[u8] = &[8, 1, 7];
-const FOUND: &[u8] = &[10, 1];
+const RUN_HEALTHY: &[u8] = &[8, 1, 7];
+const RECORD_LOADED: &[u8] = &[10, 1];
 /// Step: `b` connects as primary.
 const HELLO: &[u8] = &[3, 1, 0, 1, 1, 100, 0, 0, 0, 0, 0];
 /// Step: the connected peer requests a vote for epoch 7.
-const ASKS: &[u8] = &[5, 0, 0, 1, 1, 1, 0, 7, 1, 200, 0, 1, 0, 1, 0];
+const REQUESTS_VOTE: &[u8] = &[5, 0, 0, 1, 1, 1, 0, 7, 1, 200, 0, 1, 0, 1, 0];
 
 /// One of each peer message, with extreme numbers.
 #[expect(clippy::too_many_lines, reason = "a list")]
-fn words_of_nodes() -> Vec<(&'static str, List)> {
+fn peer_messages() -> Vec<(&'static str, List)> {
     let voters = Voters::new(["a", "b", "c"].map(String::from));
     let longest = Duration::from_micros(u64::MAX);
     let (node, epoch) = ("b".to_string(), u64::MAX);
-    let ask = Ask {
+    let request = VoteRequest {
         node: node.clone(),
         kind: AskKind::Vote,
         epoch,
         hold: longest,
         round: 1,
         voters: voters.digest(),
-        kept: false,
-        kept_for: None,
-        carried: None,
+        pinned: false,
+        pinned_for: None,
+        has_quorum: None,
     };
-    let heard = |refused| Heard {
+    let reply = |refused| HeartbeatReply {
         seq: 1,
         role: Role::Primary,
         priority: i32::MIN,
         state: State::Run,
-        verdict: Some(Verdict { round: 1, highest: epoch, refused, kept: false }),
+        vote_reply: Some(VoteReply { round: 1, highest_epoch: epoch, refused, pinned: false }),
         bound: Some("c".to_string()),
         bound_for: longest,
         epoch,
         voters: voters.digest(),
-        in_force: voters.digest(),
-        no_fetch: None,
-        bound_kept: false,
-        bound_holds: false,
-        waits_for_turn: false,
+        active_voters: voters.digest(),
+        handover_refusal: None,
+        is_pinned: false,
+        is_renewed: false,
+        waits_for_slot: false,
         is_forced: false,
         pause: None,
-        misses: Some(Vec::from([Missed { node: "b".to_string(), epoch, is_fenced: true }])),
-        unfit: Default::default(),
+        missing_peers: Some(Vec::from([MissedNode { node: "b".to_string(), epoch, is_being_fenced: true }])),
+        readiness: Default::default(),
     };
     let version = "1.0".to_string();
     let hello = Hello {
@@ -223,41 +235,41 @@ fn words_of_nodes() -> Vec<(&'static str, List)> {
         priority: 10,
         voters: voters.clone(),
         asks_holder: false,
-        life: None,
+        instance_id: None,
     };
     let release =
         Release { node: node.clone(), epoch, successor: Some("c".to_string()), reserve: longest, was_held: true };
     let holder = "c".to_string();
-    let beat = |seq, ask| {
+    let beat = |seq, request| {
         let (state, voters) = (State::Stopped, 7);
-        Said::Beat { seq, state, voters, ask, shared: None, pause: None, votes_kept: 0 }
+        PeerMessage::Heartbeat { seq, state, voters, vote_request: request, shared: None, pause: None, pinned_votes: 0 }
     };
     vec![
         ("hello", hello.encode()),
         ("welcome", Welcome { protocol: 1, version, node: node.clone(), voters: voters.clone() }.encode()),
         ("beat", beat(1, None).encode()),
-        ("beat-that-asks", beat(u64::MAX, Some(ask)).encode()),
-        ("complaint", Said::Complaint { released: true }.encode()),
-        ("release", Said::Release(release).encode()),
-        ("given_back", Said::GivenBack { node: node.clone(), epoch }.encode()),
-        ("fenced", Said::Fenced { node, epoch }.encode()),
-        ("fetch", Said::Fetch.encode()),
-        ("heard-granted", heard(None).encode()),
-        ("heard-bound", heard(Some(Refusal::Bound { holder: holder.clone(), left: longest })).encode()),
-        ("heard-reserved", heard(Some(Refusal::Reserved { successor: holder, left: longest })).encode()),
-        ("heard-waits", heard(Some(Refusal::Waits { left: longest })).encode()),
-        ("heard-new", heard(Some(Refusal::New { left: longest })).encode()),
-        ("heard-stale", heard(Some(Refusal::Stale)).encode()),
-        ("heard-voters", heard(Some(Refusal::Voters { ours: voters.clone() })).encode()),
-        ("heard-not-recorded", heard(Some(Refusal::NotRecorded)).encode()),
-        ("heard-leaving", heard(Some(Refusal::Leaving)).encode()),
+        ("beat-that-asks", beat(u64::MAX, Some(request)).encode()),
+        ("complaint", PeerMessage::Complaint { released: true }.encode()),
+        ("release", PeerMessage::Release(release).encode()),
+        ("given_back", PeerMessage::RelayedRelease { node: node.clone(), epoch }.encode()),
+        ("fenced", PeerMessage::Fenced { node, epoch }.encode()),
+        ("fetch", PeerMessage::RequestHandover.encode()),
+        ("heard-granted", reply(None).encode()),
+        ("heard-bound", reply(Some(Refusal::Bound { holder: holder.clone(), left: longest })).encode()),
+        ("heard-reserved", reply(Some(Refusal::Reserved { successor: holder, left: longest })).encode()),
+        ("heard-waits", reply(Some(Refusal::UnsureOfRecord { left: longest })).encode()),
+        ("heard-new", reply(Some(Refusal::NeverVoted { left: longest })).encode()),
+        ("heard-stale", reply(Some(Refusal::Stale)).encode()),
+        ("heard-voters", reply(Some(Refusal::OtherVoters { ours: voters.clone() })).encode()),
+        ("heard-not-recorded", reply(Some(Refusal::NotRecorded)).encode()),
+        ("heard-leaving", reply(Some(Refusal::ShuttingDown)).encode()),
     ]
 }
 
 /// Deterministic pseudo-random input, without a fuzzer. It is enough to notice when a change breaks the targets'
 /// invariants.
 #[test]
-fn chance_goes_through_the_targets_of_the_machines() {
+fn random_input_passes_the_state_machine_targets() {
     const RUNS: u64 = 100;
     for run in 1..=RUNS {
         let mut random = run.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -275,7 +287,7 @@ fn chance_goes_through_the_targets_of_the_machines() {
         let steps = &bytes[1..];
         match run % 25 {
             0 | 10 => fuzz::daemon(&bytes),
-            1 => fuzz::daemon(&[&[WITH_LEASE], &CALM_PRIMARY.concat()[..], steps].concat()),
+            1 => fuzz::daemon(&[&[WITH_LEASE], &STEADY_PRIMARY.concat()[..], steps].concat()),
             2 => fuzz::daemon(steps),
             3 => fuzz::worker(steps),
             _ => {}
@@ -399,7 +411,7 @@ fn streams() -> Vec<(String, Vec<u8>)> {
 }
 
 /// A step of the target `daemon` in which the remote sends this message.
-fn heard_by_daemon(body: &[u8]) -> Vec<u8> {
+fn daemon_step(body: &[u8]) -> Vec<u8> {
     let eighths = body.len().div_ceil(8);
     let mut bytes = vec![0, 3, u8::try_from(eighths).unwrap()];
     bytes.extend(body);

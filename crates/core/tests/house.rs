@@ -31,7 +31,7 @@ fn modules(root: &Path, at: &Path, found: &mut Modules) {
 }
 
 /// Expands the path `prefix` + `text`: `a::{b, c::d}` gives two paths.
-fn paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
+fn expand_paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
     let end = text.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | ':'))).unwrap_or(text.len());
     let (name, rest) = text.split_at(end);
     let path = format!("{prefix}{name}");
@@ -44,7 +44,7 @@ fn paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
         match c {
             '{' => depth += 1,
             ',' | '}' if depth == 0 => {
-                paths(&path, group[begin..at].trim_start(), found);
+                expand_paths(&path, group[begin..at].trim_start(), found);
                 begin = at + 1;
                 if c == '}' {
                     return;
@@ -63,7 +63,7 @@ fn imports(module: &str, file: &Path, all: &Modules) -> BTreeSet<String> {
     let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
     let mut named = BTreeSet::new();
     for (at, _) in code.match_indices("crate::") {
-        paths("", &code[at + "crate::".len()..], &mut named);
+        expand_paths("", &code[at + "crate::".len()..], &mut named);
     }
     for (at, _) in code.match_indices("use super::") {
         let mut base: Vec<&str> = module.split("::").collect();
@@ -72,31 +72,31 @@ fn imports(module: &str, file: &Path, all: &Modules) -> BTreeSet<String> {
             (base, rest) = (base[..base.len().saturating_sub(1)].to_vec(), above);
         }
         let base = if base.is_empty() { String::new() } else { base.join("::") + "::" };
-        paths(&base, rest, &mut named);
+        expand_paths(&base, rest, &mut named);
     }
-    let is_house = |one: &str, other: &str| one.is_empty() || other.starts_with(&format!("{one}::")) || one == other;
+    let is_ancestor = |one: &str, other: &str| one.is_empty() || other.starts_with(&format!("{one}::")) || one == other;
     let file_of = |path: &String| {
         let ends = path.match_indices("::").map(|(at, _)| at).chain([path.len()]);
         ends.filter(|end| all.contains_key(&path[..*end])).max().map(|end| path[..end].to_string())
     };
-    named.iter().filter_map(file_of).filter(|file| !is_house(file, module) && !is_house(module, file)).collect()
+    named.iter().filter_map(file_of).filter(|file| !is_ancestor(file, module) && !is_ancestor(module, file)).collect()
 }
 
 /// Finds an import cycle, if there is one.
-fn circle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
+fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     let mut done = BTreeSet::new();
     for start in graph.keys() {
-        let mut way: Vec<(&String, Vec<&String>)> = vec![(start, graph[start].iter().collect())];
-        while let Some((_, next)) = way.last_mut() {
+        let mut stack: Vec<(&String, Vec<&String>)> = vec![(start, graph[start].iter().collect())];
+        while let Some((_, next)) = stack.last_mut() {
             let Some(file) = next.pop() else {
-                done.insert(way.pop().unwrap().0);
+                done.insert(stack.pop().unwrap().0);
                 continue;
             };
-            if let Some(at) = way.iter().position(|(passed, _)| *passed == file) {
-                return Some(way[at..].iter().map(|(file, _)| (*file).clone()).collect());
+            if let Some(at) = stack.iter().position(|(passed, _)| *passed == file) {
+                return Some(stack[at..].iter().map(|(file, _)| (*file).clone()).collect());
             }
             if !done.contains(file) {
-                way.push((file, graph[file].iter().collect()));
+                stack.push((file, graph[file].iter().collect()));
             }
         }
     }
@@ -104,23 +104,23 @@ fn circle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
 }
 
 #[test]
-fn no_file_imports_one_that_imports_it() {
+fn no_import_cycles_between_files() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     for name in ["core", "hastmon", "parts", "simulator"] {
         let (root, mut all) = (crates.join(name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
         assert!(all.len() > 20, "{name}: {} files", all.len());
         let graph = all.iter().map(|(module, file)| (module.clone(), imports(module, file, &all))).collect();
-        assert_eq!(circle(&graph), None, "{name}");
+        assert_eq!(find_cycle(&graph), None, "{name}");
     }
 }
 
 #[test]
-fn a_circle_is_found() {
+fn cycle_is_detected() {
     let graph = [("a", "b"), ("b", "c"), ("c", "b"), ("d", "a")];
     let graph = graph.map(|(from, to)| (from.to_string(), BTreeSet::from([to.to_string()]))).into();
-    assert_eq!(circle(&graph), Some(vec!["b".to_string(), "c".to_string()]));
+    assert_eq!(find_cycle(&graph), Some(vec!["b".to_string(), "c".to_string()]));
     let mut found = BTreeSet::new();
-    paths("", "a::{b, c::{d, e}};", &mut found);
+    expand_paths("", "a::{b, c::{d, e}};", &mut found);
     assert_eq!(found.into_iter().collect::<Vec<_>>(), ["a::b", "a::c::d", "a::c::e"]);
 }

@@ -16,7 +16,7 @@ use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, NETWORK_LIMIT, Versio
 use hastmon_core::wire::nv::{List, Value};
 use hastmon_core::wire::reply::{RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{Answer, Heartbeat, Refusal};
+use hastmon_core::wire::session::{HandshakeRefusal, Heartbeat, LegacyReply};
 use hastmon_core::wire::signature::{Algorithm, MAX_CLOCK_SKEW_S, Signature, SignatureError};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -34,7 +34,7 @@ enum Kind {
 
 struct Recorded {
     /// The position in the recording, for failure messages.
-    place: String,
+    location: String,
     kind: Kind,
     bytes: Vec<u8>,
     fields: Json,
@@ -43,17 +43,17 @@ struct Recorded {
 }
 
 impl Recorded {
-    fn new(place: String, kind: Kind, message: &Json) -> Self {
+    fn new(location: String, kind: Kind, message: &Json) -> Self {
         let bytes = unhex(message["hex"].as_str().unwrap());
-        Self { place, kind, bytes, fields: message["fields"].clone(), signed_with: None }
+        Self { location, kind, bytes, fields: message["fields"].clone(), signed_with: None }
     }
 
     /// The list that the message holds.
     fn list(&self) -> List {
         let (header, body) = self.bytes.split_first_chunk().unwrap();
         let header = Header::decode(*header, &[Version::V0], NETWORK_LIMIT).unwrap();
-        assert_eq!(header.size, body.len(), "{}", self.place);
-        List::decode(body).unwrap_or_else(|error| panic!("{}: {error}", self.place))
+        assert_eq!(header.size, body.len(), "{}", self.location);
+        List::decode(body).unwrap_or_else(|error| panic!("{}: {error}", self.location))
     }
 
     fn has(&self, name: &str) -> bool {
@@ -87,9 +87,9 @@ fn cluster(name: &str) -> Vec<Recorded> {
         }
     }
     for (i, connection) in array(&recording["network"]).iter().enumerate() {
-        let place = |side: &str, j: usize| format!("{name} network {i} {side} {j}");
+        let location = |side: &str, j: usize| format!("{name} network {i} {side} {j}");
         let address = |end: &str| connection[end].as_str().unwrap().parse().unwrap();
-        let mut request = Recorded::new(place("client", 0), Kind::NetworkRequest, &connection["from_client"][0]);
+        let mut request = Recorded::new(location("client", 0), Kind::NetworkRequest, &connection["from_client"][0]);
         request.signed_with = recording["key"]
             .as_str()
             .and_then(|key| key.split_once(':'))
@@ -97,10 +97,10 @@ fn cluster(name: &str) -> Vec<Recorded> {
         let reply_kind = if request.has("token") || request.has("priority") { Kind::Answer } else { Kind::StatusReply };
         messages.push(request);
         for (j, message) in array(&connection["from_client"]).iter().enumerate().skip(1) {
-            messages.push(Recorded::new(place("client", j), Kind::Heartbeat, message));
+            messages.push(Recorded::new(location("client", j), Kind::Heartbeat, message));
         }
         for (j, message) in array(&connection["from_server"]).iter().enumerate() {
-            messages.push(Recorded::new(place("server", j), reply_kind, message));
+            messages.push(Recorded::new(location("server", j), reply_kind, message));
         }
     }
     messages
@@ -173,7 +173,7 @@ fn decoded_as((name, value): (&str, &Value)) -> Json {
 }
 
 #[test]
-fn no_recorded_message_is_overlooked() {
+fn all_recorded_messages_are_loaded() {
     for name in CLUSTERS {
         let messages = cluster(name);
         let count = |kind| messages.iter().filter(|message| message.kind == kind).count();
@@ -193,20 +193,20 @@ fn no_recorded_message_is_overlooked() {
 fn every_recorded_message_decodes_to_the_recorded_fields() {
     for message in all() {
         let fields: Vec<Json> = message.list().pairs().map(decoded_as).collect();
-        assert_eq!(Json::from(fields), message.fields, "{}", message.place);
+        assert_eq!(Json::from(fields), message.fields, "{}", message.location);
     }
 }
 
 #[test]
-fn every_recorded_message_encodes_again_to_the_same_bytes() {
+fn every_recorded_message_reencodes_to_the_same_bytes() {
     for message in all() {
         let bytes = frame::encode(Version::V0, &message.list(), NETWORK_LIMIT).unwrap();
-        assert_eq!(bytes, zero_padding(&message.bytes), "{}", message.place);
+        assert_eq!(bytes, zero_padding(&message.bytes), "{}", message.location);
     }
 }
 
 /// Decodes a list as the type for `kind` and encodes it again; `None` for an invalid request.
-fn typed_again(kind: Kind, list: &List) -> Option<List> {
+fn reencode(kind: Kind, list: &List) -> Option<List> {
     let signature = Signature::decode(list);
     match kind {
         Kind::ControlRequest => Some(Request::decode(list).unwrap().encode(Via::ControlSocket)),
@@ -214,34 +214,34 @@ fn typed_again(kind: Kind, list: &List) -> Option<List> {
         Kind::RoleReply => Some(RoleReply::decode(list).unwrap().encode()),
         Kind::StatusReply => Some(StatusReply::decode(list).unwrap().encode()),
         Kind::Heartbeat => Some(Heartbeat::decode(list).unwrap().encode()),
-        Kind::Answer => Some(Answer::decode(list).unwrap().encode()),
+        Kind::Answer => Some(LegacyReply::decode(list).unwrap().encode()),
     }
 }
 
 #[test]
-fn every_recorded_message_survives_its_type_byte_for_byte() {
-    let mut senseless = 0;
+fn every_recorded_message_round_trips_through_its_type() {
+    let mut invalid = 0;
     for message in all() {
-        match typed_again(message.kind, &message.list()) {
+        match reencode(message.kind, &message.list()) {
             Some(list) => {
                 let bytes = frame::encode(Version::V0, &list, NETWORK_LIMIT).unwrap();
-                assert_eq!(bytes, zero_padding(&message.bytes), "{}", message.place);
+                assert_eq!(bytes, zero_padding(&message.bytes), "{}", message.location);
             }
             None => {
-                assert!(message.place.starts_with("errors"), "{}", message.place);
-                senseless += 1;
+                assert!(message.location.starts_with("errors"), "{}", message.location);
+                invalid += 1;
             }
         }
     }
-    assert_eq!(senseless, 4);
+    assert_eq!(invalid, 4);
 }
 
 #[test]
-fn a_recorded_request_without_sense_gets_the_recorded_reply() {
+fn invalid_recorded_request_gets_the_recorded_reply() {
     let mut seen = 0;
     for (what, request, reply) in errors() {
         let Err(error) = Request::decode(&request.list()) else { continue };
-        let answer = error.answer().map(|code| {
+        let answer = error.reply_code().map(|code| {
             frame::encode(Version::V0, &StatusReply::Failed(code.to_wire()).encode(), NETWORK_LIMIT).unwrap()
         });
         assert_eq!(answer, reply.map(|reply| zero_padding(&reply.bytes)), "{what}: {error}");
@@ -253,17 +253,17 @@ fn a_recorded_request_without_sense_gets_the_recorded_reply() {
 #[test]
 fn refusals_have_the_recorded_texts() {
     let mut expected = [
-        Refusal::ActsAs(Role::Init),
-        Refusal::NotConfigured,
-        Refusal::NoAccess,
-        Refusal::HigherPriority(5),
-        Refusal::ActsAs(Role::Init),
-        Refusal::ActsAs(Role::Init),
+        HandshakeRefusal::ActsAs(Role::Init),
+        HandshakeRefusal::NotConfigured,
+        HandshakeRefusal::NoAccess,
+        HandshakeRefusal::HigherPriority(5),
+        HandshakeRefusal::ActsAs(Role::Init),
+        HandshakeRefusal::ActsAs(Role::Init),
     ]
     .into_iter();
     for (what, _, reply) in errors() {
         let Some(reply) = reply.filter(|reply| reply.kind == Kind::Answer) else { continue };
-        let refusal = Answer::from(expected.next().unwrap());
+        let refusal = LegacyReply::from(expected.next().unwrap());
         let bytes = frame::encode(Version::V0, &refusal.encode(), NETWORK_LIMIT).unwrap();
         assert_eq!(bytes, zero_padding(&reply.bytes), "{what}");
     }
@@ -271,7 +271,7 @@ fn refusals_have_the_recorded_texts() {
 }
 
 #[test]
-fn every_recorded_signature_verifies_for_its_connection_secret_and_time_alone() {
+fn recorded_signatures_verify_only_for_their_connection_secret_and_time() {
     let mut seen = [0; Algorithm::ALL.len()];
     for message in all() {
         let Some((client, server, algorithm, secret)) = &message.signed_with else { continue };
@@ -279,8 +279,8 @@ fn every_recorded_signature_verifies_for_its_connection_secret_and_time_alone() 
         let signature = Signature::decode(&message.list()).unwrap();
         let now_s = signature.now_s;
         let verify = |secret: &[u8], client, server| signature.verify(algorithm, secret, now_s, client, server);
-        assert_eq!(verify(secret, *client, *server), Ok(()), "{}", message.place);
-        assert_eq!(Signature::new(algorithm, secret, now_s, *client, *server), signature, "{}", message.place);
+        assert_eq!(verify(secret, *client, *server), Ok(()), "{}", message.location);
+        assert_eq!(Signature::new(algorithm, secret, now_s, *client, *server), signature, "{}", message.location);
 
         let mismatch = Err(SignatureError::Mismatch);
         let elsewhere = SocketAddr::new("10.77.0.9".parse().unwrap(), client.port());
@@ -306,19 +306,19 @@ fn decode_as_anything(bytes: &[u8]) {
     let Some((header, body)) = bytes.split_first_chunk::<HEADER_SIZE>() else { return };
     let _ = Header::decode(*header, &[Version::V0], NETWORK_LIMIT);
     let Ok(list) = List::decode(body) else { return };
-    let _ = (Request::decode(&list), Signature::decode(&list), Heartbeat::decode(&list), Answer::decode(&list));
+    let _ = (Request::decode(&list), Signature::decode(&list), Heartbeat::decode(&list), LegacyReply::decode(&list));
     let _ = (RoleReply::decode(&list), StatusReply::decode(&list));
 }
 
 #[test]
-fn no_recorded_message_is_a_danger_when_it_is_cut_short() {
+fn truncated_recorded_messages_decode_safely() {
     for message in all() {
         let whole = message.list();
         for size in 0..message.bytes.len() {
             let cut = &message.bytes[..size];
             decode_as_anything(cut);
             if let Some(Ok(list)) = cut.get(HEADER_SIZE..).map(List::decode) {
-                assert!(list.pairs().eq(whole.pairs().take(list.pairs().len())), "{} cut to {size}", message.place);
+                assert!(list.pairs().eq(whole.pairs().take(list.pairs().len())), "{} cut to {size}", message.location);
             }
         }
     }
@@ -326,7 +326,7 @@ fn no_recorded_message_is_a_danger_when_it_is_cut_short() {
 
 proptest! {
     #[test]
-    fn no_recorded_message_is_a_danger_when_bytes_of_it_change(
+    fn mutated_recorded_messages_decode_safely(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..5),
     ) {
         let requests = errors().into_iter().map(|(_, request, _)| request);

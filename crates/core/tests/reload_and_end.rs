@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use hastmon_core::config::{self, Config, NodeName};
-use hastmon_core::daemon::{Action, Caller, ConnId, Daemon, Input, PeerProtocol, WorkerId};
+use hastmon_core::daemon::{Action, Client, ConnId, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{Charge, Command};
-use hastmon_core::supervisor::{MAX_LAST_WORKERS, WorkerExit};
-use hastmon_core::tenure::Farewell;
+use hastmon_core::guardian::{WorkerCommand, WorkerSetup};
+use hastmon_core::supervisor::{MAX_CLEANUP_WORKERS, WorkerExit};
+use hastmon_core::tenure::ExitReason;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::wire::reply::ReloadReply;
@@ -23,12 +23,12 @@ fn config(lines: &str) -> Box<Config> {
 }
 
 /// A daemon with its clock.
-struct Lab {
+struct DaemonHarness {
     now: Instant,
     daemon: Daemon,
 }
 
-impl Lab {
+impl DaemonHarness {
     /// A daemon with one resource in `role`, and its initial actions.
     fn new(role: &str) -> (Self, Vec<Action>) {
         let now = Instant::from_nanos(1_000_000_000);
@@ -46,11 +46,11 @@ impl Lab {
         self.handle(Input::Timer)
     }
 
-    fn ask(&mut self, number: u64) -> Vec<Action> {
+    fn request_reload(&mut self, number: u64) -> Vec<Action> {
         let message = Request::Reload.encode(Via::ControlSocket);
         let input = Input::Message {
             conn: ConnId(number),
-            caller: Caller::ControlSocket(None),
+            client: Client::ControlSocket(None),
             message,
             unix_now_s: 0,
             random: [0; 16],
@@ -59,9 +59,9 @@ impl Lab {
     }
 }
 
-fn started(actions: &[Action]) -> Option<(WorkerId, &Charge)> {
+fn started(actions: &[Action]) -> Option<(WorkerId, &WorkerSetup)> {
     actions.iter().find_map(|action| match action {
-        Action::StartWorker { id, charge } => Some((*id, &**charge)),
+        Action::StartWorker { id, setup } => Some((*id, &**setup)),
         _ => None,
     })
 }
@@ -71,112 +71,117 @@ fn loads(actions: &[Action]) -> usize {
 }
 
 /// The reload replies among `actions`, with their connection ids.
-fn told(actions: &[Action]) -> Vec<(u64, ReloadReply)> {
-    let told = |action: &Action| match action {
+fn reload_replies(actions: &[Action]) -> Vec<(u64, ReloadReply)> {
+    let reply = |action: &Action| match action {
         Action::Reply { conn, message, .. } => Some((conn.0, ReloadReply::decode(message).unwrap())),
         _ => None,
     };
-    actions.iter().filter_map(told).collect()
+    actions.iter().filter_map(reply).collect()
 }
 
 #[test]
-fn a_reload_that_is_asked_for_while_another_is_under_way_reads_the_file_once_more() {
-    let (mut lab, _) = Lab::new("init");
-    assert_eq!(loads(&lab.ask(1)), 1);
+fn reload_requested_during_a_reload_reads_the_file_again() {
+    let (mut harness, _) = DaemonHarness::new("init");
+    assert_eq!(loads(&harness.request_reload(1)), 1);
     for number in 2..5 {
-        assert_eq!(loads(&lab.ask(number)), 0, "one at a time");
+        assert_eq!(loads(&harness.request_reload(number)), 0, "one at a time");
     }
-    assert_eq!(loads(&lab.handle(Input::Hangup)), 0);
-    let first = lab.handle(Input::Reload(config("attempts 7")));
-    assert_eq!(told(&first).iter().map(|(conn, _)| *conn).collect::<Vec<_>>(), [1], "the others have not been served");
+    assert_eq!(loads(&harness.handle(Input::Hangup)), 0);
+    let first = harness.handle(Input::Reload(config("attempts 7")));
+    assert_eq!(
+        reload_replies(&first).iter().map(|(conn, _)| *conn).collect::<Vec<_>>(),
+        [1],
+        "the others have not been served"
+    );
     assert_eq!(loads(&first), 1);
     let why = "no such file".to_owned();
-    let second = lab.handle(Input::ReloadFailed { why: why.clone(), report: why.clone(), is_faulty: false });
-    assert_eq!(told(&second), [2, 3, 4].map(|conn| (conn, ReloadReply::Refused(why.clone()))));
+    let second = harness.handle(Input::ReloadFailed { why: why.clone(), report: why.clone(), is_faulty: false });
+    assert_eq!(reload_replies(&second), [2, 3, 4].map(|conn| (conn, ReloadReply::Refused(why.clone()))));
     assert_eq!(loads(&second), 0);
-    assert_eq!(loads(&lab.handle(Input::Hangup)), 1, "and then all begins anew");
+    assert_eq!(loads(&harness.handle(Input::Hangup)), 1, "and then all begins anew");
 }
 
 #[test]
-fn a_file_that_cannot_be_read_to_its_end_does_not_use_up_the_control_socket() {
-    let (mut lab, _) = Lab::new("init");
-    let answered: Vec<u64> = (1..100).filter(|number| !told(&lab.ask(*number)).is_empty()).collect();
+fn hanging_reload_does_not_exhaust_the_control_socket() {
+    let (mut harness, _) = DaemonHarness::new("init");
+    let answered: Vec<u64> =
+        (1..100).filter(|number| !reload_replies(&harness.request_reload(*number)).is_empty()).collect();
     assert_eq!(answered, (17..100).collect::<Vec<u64>>());
 }
 
 #[test]
-fn who_waits_for_a_reload_is_told_that_the_daemon_stops() {
-    let (mut lab, _) = Lab::new("secondary");
-    lab.ask(1);
-    lab.ask(2);
-    let actions = lab.handle(Input::Stop);
+fn clients_waiting_for_reload_are_refused_on_shutdown() {
+    let (mut harness, _) = DaemonHarness::new("secondary");
+    harness.request_reload(1);
+    harness.request_reload(2);
+    let actions = harness.handle(Input::Stop);
     let stopping = ReloadReply::Refused("hastmon is stopping".to_owned());
-    assert_eq!(told(&actions), [(1, stopping.clone()), (2, stopping.clone())]);
-    let late = lab.handle(Input::Reload(config("attempts 7")));
-    assert!(!late.iter().any(|action| matches!(action, Action::Adopt | Action::LoadConfig)), "{late:?}");
-    assert_eq!(told(&lab.ask(3)), [(3, stopping)]);
+    assert_eq!(reload_replies(&actions), [(1, stopping.clone()), (2, stopping.clone())]);
+    let late = harness.handle(Input::Reload(config("attempts 7")));
+    assert!(!late.iter().any(|action| matches!(action, Action::CommitConfig | Action::LoadConfig)), "{late:?}");
+    assert_eq!(reload_replies(&harness.request_reload(3)), [(3, stopping)]);
 }
 
 /// Whether the worker was asked to stop the resource and exit.
-fn leaves(actions: &[Action], worker: WorkerId) -> bool {
-    let closes = |command: &Command| matches!(command, Command::Close(_));
+fn is_asked_to_close(actions: &[Action], worker: WorkerId) -> bool {
+    let closes = |command: &WorkerCommand| matches!(command, WorkerCommand::Close(_));
     actions
         .iter()
-        .any(|action| matches!(action, Action::Brief(id, brief) if *id == worker && brief.commands.iter().any(closes)))
+        .any(|action| matches!(action, Action::SendToWorker(id, request) if *id == worker && request.commands.iter().any(closes)))
 }
 
 #[test]
-fn a_worker_that_does_not_end_in_its_time_is_killed_and_another_one_stops_what_it_has_left() {
-    let (mut lab, actions) = Lab::new("primary");
+fn stuck_worker_is_killed_and_a_new_one_stops_the_resource() {
+    let (mut harness, actions) = DaemonHarness::new("primary");
     let (stuck, _) = started(&actions).unwrap();
-    let start = lab.now;
-    assert!(leaves(&lab.handle(Input::Stop), stuck));
-    let killed = lab.wait();
+    let start = harness.now;
+    assert!(is_asked_to_close(&harness.handle(Input::Stop), stuck));
+    let killed = harness.wait();
     assert!(killed.iter().any(|action| matches!(action, Action::KillWorker(id) if *id == stuck)), "{killed:?}");
     // Three rounds of `stop` and `status` with a pause, plus two other hooks. Each hook has a grace period.
-    assert_eq!(lab.now.since(start), Duration::from_secs(3 * (10 + 10 + 8 + 1) + 2 * (30 + 4)));
-    let died = lab.handle(Input::WorkerExited(stuck, WorkerExit::Signal(9)));
+    assert_eq!(harness.now.since(start), Duration::from_secs(3 * (10 + 10 + 8 + 1) + 2 * (30 + 4)));
+    let died = harness.handle(Input::WorkerExited(stuck, WorkerExit::Signal(9)));
     assert!(!died.iter().any(|action| matches!(action, Action::Exit)), "the resource may still run");
-    let actions = lab.wait();
-    let (last, charge) = started(&actions).unwrap();
+    let actions = harness.wait();
+    let (last, setup) = started(&actions).unwrap();
     assert_eq!(
-        (charge.role, charge.first.commands.len()),
+        (setup.role, setup.first_request.commands.len()),
         (Role::Secondary, 0),
         "it starts nothing, and it tells the script of nothing"
     );
-    assert!(leaves(&actions, last));
-    let ended = lab.handle(Input::WorkerExited(last, WorkerExit::Farewell(Farewell::AsOrdered)));
+    assert!(is_asked_to_close(&actions, last));
+    let ended = harness.handle(Input::WorkerExited(last, WorkerExit::Orderly(ExitReason::Requested)));
     assert!(matches!(ended.last(), Some(Action::Exit)), "{ended:?}");
 }
 
 #[test]
-fn workers_that_die_again_and_again_do_not_keep_the_daemon_from_ending() {
-    let (mut lab, actions) = Lab::new("primary");
+fn repeatedly_dying_workers_do_not_block_shutdown() {
+    let (mut harness, actions) = DaemonHarness::new("primary");
     let (mut worker, _) = started(&actions).unwrap();
-    lab.handle(Input::Stop);
-    for _ in 0..MAX_LAST_WORKERS {
-        lab.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
-        worker = started(&lab.wait()).unwrap().0;
+    harness.handle(Input::Stop);
+    for _ in 0..MAX_CLEANUP_WORKERS {
+        harness.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
+        worker = started(&harness.wait()).unwrap().0;
     }
-    lab.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
-    let actions = lab.wait();
-    let is_told = |action: &Action| matches!(action, Action::Event(Some(_), Event::MayStillRun));
-    assert!(actions.iter().any(is_told) && matches!(actions.last(), Some(Action::Exit)), "{actions:?}");
+    harness.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
+    let actions = harness.wait();
+    let is_warning = |action: &Action| matches!(action, Action::Event(Some(_), Event::MayStillRun));
+    assert!(actions.iter().any(is_warning) && matches!(actions.last(), Some(Action::Exit)), "{actions:?}");
 }
 
 #[test]
-fn what_an_old_script_has_left_running_is_stopped_with_it_and_not_with_the_new_one() {
-    let (mut lab, actions) = Lab::new("primary");
+fn leftover_resource_is_stopped_with_the_old_script() {
+    let (mut harness, actions) = DaemonHarness::new("primary");
     let (worker, _) = started(&actions).unwrap();
-    lab.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
+    harness.handle(Input::WorkerExited(worker, WorkerExit::Signal(9)));
     let mut new = config("role_on_start init");
     new.resources[0].exec = "/new".into();
-    lab.handle(Input::Reload(new));
-    let actions = lab.wait();
-    let (last, charge) = started(&actions).unwrap();
-    assert_eq!((charge.role, &charge.resource.exec), (Role::Secondary, &"/x".into()));
-    assert!(leaves(&actions, last));
-    let actions = lab.handle(Input::WorkerExited(last, WorkerExit::Farewell(Farewell::AsOrdered)));
-    let (_, charge) = started(&actions).unwrap();
-    assert_eq!((charge.role, &charge.resource.exec), (Role::Primary, &"/new".into()));
+    harness.handle(Input::Reload(new));
+    let actions = harness.wait();
+    let (last, setup) = started(&actions).unwrap();
+    assert_eq!((setup.role, &setup.resource.exec), (Role::Secondary, &"/x".into()));
+    assert!(is_asked_to_close(&actions, last));
+    let actions = harness.handle(Input::WorkerExited(last, WorkerExit::Orderly(ExitReason::Requested)));
+    let (_, setup) = started(&actions).unwrap();
+    assert_eq!((setup.role, &setup.resource.exec), (Role::Primary, &"/new".into()));
 }

@@ -24,7 +24,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// the limit is tested too.
 const THREADS: usize = 48;
 /// A daemon that neither answers nor closes a connection within this time is counted as silent.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the daemon gets to read a truncated message before the connection is reset. It would wait for the rest.
 const CUT_OFF: Duration = Duration::from_millis(20);
 /// The size of the frame header: version and size.
@@ -32,7 +32,7 @@ const HEADER_SIZE: usize = 5;
 /// The largest message that a daemon reads, without its header.
 const LIMIT: usize = 64 << 10;
 /// The interval for sampling the memory.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 const USAGE: &str = "usage: flood 127.x.y.z:PORT 127.x.y.z MESSAGES SECONDS [PID]";
 
@@ -141,9 +141,9 @@ fn send(plan: &Plan, message: &[u8]) -> io::Result<&'static str> {
     bind(&socket, &SocketAddrV4::new(plan.from, 0))?;
     connect(&socket, &plan.target)?;
     let mut stream = TcpStream::from(socket);
-    let cut_off = lacks_a_part(message);
-    stream.set_read_timeout(Some(if cut_off { CUT_OFF } else { PATIENCE }))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let cut_off = is_truncated(message);
+    stream.set_read_timeout(Some(if cut_off { CUT_OFF } else { REPLY_TIMEOUT }))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     let sent = stream.write_all(message);
     let mut answer = Vec::new();
     Ok(match stream.read_to_end(&mut answer) {
@@ -161,7 +161,7 @@ fn send(plan: &Plan, message: &[u8]) -> io::Result<&'static str> {
 }
 
 /// Whether the daemon would wait for more bytes after this message.
-fn lacks_a_part(message: &[u8]) -> bool {
+fn is_truncated(message: &[u8]) -> bool {
     match message.split_first_chunk::<HEADER_SIZE>() {
         None => true,
         Some((&[version, ref size @ ..], body)) => {
@@ -221,7 +221,7 @@ fn watch_memory(pid: Option<u32>, done: &AtomicBool) -> u64 {
     let mut highest = 0;
     while let Some(pid) = pid.filter(|_| !done.load(Ordering::Relaxed)) {
         highest = highest.max(pss_kib(pid).unwrap_or(0));
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(SAMPLE_INTERVAL);
     }
     highest
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use hastmon::os::clock;
 use hastmon_core::event::{Event, RoleReason};
-use hastmon_core::hooks::{Exit, Hook, Outcome};
+use hastmon_core::hooks::{Exit, Hook, HookOutcome};
 use hastmon_core::types::Role;
 use serde::Serialize;
 
@@ -47,7 +47,7 @@ fn event(number: u64) -> Event {
         3 => Event::Disconnected { remote: "a (tcp4://192.0.2.1)".to_string(), why: "no answer for 2s".to_string() },
         _ => Event::HookEnded {
             hook: Hook::Start,
-            outcome: Outcome::Ended(Exit::Code(1)),
+            outcome: HookOutcome::Ended(Exit::Code(1)),
             took: Duration::from_millis(number % 5000),
             output: vec!["mount: /srv/web: no such device".to_string(), "giving up".to_string()],
             parts: Vec::new(),

@@ -12,15 +12,15 @@ use clap::error::{ContextKind, ContextValue};
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
-use self::help::{CTL_USAGE, DAEMON_ABOUT, DAEMON_HELP, DAEMON_USAGE, MEANT};
+use self::help::{COMMAND_SUGGESTIONS, CTL_USAGE, DAEMON_ABOUT, DAEMON_HELP, DAEMON_USAGE};
 use crate::os::sysexits;
 
 mod help;
 mod values;
 mod words;
 
-use values::members;
-pub use values::{Common, Drill, History, Member, Names, Setup, Shell};
+use values::parse_hosts;
+pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, SetupArgs, Shell};
 pub use words::{CtlArgs, CtlCommand};
 
 /// The daemon's PID file when `-P` is not given.
@@ -61,7 +61,7 @@ impl From<clap::Error> for EarlyExit {
 pub struct DaemonArgs {
     /// Options that both programs have.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     /// Stay in the foreground and log to stderr
     #[arg(short = 'F', long)]
     pub foreground: bool,
@@ -90,8 +90,8 @@ pub fn parse_daemon(words: impl IntoIterator<Item = OsString>) -> Result<DaemonA
 /// If help or the version is requested, or the command line is invalid.
 pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, EarlyExit> {
     let words: Vec<OsString> = words.into_iter().collect();
-    let args = CtlArgs::try_parse_from(&words).map_err(|error| match meant(&error, &words) {
-        Some(meant) => EarlyExit { text: meant, code: sysexits::USAGE },
+    let args = CtlArgs::try_parse_from(&words).map_err(|error| match suggest_command(&error, &words) {
+        Some(suggestion) => EarlyExit { text: suggestion, code: sysexits::USAGE },
         None => error.into(),
     });
     let mut args = args?;
@@ -101,16 +101,16 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         | CtlCommand::Resume { names }
         | CtlCommand::Status { names, .. }
         | CtlCommand::Watch { names, .. } => check_names(names)?,
-        CtlCommand::Setup(setup) => setup.nodes = members(&setup.words).map_err(|why| wrong_usage(&why))?,
+        CtlCommand::Setup(setup) => setup.nodes = parse_hosts(&setup.words).map_err(|why| wrong_usage(&why))?,
         _ => {}
     }
     Ok(args)
 }
 
 /// For an unknown command such as `start` or `move`, suggests the equivalent commands with the given names filled in.
-fn meant(error: &clap::Error, words: &[OsString]) -> Option<String> {
+fn suggest_command(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return None };
-    let (_, text) = MEANT.iter().find(|(known, _)| known.contains(&typed.as_str()))?;
+    let (_, text) = COMMAND_SUGGESTIONS.iter().find(|(known, _)| known.contains(&typed.as_str()))?;
     let words = words.iter().filter_map(|word| word.to_str()).skip_while(|word| word != typed).skip(1);
     let names: Vec<&str> = words.take_while(|word| !word.starts_with('-')).collect();
     let first = names.first().copied().unwrap_or("NAME");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn without_options_the_defaults_hold() {
+    fn defaults_apply_without_options() {
         let args = daemon("hastmon").unwrap();
         assert_eq!(args.common.config, None);
         assert_eq!(args.pidfile, PathBuf::from("/var/run/hastmon.pid"));
@@ -182,25 +182,25 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_options_mean_the_same() {
+    fn short_and_long_options_are_equivalent() {
         let short = daemon("hastmon -dFd -c /etc/x -P /run/x.pid -n a -s /state").unwrap();
         let long =
             "hastmon --debug --debug --foreground --config /etc/x --pidfile=/run/x.pid --node a --statedir /state";
         let long = daemon(long).unwrap();
         assert_eq!(short, long);
-        assert_eq!(short.common, Common { config: Some("/etc/x".into()), debug: 2, node: Some("a".to_owned()) });
+        assert_eq!(short.common, CommonArgs { config: Some("/etc/x".into()), debug: 2, node: Some("a".to_owned()) });
         assert_eq!((short.foreground, short.pidfile.to_str()), (true, Some("/run/x.pid")));
         assert_eq!(short.statedir, Some("/state".into()));
     }
 
     #[test]
-    fn peers_of_the_old_protocol_are_a_matter_of_a_long_option_alone() {
+    fn legacy_peers_has_only_a_long_option() {
         assert!(daemon("hastmon --legacy-peers").unwrap().legacy_peers);
         assert!(daemon("hastmon -l").is_err());
     }
 
     #[test]
-    fn a_primary_can_be_forced_by_name_alone() {
+    fn force_requires_primary_role_and_explicit_names() {
         let command = |line: &str| ctl(line).unwrap().command;
         let forced = |yes| CtlCommand::Role { role: Role::Primary, names: names(&["web"]), force: true, yes };
         assert_eq!(command("hastmonctl role --force primary web"), forced(false));
@@ -218,12 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn one_resource_is_handed_over_to_a_node_or_to_the_best() {
+    fn switchover_takes_one_resource_and_an_optional_node() {
         let switchover = |to: Option<&str>| CtlCommand::Switchover { resource: "web".into(), to: to.map(Into::into) };
         assert_eq!(ctl("hastmonctl switchover web").unwrap().command, switchover(None));
         let args = ctl("hastmonctl switchover -n a web -d nodeB -c /etc/x").unwrap();
         assert_eq!(args.command, switchover(Some("nodeB")));
-        let common = Common { config: Some("/etc/x".into()), debug: 1, node: Some("a".to_owned()) };
+        let common = CommonArgs { config: Some("/etc/x".into()), debug: 1, node: Some("a".to_owned()) };
         assert_eq!(args.common, common);
         for line in ["hastmonctl switchover", "hastmonctl switchover web a b"] {
             assert_eq!(ctl(line).unwrap_err().code, 64, "{line}");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_paused_for_a_while_or_until_they_are_resumed() {
+    fn pause_takes_an_optional_duration() {
         let pause = |line: &str| ctl(line).unwrap().command;
         let paused = |names, span| CtlCommand::Pause { span, names };
         assert_eq!(pause("hastmonctl pause web"), paused(names(&["web"]), None));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_given_twice_has_its_last_value() {
+    fn repeated_option_uses_the_last_value() {
         let args = daemon("hastmon -F -c a -F -c b -P x -P y").unwrap();
         assert_eq!((args.common.config, args.pidfile.to_str()), (Some("b".into()), Some("y")));
         assert_eq!(ctl("hastmonctl status -c a -c b").unwrap().common.config, Some("b".into()));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_exits_with_64_and_says_what_is_wrong() {
+    fn usage_error_exits_with_64_and_names_the_problem() {
         for (line, part) in [("hastmon -x", "'-x'"), ("hastmon now", "'now'"), ("hastmon -c", "--config <FILE>")] {
             let exit = daemon(line).unwrap_err();
             assert_eq!(exit.code, 64, "{line}");
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn an_argument_that_is_not_utf8_is_wrong_usage_and_a_path_may_be_any_bytes() {
+    fn only_paths_may_be_invalid_utf8() {
         use std::os::unix::ffi::OsStringExt;
         let bytes = OsString::from_vec(vec![b'a', 0xff]);
         let exit = parse_ctl(["hastmonctl".into(), "status".into(), bytes.clone()]).unwrap_err();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn every_role_can_be_given_to_names_and_to_all() {
+    fn role_accepts_names_or_all() {
         for given in Role::ALL {
             let command = |names: &str| ctl(&format!("hastmonctl role {given} {names}")).unwrap().command;
             assert_eq!(command("web db"), role(given, &["web", "db"]));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn status_without_names_is_status_of_all() {
+    fn status_defaults_to_all() {
         for line in ["hastmonctl status", "hastmonctl status all"] {
             assert_eq!(ctl(line).unwrap().command, status(&["all"]));
         }
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn watching_is_a_command_and_an_option_of_status() {
+    fn watch_is_a_command_and_a_status_option() {
         let watch = |of: &[&str], statedir: Option<&str>| CtlCommand::Watch {
             statedir: statedir.map(Into::into),
             names: names(of),
@@ -322,11 +322,11 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_named_with_their_addresses() {
+    fn setup_parses_hosts_with_addresses() {
         let args = ctl("hastmonctl setup a=192.0.2.1 --witness w=[::1]:9 b=b.example.org --exec /x").unwrap();
         let CtlCommand::Setup(setup) = args.command else { panic!("{args:?}") };
         let shown =
-            |list: &[Member]| list.iter().map(|host| format!("{} {}", host.name, host.address)).collect::<Vec<_>>();
+            |list: &[HostSpec]| list.iter().map(|host| format!("{} {}", host.name, host.address)).collect::<Vec<_>>();
         assert_eq!(shown(&setup.nodes), ["a 192.0.2.1", "b b.example.org"]);
         assert_eq!((shown(&setup.witnesses), setup.resource.as_str()), (vec!["w [::1]:9".to_owned()], "web"));
         assert_eq!(setup.process, None);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn who_types_what_others_call_it_is_told_the_command_that_does_it() {
+    fn unknown_common_command_gets_a_suggestion() {
         for (line, part) in [
             ("hastmonctl stop web db", "\n  hastmonctl role init web db\n"),
             ("hastmonctl start -c /x web", "\n  hastmonctl role primary NAME\n"),
@@ -362,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn help_is_a_command_too() {
+    fn help_is_also_a_command() {
         assert_eq!(ctl("hastmonctl help").unwrap_err(), ctl("hastmonctl -h").unwrap_err());
         assert_eq!(ctl("hastmonctl help status").unwrap_err(), ctl("hastmonctl status -h").unwrap_err());
         assert_eq!(ctl("hastmonctl help nosuch").unwrap_err().code, 64);
     }
 
     #[test]
-    fn who_names_the_node_where_a_number_is_wanted_is_told_how() {
+    fn node_name_after_numeric_n_option_gets_a_hint() {
         for line in ["hastmonctl history -n a", "hastmonctl drill -n a web"] {
             let exit = ctl(line).unwrap_err();
             assert!(exit.code == 64 && exit.text.contains("the node is named with --node a"), "{}", exit.text);
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_only_in_few_words() {
+    fn dump_output_requires_short() {
         let shorten = |output| CtlCommand::Dump { short: true, output };
         assert_eq!(ctl("hastmonctl dump --short").unwrap().command, shorten(None));
         let command = ctl("hastmonctl dump --short -o /new -c /old").unwrap().command;
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn the_history_takes_a_number_where_other_commands_take_a_node() {
+    fn history_uses_n_for_a_count() {
         let args = ctl("hastmonctl -n a history -n 20 -s /state --since 2h --resource web --level info --json -f -c x")
             .unwrap();
         let CtlCommand::History(history) = &args.command else { panic!("{args:?}") };
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drill_takes_a_number_where_other_commands_take_a_node() {
+    fn drill_uses_n_for_rounds() {
         let args = ctl("hastmonctl drill -n 20 -y web nodeB --json --node a").unwrap();
         let CtlCommand::Drill(drill) = &args.command else { panic!("{args:?}") };
         assert_eq!((drill.rounds, drill.yes, drill.json), (20, true, true));
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_begins_with_the_page_of_the_command() {
+    fn man_defaults_to_the_hastmonctl_page() {
         assert_eq!(ctl("hastmonctl man").unwrap().command, CtlCommand::Man { page: "hastmonctl".to_string() });
         assert_eq!(
             ctl("hastmonctl man hastmon.conf").unwrap().command,
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_after_the_command_or_before_it() {
+    fn options_may_precede_or_follow_the_command() {
         for line in [
             "hastmonctl role -d -c /etc/x -n a primary web",
             "hastmonctl role primary web -d -c /etc/x -n a",
@@ -443,7 +443,7 @@ mod tests {
         ] {
             let args = ctl(line).unwrap();
             assert_eq!(args.command, role(Role::Primary, &["web"]), "{line}");
-            let common = Common { config: Some("/etc/x".into()), debug: 1, node: Some("a".to_owned()) };
+            let common = CommonArgs { config: Some("/etc/x".into()), debug: 1, node: Some("a".to_owned()) };
             assert_eq!(args.common, common, "{line}");
         }
         assert_eq!(ctl("hastmonctl dump -dd -c x").unwrap().common.debug, 2);
@@ -452,12 +452,12 @@ mod tests {
     }
 
     #[test]
-    fn a_resource_whose_name_looks_like_an_option_comes_after_two_dashes() {
+    fn resource_name_starting_with_dash_follows_two_dashes() {
         assert_eq!(ctl("hastmonctl status -- -d").unwrap().command, status(&["-d"]));
     }
 
     #[test]
-    fn help_is_no_error_and_fits_the_terminal() {
+    fn help_exits_with_0_and_fits_80_columns() {
         let daemon = daemon("hastmon -h").unwrap_err();
         for part in [
             "-F, --foreground",
@@ -500,20 +500,20 @@ mod tests {
     }
 
     #[test]
-    fn the_short_and_the_long_help_are_one() {
+    fn short_and_long_help_are_identical() {
         assert_eq!(daemon("hastmon -h"), daemon("hastmon --help"));
         assert_eq!(ctl("hastmonctl -h"), ctl("hastmonctl --help"));
     }
 
     #[test]
-    fn the_version_is_that_of_the_package() {
+    fn version_is_the_package_version() {
         let exit = daemon("hastmon -V").unwrap_err();
         assert_eq!((exit.text.as_str(), exit.code), (concat!("hastmon ", env!("CARGO_PKG_VERSION"), "\n"), 0));
         assert!(ctl("hastmonctl --version").unwrap_err().text.starts_with("hastmonctl "));
     }
 
     #[test]
-    fn the_definitions_hold_together() {
+    fn clap_definitions_are_consistent() {
         use clap::CommandFactory;
         DaemonArgs::command().debug_assert();
         CtlArgs::command().debug_assert();

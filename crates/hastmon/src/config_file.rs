@@ -4,25 +4,25 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{self, Config, Files, NodeName, Places};
+use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 
-use crate::cli::Common;
+use crate::cli::CommonArgs;
 use crate::includes;
 use crate::os::{host, sysexits};
 
 /// The default configuration paths when `-c` is not given. The first that exists is used; if none does, the last is
 /// reported as missing.
 #[cfg(not(target_os = "freebsd"))]
-const DEFAULTS: &[&str] = &["/usr/local/etc/hastmon.conf", "/etc/hastmon/hastmon.conf"];
+const DEFAULT_PATHS: &[&str] = &["/usr/local/etc/hastmon.conf", "/etc/hastmon/hastmon.conf"];
 #[cfg(target_os = "freebsd")]
-const DEFAULTS: &[&str] = &["/usr/local/etc/hastmon.conf"];
+const DEFAULT_PATHS: &[&str] = &["/usr/local/etc/hastmon.conf"];
 
 /// The configuration path and the name of this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct ConfigSource {
     path: PathBuf,
     /// The path is a default. If the file is moved to another default path, it is read from there.
-    is_usual: bool,
+    is_default: bool,
     node: NodeName,
 }
 
@@ -45,12 +45,12 @@ pub(crate) enum LoadError {
     },
     /// The host name is not a valid node name.
     #[error("{0:?} cannot be the name of a node; name this one with -n")]
-    Nameless(String),
+    InvalidNodeName(String),
     /// The file has errors. Holds all of them, formatted with their locations.
-    #[error("{brief}")]
-    Faulty {
+    #[error("{summary}")]
+    Invalid {
         /// In one line, for the log.
-        brief: String,
+        summary: String,
         /// With source lines and carets, for printing unchanged.
         report: String,
     },
@@ -61,22 +61,22 @@ impl LoadError {
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Missing { .. } | Self::Unreadable { .. } => sysexits::NOINPUT,
-            Self::Nameless(_) | Self::Faulty { .. } => sysexits::CONFIG,
+            Self::InvalidNodeName(_) | Self::Invalid { .. } => sysexits::CONFIG,
         }
     }
 }
 
-impl Source {
+impl ConfigSource {
     /// The source given on the command line, or the default.
     ///
     /// # Errors
     /// If a relative path cannot be resolved because the current directory is gone, or if the node name is invalid.
-    pub(crate) fn new(args: &Common) -> Result<Self, LoadError> {
+    pub(crate) fn new(args: &CommonArgs) -> Result<Self, LoadError> {
         let name = args.node.clone().unwrap_or_else(host::host_name);
-        let node = NodeName::new(&name).map_err(|_| LoadError::Nameless(name))?;
-        let path = args.config.clone().unwrap_or_else(|| default_path(DEFAULTS));
+        let node = NodeName::new(&name).map_err(|_| LoadError::InvalidNodeName(name))?;
+        let path = args.config.clone().unwrap_or_else(|| default_path(DEFAULT_PATHS));
         let path = std::path::absolute(&path).map_err(|source| LoadError::Unreadable { path, source })?;
-        Ok(Self { path, is_usual: args.config.is_none(), node })
+        Ok(Self { path, is_default: args.config.is_none(), node })
     }
 
     /// Loads and validates the configuration. Warnings are logged.
@@ -104,11 +104,11 @@ impl Source {
     pub(crate) fn read_as(&self, node: &NodeName) -> Result<(Config, Vec<String>), LoadError> {
         let files = self.files()?;
         let outcome = config::load_files(&files, node);
-        let briefs = outcome.diagnostics.iter().map(|diagnostic| files.brief(diagnostic));
+        let lines = outcome.diagnostics.iter().map(|diagnostic| files.one_line(diagnostic));
         match outcome.config {
-            Some(config) => Ok((config, briefs.collect())),
-            None => Err(LoadError::Faulty {
-                brief: briefs.collect::<Vec<_>>().join("; "),
+            Some(config) => Ok((config, lines.collect())),
+            None => Err(LoadError::Invalid {
+                summary: lines.collect::<Vec<_>>().join("; "),
                 report: outcome.diagnostics.iter().map(|diagnostic| files.render(diagnostic) + "\n").collect(),
             }),
         }
@@ -118,16 +118,17 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(crate) fn places(&self) -> Result<Places, LoadError> {
-        Ok(Places::of(&self.files()?, &self.node))
+    pub(crate) fn locations(&self) -> Result<SourceLocations, LoadError> {
+        Ok(SourceLocations::of(&self.files()?, &self.node))
     }
 
     /// Reads the file and its includes.
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(crate) fn files(&self) -> Result<Files, LoadError> {
-        let path = if self.is_usual { usual_now(&self.path, DEFAULTS) } else { &self.path }.to_path_buf();
+    pub(crate) fn files(&self) -> Result<ConfigFiles, LoadError> {
+        let path =
+            if self.is_default { current_default_path(&self.path, DEFAULT_PATHS) } else { &self.path }.to_path_buf();
         includes::read(&path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => LoadError::Missing { path: path.clone() },
             _ => LoadError::Unreadable { path: path.clone(), source },
@@ -138,8 +139,8 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(crate) fn controls(&self) -> Result<Vec<String>, LoadError> {
-        Ok(config::controls(&self.files()?, &self.node))
+    pub(crate) fn control_sockets(&self) -> Result<Vec<String>, LoadError> {
+        Ok(config::control_sockets(&self.files()?, &self.node))
     }
 
     /// The state directory of this node. Works even if the file has errors.
@@ -182,14 +183,14 @@ impl Source {
                 format!("{path} holds a secret and may be read by everybody on this machine: chmod 600 {path}");
             found.push((None, warning));
         }
-        for (resource, _) in keys().filter(|(_, key)| PUBLISHED.contains(&key.secret.as_bytes())) {
+        for (resource, _) in keys().filter(|(_, key)| EXAMPLE_SECRETS.contains(&key.secret.as_bytes())) {
             let warning = "the secret of its key is that of an example, which everybody knows: put in one of your own, the same on all nodes";
             found.push((Some(resource.name.as_str()), warning.to_string()));
         }
-        for (resource, key) in keys().filter(|(_, key)| key.secret.as_bytes().len() < MIN_SECRET) {
+        for (resource, key) in keys().filter(|(_, key)| key.secret.as_bytes().len() < MIN_SECRET_LEN) {
             let length = key.secret.as_bytes().len();
             let warning = format!(
-                "the secret of its key has {length} bytes, so it can be guessed from recorded traffic: use {MIN_SECRET} or more"
+                "the secret of its key has {length} bytes, so it can be guessed from recorded traffic: use {MIN_SECRET_LEN} or more"
             );
             found.push((Some(resource.name.as_str()), warning));
         }
@@ -208,18 +209,18 @@ impl Source {
 }
 
 /// The command-line options that start a daemon for the same file and node. Defaults are left out.
-pub(crate) fn options(given: &Common) -> String {
-    let usual = || DEFAULTS.iter().find(|path| std::fs::symlink_metadata(path).is_ok());
+pub(crate) fn options(given: &CommonArgs) -> String {
+    let default = || DEFAULT_PATHS.iter().find(|path| std::fs::symlink_metadata(path).is_ok());
     let path = given.config.as_ref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
-    let path = path.filter(|path| usual().is_none_or(|usual| path != Path::new(usual)));
+    let path = path.filter(|path| default().is_none_or(|default| path != Path::new(default)));
     let node = given.node.clone().filter(|node| *node != host::host_name());
-    let path = path.map(|path| format!(" -c {}", quoted(&path.to_string_lossy())));
-    let node = node.map(|node| format!(" -n {}", quoted(&node)));
+    let path = path.map(|path| format!(" -c {}", shell_quote(&path.to_string_lossy())));
+    let node = node.map(|node| format!(" -n {}", shell_quote(&node)));
     path.unwrap_or_default() + &node.unwrap_or_default()
 }
 
 /// Quotes a word for the shell if necessary.
-pub(crate) fn quoted(word: &str) -> String {
+pub(crate) fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_string()
@@ -240,7 +241,7 @@ fn default_path(candidates: &[&str]) -> PathBuf {
 }
 
 /// The current location of a file that was found at a default path and may have been moved to another.
-fn usual_now<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path {
+fn current_default_path<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path {
     let is_there = |path: &&Path| std::fs::symlink_metadata(path).is_ok();
     Some(path).into_iter().chain(candidates.iter().map(Path::new)).find(is_there).unwrap_or(path)
 }
@@ -248,28 +249,28 @@ fn usual_now<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path {
 /// The mode bit for read access by others.
 const OTHERS_MAY_READ: u32 = 0o004;
 /// The placeholder secrets in the example, the manual and error hints.
-const PUBLISHED: [&[u8]; 3] = [b"put a long random text here", b"a long text", b"TEXT"];
+const EXAMPLE_SECRETS: [&[u8]; 3] = [b"put a long random text here", b"a long text", b"TEXT"];
 /// The minimum length of a secret that resists brute force, in bytes: 16 random letters and digits give over 80 bits.
-const MIN_SECRET: usize = 16;
+const MIN_SECRET_LEN: usize = 16;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_daemon_is_started_with_the_options_that_hastmonctl_was_given() {
+    fn daemon_options_mirror_those_given_to_hastmonctl() {
         let given = |config: Option<&str>, node: Option<&str>| {
-            options(&Common { config: config.map(Into::into), debug: 2, node: node.map(Into::into) })
+            options(&CommonArgs { config: config.map(Into::into), debug: 2, node: node.map(Into::into) })
         };
         assert_eq!(given(None, None), "");
         assert_eq!(given(None, Some(&host::host_name())), "", "it is called so");
         assert_eq!(given(Some("/lab/my file's.conf"), Some("a.lab")), r" -c '/lab/my file'\''s.conf' -n a.lab");
         let here = std::env::current_dir().unwrap().join("lab.conf");
-        assert_eq!(given(Some("lab.conf"), None), format!(" -c {}", quoted(here.to_str().unwrap())));
+        assert_eq!(given(Some("lab.conf"), None), format!(" -c {}", shell_quote(here.to_str().unwrap())));
     }
 
     #[test]
-    fn the_first_default_that_exists_counts_and_without_any_the_last_is_missing() {
+    fn first_existing_default_path_is_used_or_else_the_last() {
         let directory = tempfile::tempdir().unwrap();
         let paths = ["old", "new"].map(|name| directory.path().join(name));
         let candidates: Vec<&str> = paths.iter().map(|path| path.to_str().unwrap()).collect();
@@ -277,10 +278,10 @@ mod tests {
         assert_eq!(default_path(&candidates), *new);
         std::fs::write(new, "").unwrap();
         assert_eq!(default_path(&candidates), *new);
-        assert_eq!(usual_now(old, &candidates), *new, "it was moved there");
+        assert_eq!(current_default_path(old, &candidates), *new, "it was moved there");
         // A dangling symlink is an error to report, not a reason to use another file.
         std::os::unix::fs::symlink(directory.path().join("nowhere"), old).unwrap();
         assert_eq!(default_path(&candidates), *old);
-        assert_eq!(usual_now(old, &candidates), *old);
+        assert_eq!(current_default_path(old, &candidates), *old);
     }
 }

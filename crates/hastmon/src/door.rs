@@ -21,19 +21,19 @@ use crate::ipc::{Channel, watched};
 use crate::os::file::open_own;
 
 /// The listen backlog. Only one daemon connects at a time, but earlier ones may have died before they were accepted.
-const CALLERS_THAT_WAIT: i32 = 8;
+const LISTEN_BACKLOG: i32 = 8;
 /// The retry delay when `accept` fails for lack of descriptors. The connection stays queued.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 /// The worker's listening end. Dropping it removes its file.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct AdoptionSocket {
     socket: AsyncFd<OwnedFd>,
     lock: PathBuf,
 }
 
-impl Door {
+impl AdoptionSocket {
     /// Creates the socket. Call this, and drop the result, while the lock is held.
     pub(crate) fn open(lock: &Path) -> io::Result<Self> {
         remove(lock);
@@ -50,7 +50,7 @@ impl Door {
             // Needed on FreeBSD before 14.3. There is no race, because connections are refused until `listen`.
             fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         }
-        listen(&socket, CALLERS_THAT_WAIT)?;
+        listen(&socket, LISTEN_BACKLOG)?;
         Ok(Self { socket: watched(socket, Interest::READABLE)?, lock: lock.to_owned() })
     }
 
@@ -58,22 +58,22 @@ impl Door {
     pub(crate) async fn accept(&self) -> Channel {
         loop {
             let accepted = self.socket.async_io(Interest::READABLE, |socket| Ok(accept_with(socket, FLAGS)?)).await;
-            match accepted.and_then(trusted) {
+            match accepted.and_then(verify_peer) {
                 Ok((channel, _)) => return channel,
-                Err(_) => tokio::time::sleep(RETRY).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
 }
 
-impl Drop for Door {
+impl Drop for AdoptionSocket {
     fn drop(&mut self) {
         remove(&self.lock);
     }
 }
 
 /// Connects to the worker that holds `lock`, without blocking. Also returns its pid, if the system reports it.
-pub(crate) fn call(lock: &Path) -> io::Result<(Channel, Option<i32>)> {
+pub(crate) fn connect_to_worker(lock: &Path) -> io::Result<(Channel, Option<i32>)> {
     let (socket, path) = (new_socket()?, path_beside(lock));
     let call_at = |path: &Path| io::Result::Ok(connect(&socket, &SocketAddrUnix::new(path)?)?);
     if cfg!(target_os = "linux") {
@@ -84,7 +84,7 @@ pub(crate) fn call(lock: &Path) -> io::Result<(Channel, Option<i32>)> {
     } else {
         by_short_name(&path, |short| fs::hard_link(&path, short).and_then(|()| call_at(short)))?;
     }
-    trusted(socket)
+    verify_peer(socket)
 }
 
 /// Removes the socket of a lock that no other process holds.
@@ -120,7 +120,7 @@ fn name_of(file: &File) -> PathBuf {
 
 /// Checks that the other side is the same user. Each side tells the other what to run as root, and the directory may be
 /// world-writable.
-fn trusted(socket: OwnedFd) -> io::Result<(Channel, Option<i32>)> {
+fn verify_peer(socket: OwnedFd) -> io::Result<(Channel, Option<i32>)> {
     // Use the runtime, which knows how to get the credentials on each system.
     let socket = UnixStream::from_std(socket.into())?;
     let peer = socket.peer_cred()?;
@@ -135,17 +135,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_is_private_is_found_under_a_long_name_and_leaves_no_file() {
+    async fn socket_is_private_works_with_a_long_name_and_leaves_no_file() {
         for name in ["pid.web".to_string(), "x".repeat(240)] {
             let directory = tempfile::tempdir().unwrap();
             let lock = directory.path().join(name);
-            assert!(call(&lock).is_err());
-            let door = Door::open(&lock).unwrap();
+            assert!(connect_to_worker(&lock).is_err());
+            let listener = AdoptionSocket::open(&lock).unwrap();
             assert_eq!(fs::metadata(path_beside(&lock)).unwrap().permissions().mode() & 0o777, 0o600);
             // The client disconnects before it is accepted.
-            call(&lock).unwrap().0.try_send(&7).unwrap();
-            assert_eq!(door.accept().await.receive::<u8>().await.unwrap().unwrap().0, 7);
-            drop(door);
+            connect_to_worker(&lock).unwrap().0.try_send(&7).unwrap();
+            assert_eq!(listener.accept().await.receive::<u8>().await.unwrap().unwrap().0, 7);
+            drop(listener);
             assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         }
     }

@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use hastmon_core::hardware_watchdog::{Feeder, Promise};
-use hastmon_core::time::{Instant, Told};
+use hastmon_core::hardware_watchdog::{StopPromise, WatchdogFeeder};
+use hastmon_core::time::{HumanDuration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::file_name::beside;
-use crate::ipc::{BlockingChannel, end, take_stdin};
+use crate::ipc::{BlockingChannel, finish_process, take_stdin};
 use crate::os::watchdog::{self, Timeout};
 use crate::os::{clock, log, realtime, title};
 
@@ -29,27 +29,27 @@ use crate::os::{clock, log, realtime, title};
 pub const TITLE: &str = "hastmon hardware watchdog";
 
 /// How many times the device is fed within its timeout.
-const FED_WITHIN_LIMIT: u32 = 4;
+const FEEDS_PER_TIMEOUT: u32 = 4;
 /// Watchdogs count in seconds, so a device with an unknown timeout waits at least this long.
-const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of a device that cannot be stopped, once it guards nothing. A shutdown kills the feeder, and has this long to finish.
-const UNGUARDED_LIMIT: Duration = Duration::from_secs(60);
+const UNGUARDED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The reset warning is logged when the remaining time is the timeout divided by this value.
-const WARNED_WITHIN: u32 = 4;
+const WARNING_DIVISOR: u32 = 4;
 /// How long to wait for a busy device. The previous feeder releases it at once, so after this time another program has
 /// it.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry interval while the device is busy.
-const TRY_EVERY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The receive buffer size, larger than a promise with the longest resource name.
-const MAX_WORD: usize = 4096;
+const MAX_MESSAGE: usize = 4096;
 /// The magic close character. A device closed without it resets the host, which is right after a crash but not after an
 /// orderly exit.
-const GOODBYE: &[u8] = b"V";
+const MAGIC_CLOSE: &[u8] = b"V";
 
 /// The single message from the daemon, with all that the feeder needs to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Setup {
+pub(crate) struct FeederSetup {
     /// The watchdog device.
     pub(crate) device: PathBuf,
     /// The timeout to set on the device.
@@ -67,9 +67,9 @@ pub(crate) type Armed = Result<Duration, String>;
 
 /// A message on the feeder's socket.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Word {
+pub(crate) enum FeederMessage {
     /// A stop promise from a worker.
-    Promise(Promise),
+    Promise(StopPromise),
     /// From the next feeder: release the device, but leave it armed.
     HandOver,
     /// From a daemon that has no hardware watchdog configured.
@@ -82,71 +82,72 @@ pub(crate) fn socket_beside(pidfile: &Path) -> PathBuf {
 }
 
 /// Sends a message to the feeder at `socket`, without blocking.
-pub(crate) fn say(socket: &Path, word: &Word) -> io::Result<()> {
+pub(crate) fn send_to_feeder(socket: &Path, message: &FeederMessage) -> io::Result<()> {
     let ours = UnixDatagram::unbound()?;
     ours.set_nonblocking(true)?;
-    ours.send_to(&serde_json::to_vec(word)?, socket).map(drop)
+    ours.send_to(&serde_json::to_vec(message)?, socket).map(drop)
 }
 
 /// The main function of the feeder process.
 pub fn main() -> ExitCode {
     title::set_short_name();
     let outcome = take_stdin().map(BlockingChannel::new).and_then(|daemon| serve(&daemon));
-    end("the hardware watchdog is not fed any more", outcome)
+    finish_process("the hardware watchdog is not fed any more", outcome)
 }
 
 fn serve(daemon: &BlockingChannel) -> io::Result<()> {
-    let Some((setup, _)) = daemon.receive::<Setup>()? else { return Ok(()) };
+    let Some((setup, _)) = daemon.receive::<FeederSetup>()? else { return Ok(()) };
     log::init(setup.verbosity);
-    log::to_place_of_loop(setup.foreground)?;
+    log::use_nonblocking_sink(setup.foreground)?;
     // The feeder must not be late on a busy host. It continues without realtime priority if that is not permitted.
     if let Err(why) = realtime::begin() {
         ::log::debug!("{why}");
     }
     let armed = listen(&setup.socket).and_then(|socket| {
         let device = Device::open(&setup)?;
-        let feeder = Feeder::new(device.limit);
-        Ok(Table { device, socket, feeder, fed: clock::now(), has_warned: false })
+        let feeder = WatchdogFeeder::new(device.limit);
+        Ok(FeedLoop { device, socket, feeder, fed: clock::now(), has_warned: false })
     });
-    let mut table = match armed {
-        Ok(table) => table,
+    let mut state = match armed {
+        Ok(state) => state,
         Err(error) => return daemon.send(&Armed::Err(error.to_string())),
     };
-    // If the daemon is gone, `feed` finds that out. To exit here would reset the host.
-    let _ = daemon.send(&table.device.armed);
-    table.feed(daemon)?;
+    // If the daemon is gone, `run` finds that out. To exit here would reset the host.
+    let _ = daemon.send(&state.device.armed);
+    state.run(daemon)?;
     if watchdog::has_nowayout(&setup.device) {
-        return feed_until_replaced(table, &setup);
+        return feed_until_replaced(state, &setup);
     }
     // A leftover socket is harmless, because the next feeder replaces it.
     let _ = fs::remove_file(&setup.socket);
-    table.device.disarm()
+    state.device.disarm()
 }
 
 /// Feeds a device that cannot be stopped, unconditionally, until the next feeder takes it over or the host goes down.
-fn feed_until_replaced(table: Table, setup: &Setup) -> io::Result<()> {
-    let Table { mut device, socket, .. } = table;
+fn feed_until_replaced(state: FeedLoop, setup: &FeederSetup) -> io::Result<()> {
+    let FeedLoop { mut device, socket, .. } = state;
     ::log::warn!(
         "{} cannot be stopped (nowayout): process {} stays to feed it, and killing that process resets this host",
         setup.device.display(),
         std::process::id()
     );
     log::flush();
-    device.give()?;
+    device.feed()?;
     drop(device);
-    let device = Device::open(&Setup { limit: UNGUARDED_LIMIT, ..setup.clone() })?;
-    let mut table = Table { feeder: Feeder::new(device.limit), device, socket, fed: clock::now(), has_warned: false };
+    let device = Device::open(&FeederSetup { limit: UNGUARDED_TIMEOUT, ..setup.clone() })?;
+    let mut state =
+        FeedLoop { feeder: WatchdogFeeder::new(device.limit), device, socket, fed: clock::now(), has_warned: false };
     loop {
-        wait(&[table.socket.as_fd()], table.device.pause)?;
+        wait(&[state.socket.as_fd()], state.device.interval)?;
         // Only a handover matters now, and that ends this process.
-        table.listen();
-        table.device.give()?;
+        state.receive();
+        state.device.feed()?;
     }
 }
 
 /// Binds the socket, after asking the previous feeder to hand over its device.
 fn listen(path: &Path) -> io::Result<UnixDatagram> {
-    if say(path, &Word::HandOver).is_ok() {
+    if send_to_feeder(path, &FeederMessage::HandOver).is_ok() {
         ::log::debug!("taking the hardware watchdog over");
     }
     let _ = fs::remove_file(path);
@@ -162,13 +163,13 @@ struct Device {
     /// The device resets the host this long after it was last fed.
     limit: Duration,
     /// The time between two feedings.
-    pause: Duration,
+    interval: Duration,
     /// The report for the daemon. It never names a timeout that was not read back.
     armed: Armed,
 }
 
 impl Device {
-    fn new(file: File, setup: &Setup, timeout: Timeout) -> Self {
+    fn new(file: File, setup: &FeederSetup, timeout: Timeout) -> Self {
         let path = setup.device.display();
         let why = timeout.error.map_or(String::new(), |why| format!(" ({why})"));
         // Nobody else can change the timeout while we have the device open.
@@ -178,7 +179,7 @@ impl Device {
                 "the timeout of {path} can be neither set nor read{why}, so it may reset this host too late or never; it is still fed. \
                  Check the device with wdctl"
             ));
-            return Self { file, limit: setup.limit, pause: SHORTEST_LIMIT / FED_WITHIN_LIMIT, armed };
+            return Self { file, limit: setup.limit, interval: MIN_TIMEOUT / FEEDS_PER_TIMEOUT, armed };
         };
         if limit > setup.limit {
             ::log::warn!(
@@ -187,11 +188,11 @@ impl Device {
                 setup.limit
             );
         }
-        Self { file, limit, pause: limit / FED_WITHIN_LIMIT, armed: Ok(limit) }
+        Self { file, limit, interval: limit / FEEDS_PER_TIMEOUT, armed: Ok(limit) }
     }
 
     /// Opens the device, which arms it.
-    fn open(setup: &Setup) -> io::Result<Self> {
+    fn open(setup: &FeederSetup) -> io::Result<Self> {
         let path = &setup.device;
         // A regular file is created if something writes to the path without a driver, as `echo >/dev/watchdog` does.
         if path.starts_with("/dev") && path.is_file() {
@@ -208,17 +209,17 @@ impl Device {
                 Ok(_) if timeout.error.is_some() && std::mem::take(&mut may_retry) => {}
                 Ok(file) => {
                     let mut device = Self::new(file, setup, timeout);
-                    device.give()?;
+                    device.feed()?;
                     return Ok(device);
                 }
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                    if clock::now().since(began) >= HANDED_OVER_WITHIN {
+                    if clock::now().since(began) >= HANDOVER_TIMEOUT {
                         return Err(io::Error::other(format!(
                             "{} is in use: by systemd, perhaps (RuntimeWatchdogSec= in systemd-system.conf), or by another program that feeds it",
                             path.display()
                         )));
                     }
-                    wait(&[], TRY_EVERY)?;
+                    wait(&[], RETRY_INTERVAL)?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     return Err(io::Error::other(format!(
@@ -231,12 +232,12 @@ impl Device {
         }
     }
 
-    fn give(&mut self) -> io::Result<()> {
+    fn feed(&mut self) -> io::Result<()> {
         self.file.write_all(b".")
     }
 
     fn disarm(mut self) -> io::Result<()> {
-        self.file.write_all(GOODBYE)
+        self.file.write_all(MAGIC_CLOSE)
     }
 }
 
@@ -250,42 +251,42 @@ fn wait(sources: &[BorrowedFd<'_>], longest: Duration) -> io::Result<Vec<bool>> 
     }
 }
 
-struct Table {
+struct FeedLoop {
     device: Device,
     socket: UnixDatagram,
-    feeder: Feeder,
+    feeder: WatchdogFeeder,
     /// When the device was fed last.
     fed: Instant,
     /// The reset warning has been logged.
     has_warned: bool,
 }
 
-impl Table {
+impl FeedLoop {
     /// Feeds the device as long as the promises allow. Returns when the watchdog is no longer needed.
-    fn feed(&mut self, daemon: &BlockingChannel) -> io::Result<()> {
-        let pause = self.device.pause;
+    fn run(&mut self, daemon: &BlockingChannel) -> io::Result<()> {
+        let pause = self.device.interval;
         let mut has_daemon = true;
         loop {
             let sources = [self.socket.as_fd(), daemon.as_fd()];
-            let heard = wait(if has_daemon { &sources } else { &sources[..1] }, pause)?;
+            let ready = wait(if has_daemon { &sources } else { &sources[..1] }, pause)?;
             // The daemon sends nothing more, so a readable channel means that it is gone.
-            has_daemon &= heard.get(1) != Some(&true);
-            if self.listen() || (!has_daemon && self.feeder.is_idle()) {
+            has_daemon &= ready.get(1) != Some(&true);
+            if self.receive() || (!has_daemon && self.feeder.is_idle()) {
                 return Ok(());
             }
-            self.look(clock::now())?;
+            self.feed_if_allowed(clock::now())?;
         }
     }
 
     /// Reads the pending messages. Returns `true` if the watchdog must be disarmed.
-    fn listen(&mut self) -> bool {
-        let mut room = [0; MAX_WORD];
-        while let Ok(length) = self.socket.recv(&mut room) {
+    fn receive(&mut self) -> bool {
+        let mut buffer = [0; MAX_MESSAGE];
+        while let Ok(length) = self.socket.recv(&mut buffer) {
             // A later version may send messages that this one does not understand.
-            match serde_json::from_slice(room.get(..length).unwrap_or_default()) {
-                Ok(Word::Promise(promise)) => self.feeder.hear(promise),
-                Ok(Word::Disarm) => return true,
-                Ok(Word::HandOver) => {
+            match serde_json::from_slice(buffer.get(..length).unwrap_or_default()) {
+                Ok(FeederMessage::Promise(promise)) => self.feeder.on_promise(promise),
+                Ok(FeederMessage::Disarm) => return true,
+                Ok(FeederMessage::HandOver) => {
                     // Exiting without the magic character leaves the device armed.
                     log::flush();
                     std::process::exit(0);
@@ -298,18 +299,18 @@ impl Table {
 
     /// Feeds the device unless a promise forbids it. A short gap between two renewals is normal, so it is logged only
     /// shortly before the reset.
-    fn look(&mut self, now: Instant) -> io::Result<()> {
-        let Some(resource) = self.feeder.starves_for(now) else {
+    fn feed_if_allowed(&mut self, now: Instant) -> io::Result<()> {
+        let Some(resource) = self.feeder.overdue_resource(now) else {
             (self.fed, self.has_warned) = (now, false);
-            return self.device.give();
+            return self.device.feed();
         };
         let left = (self.fed + self.device.limit).since(now);
-        if left <= self.device.limit / WARNED_WITHIN && !self.has_warned {
+        if left <= self.device.limit / WARNING_DIVISOR && !self.has_warned {
             self.has_warned = true;
             ::log::error!(
                 target: resource,
                 "its lease is not renewed, and it has not been stopped: the hardware watchdog resets this host in {}",
-                Told(left)
+                HumanDuration(left)
             );
             log::flush();
         }
@@ -320,14 +321,14 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hastmon_core::hardware_watchdog::Guarded;
+    use hastmon_core::hardware_watchdog::StopDeadline;
 
     #[test]
-    fn a_word_with_the_longest_name_has_room() {
+    fn message_with_the_longest_name_fits_the_buffer() {
         // JSON escaping makes this name six times as long.
         let resource = "\u{1}".repeat(255);
-        let guarded = Some(Guarded { until: Instant::from_nanos(u64::MAX), renewed_before: Duration::MAX });
-        let word = Word::Promise(Promise { resource, worker: u32::MAX, guarded });
-        assert!(serde_json::to_vec(&word).unwrap().len() < MAX_WORD);
+        let deadline = Some(StopDeadline { until: Instant::from_nanos(u64::MAX), renewal_margin: Duration::MAX });
+        let message = FeederMessage::Promise(StopPromise { resource, worker: u32::MAX, deadline });
+        assert!(serde_json::to_vec(&message).unwrap().len() < MAX_MESSAGE);
     }
 }

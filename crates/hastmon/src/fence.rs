@@ -37,10 +37,10 @@ const FAR6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 /// Why this host, and not the peer, is cut off: its own interface has no link on every path to the peer and on the path
 /// to the clients. The peer may then be healthy and able to continue. The clients' path counts too, because a direct
 /// cable has no link when the peer is off.
-pub(crate) async fn why_cut_off(ways: &[Address], resolver: &Resolver) -> Option<String> {
+pub(crate) async fn why_cut_off(paths: &[Address], resolver: &Resolver) -> Option<String> {
     let mut ips = Vec::new();
-    for way in ways {
-        match &way.host {
+    for path in paths {
+        match &path.host {
             Host::Ip(ip) => ips.push(*ip),
             // Use only cached names, because no name service is reachable with the cable unplugged.
             Host::Name(name) if resolver.knows(name) => ips.extend(resolver.lookup(name).await.ok()?),
@@ -48,16 +48,16 @@ pub(crate) async fn why_cut_off(ways: &[Address], resolver: &Resolver) -> Option
         }
     }
     // A host without a route is reached only in its own networks.
-    let trouble = |ip: IpAddr| source_to(ip).map_or_else(|_| address::trouble_of_all(ip), address::trouble_of);
-    let look = move || {
+    let trouble = |ip: IpAddr| source_to(ip).map_or_else(|_| address::network_problem(ip), address::interface_problem);
+    let check = move || {
         let far = if ips.first()?.is_ipv4() { FAR } else { FAR6 };
         ips.into_iter().chain([far]).map(trouble).collect::<Option<Vec<_>>>()?.into_iter().next()
     };
-    thread::run("interfaces", look).await.ok()?
+    thread::run("interfaces", check).await.ok()?
 }
 
 /// Waits for the script, at most for `fence_timeout`. Returns its exit and its standard error output. `stop` aborts it.
-pub(crate) async fn end(
+pub(crate) async fn wait(
     path: &str,
     resource: &Resource,
     started: io::Result<Child>,
@@ -74,6 +74,6 @@ pub(crate) async fn end(
             Ok(()) = stop => "that node is heard again, and the script was ended".to_string(),
         }
     };
-    let (ended, said) = errand::end(child, cut).await;
-    (ended.unwrap_or_else(Exit::NotStarted), said)
+    let (ended, stderr) = errand::wait(child, cut).await;
+    (ended.unwrap_or_else(Exit::NotStarted), stderr)
 }

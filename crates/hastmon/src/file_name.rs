@@ -66,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_usual_name_stays_as_it_is_and_others_are_written_as_codes() {
+    fn safe_name_is_unchanged_and_other_bytes_are_escaped() {
         assert_eq!(file_name("web-1.example_x"), "web-1.example_x");
         assert_eq!(file_name("a/b %~\u{e9}"), "a%2fb%20%25%7e%c3%a9");
     }
 
     #[test]
-    fn a_long_name_becomes_one_that_no_other_has() {
+    fn long_name_is_replaced_by_a_unique_hash() {
         let long = "a".repeat(67);
         // printf '%s' aaa... | sha256sum | head -c 32
         assert_eq!(file_name(&long), "%%6116c09f89718e829f69b7afb1d9d60c");

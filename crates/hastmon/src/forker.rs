@@ -17,7 +17,7 @@ use std::time::Duration;
 use fork::{Fork, fork};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Exit;
-use hastmon_core::time::{Instant, Told, look_after};
+use hastmon_core::time::{HumanDuration, Instant, slew_safe_wait};
 use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, setpgid, waitpid};
 use serde::{Deserialize, Serialize};
 
@@ -31,30 +31,32 @@ use crate::script::exit_of;
 pub const TITLE: &str = "hastmon workers";
 
 /// A daemon whose keepalive is this late is killed.
-pub(crate) const LONGEST_SILENCE: Duration = Duration::from_secs(1);
+pub(crate) const KEEPALIVE_GRACE: Duration = Duration::from_secs(1);
 /// The timeout is waited in this many steps instead of being read from the clock. A period in which this process was
 /// stalled too then counts as one step.
 const SILENCE_STEPS: u32 = 10;
 
 /// A request from the daemon. Each is answered before the next one is read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ToForker {
-    /// Starts a worker with this title. The packet carries the worker's end of its channel. The reply is [`Started`].
+pub(crate) enum ForkRequest {
+    /// Starts a worker with this title. The packet carries the worker's end of its channel. The reply is [`ForkReply`].
     Start(String),
     /// Queries the exit status of a worker. An exited worker is reaped, and its pid may then be reused. The reply is
-    /// [`Ended`].
-    HowEnded(i32),
+    /// [`ExitReply`].
+    #[serde(rename = "HowEnded")]
+    ExitStatus(i32),
     /// A keepalive, with the time at which the next one is due. There is no reply.
     Alive(Option<Instant>),
     /// The daemon exits in order. There is no reply.
-    Farewell,
+    #[serde(rename = "Farewell")]
+    Shutdown,
 }
 
 /// The pid of the new worker, or why it could not be started.
-pub(crate) type Started = Result<i32, String>;
+pub(crate) type ForkReply = Result<i32, String>;
 
 /// The exit status of a worker; `None` while it is running.
-pub(crate) type Ended = Option<Exit>;
+pub(crate) type ExitReply = Option<Exit>;
 
 /// The main function of the fork server, and in each child that of a worker. The daemon is at the other end of standard
 /// input.
@@ -62,18 +64,20 @@ pub fn main() -> ExitCode {
     title::set_short_name();
     // The first argument is the pidfile, and the last is padding for the process title.
     let pidfile = PathBuf::from(std::env::args_os().nth(1).unwrap_or_default());
-    let mut again: Vec<OsString> = std::env::args_os().skip(2).collect();
-    again.pop();
+    let mut restart: Vec<OsString> = std::env::args_os().skip(2).collect();
+    restart.pop();
     let began = clock::now();
     match serve() {
-        Ok(End::Worker(channel)) => guardian::main(channel),
+        Ok(ServeEnd::Worker(channel)) => guardian::main(channel),
         // Whatever started the daemon logs its death.
-        Ok(End::DaemonDied) if again.is_empty() => {
-            guardian::alone::note(&pidfile, &Event::DaemonDied);
+        Ok(ServeEnd::DaemonDied) if restart.is_empty() => {
+            guardian::alone::save(&pidfile, &Event::DaemonDied);
             ExitCode::SUCCESS
         }
-        Ok(End::Farewell) => ExitCode::SUCCESS,
-        Ok(end @ (End::DaemonDied | End::DaemonHung)) => follow(&end, &pidfile, &again, clock::now().since(began)),
+        Ok(ServeEnd::Shutdown) => ExitCode::SUCCESS,
+        Ok(end @ (ServeEnd::DaemonDied | ServeEnd::DaemonHung)) => {
+            restart_daemon(&end, &pidfile, &restart, clock::now().since(began))
+        }
         Err(error) => {
             eprintln!("hastmon: no more workers can be started: {error}");
             ExitCode::from(sysexits::TEMPFAIL)
@@ -86,7 +90,7 @@ pub fn main() -> ExitCode {
 ///
 /// # Errors
 /// Fails if the current directory no longer exists.
-pub(crate) fn start_again(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
+pub(crate) fn restart_args(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
     // systemd sets this variable for every type of unit.
     if is_in_foreground || std::env::var_os("INVOCATION_ID").is_some() {
         return Ok(Vec::new());
@@ -98,127 +102,130 @@ pub(crate) fn start_again(is_in_foreground: bool) -> io::Result<Vec<OsString>> {
 /// A daemon that dies within this time after its start may be in a crash loop.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
 /// This many early deaths in a row are followed by an immediate restart, because nothing renews the leases meanwhile.
-const FOLLOWED_AT_ONCE: u32 = 5;
+const MAX_QUICK_RESTARTS: u32 = 5;
 /// The restart delay after further early deaths.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a daemon that failed to start is tried again.
-const NEXT_TRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The maximum number of start attempts. After that, an operator must check the configuration, disk or addresses.
-const MOST_TRIES: u32 = 12;
+const MAX_START_ATTEMPTS: u32 = 12;
 
 /// Logs the daemon's death and starts the next daemon, unless the service manager does.
-fn follow(end: &End, pidfile: &Path, again: &[OsString], lived: Duration) -> ExitCode {
+fn restart_daemon(end: &ServeEnd, pidfile: &Path, restart: &[OsString], lived: Duration) -> ExitCode {
     log::init(0);
     // In the background, standard error is not read.
-    let _ = log::to_place_of_loop(again.is_empty());
-    tell(pidfile, if matches!(end, End::DaemonHung) { &Event::DaemonHung } else { &Event::DaemonDied });
-    let code = if again.is_empty() { sysexits::OK } else { try_to_start(pidfile, again, lived) };
+    let _ = log::use_nonblocking_sink(restart.is_empty());
+    record_event(pidfile, if matches!(end, ServeEnd::DaemonHung) { &Event::DaemonHung } else { &Event::DaemonDied });
+    let code = if restart.is_empty() { sysexits::OK } else { try_to_start(pidfile, restart, lived) };
     log::flush();
     ExitCode::from(code)
 }
 
 #[expect(clippy::disallowed_methods, reason = "nobody asks this process for anything any more")]
-fn try_to_start(pidfile: &Path, again: &[OsString], lived: Duration) -> u8 {
-    let [deaths, directory, name, args @ ..] = again else { return sysexits::SOFTWARE };
+fn try_to_start(pidfile: &Path, restart: &[OsString], lived: Duration) -> u8 {
+    let [deaths, directory, name, args @ ..] = restart else { return sysexits::SOFTWARE };
     let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
     let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
-    if deaths > FOLLOWED_AT_ONCE {
-        ::log::error!("hastmon has died {} after its start; it is started again in {PAUSE:?}", Told(lived));
-        thread::sleep(PAUSE);
+    if deaths > MAX_QUICK_RESTARTS {
+        ::log::error!(
+            "hastmon has died {} after its start; it is started again in {RESTART_DELAY:?}",
+            HumanDuration(lived)
+        );
+        thread::sleep(RESTART_DELAY);
     }
     if let Err(error) = std::env::set_current_dir(directory) {
         ::log::warn!("the directory in which hastmon was started is gone: {error}");
     }
-    for _ in 0..MOST_TRIES {
+    for _ in 0..MAX_START_ATTEMPTS {
         match background::start(name, args.iter().cloned(), Some(deaths)) {
             // `TEMPFAIL` means that something else has already started a daemon.
             sysexits::OK | sysexits::TEMPFAIL => return sysexits::OK,
-            code => tell(pidfile, &Event::DaemonNotStarted { code }),
+            code => record_event(pidfile, &Event::DaemonNotStarted { code }),
         }
-        thread::sleep(NEXT_TRY);
+        thread::sleep(RETRY_DELAY);
     }
     ::log::error!("hastmon is not tried any more");
     sysexits::TEMPFAIL
 }
 
 /// Logs an event now, and saves it for the next daemon's history.
-fn tell(pidfile: &Path, event: &Event) {
-    guardian::alone::note(pidfile, event);
+fn record_event(pidfile: &Path, event: &Event) {
+    guardian::alone::save(pidfile, event);
     crate::log_event(None, event);
 }
 
 /// Why the fork server's loop has ended.
-enum End {
+enum ServeEnd {
     /// This process is a child, and a worker with this channel.
     Worker(OwnedFd),
     DaemonDied,
     /// The daemon hung and was killed by this process.
     DaemonHung,
-    Farewell,
+    Shutdown,
 }
 
 /// Serves requests until the daemon is gone. Returns at once in a forked child.
-fn serve() -> io::Result<End> {
+fn serve() -> io::Result<ServeEnd> {
     let title = Title::find();
     title.set(TITLE);
     let daemon = BlockingChannel::new(take_stdin()?);
     guardian::prepare();
-    let (parent, mut sign_due) = (getppid(), None);
+    let (parent, mut keepalive_due) = (getppid(), None);
     loop {
-        if sign_due.is_some_and(|due| hangs(&daemon, due)) && kill(&daemon, parent) {
-            return Ok(End::DaemonHung);
+        if keepalive_due.is_some_and(|due| hangs(&daemon, due)) && kill(&daemon, parent) {
+            return Ok(ServeEnd::DaemonHung);
         }
-        let Some((question, mut with)) = daemon.receive()? else { break };
-        let answered = match question {
-            ToForker::Start(name) => {
+        let Some((request, mut with)) = daemon.receive()? else { break };
+        let answered = match request {
+            ForkRequest::Start(name) => {
                 let channel = with.pop().ok_or(io::ErrorKind::InvalidData)?;
-                let started: Started = match fork() {
+                let started: ForkReply = match fork() {
                     Ok(Fork::Parent(process)) => Ok(process),
                     Ok(Fork::Child) => {
                         // Use a separate process group: ^C on the terminal is for the daemon, which stops the resources
                         // in order.
                         setpgid(None, None)?;
                         title.set(&name);
-                        return Ok(End::Worker(channel));
+                        return Ok(ServeEnd::Worker(channel));
                     }
                     Err(error) => Err(error.to_string()),
                 };
                 daemon.send(&started)
             }
-            ToForker::HowEnded(process) => daemon.send(&how_ended(process)?),
-            ToForker::Alive(next) => {
-                sign_due = next;
+            ForkRequest::ExitStatus(process) => daemon.send(&exit_status(process)?),
+            ForkRequest::Alive(next) => {
+                keepalive_due = next;
                 continue;
             }
-            ToForker::Farewell => return Ok(End::Farewell),
+            ForkRequest::Shutdown => return Ok(ServeEnd::Shutdown),
         };
         if answered.is_err() {
             // The main daemon is gone.
             break;
         }
     }
-    Ok(End::DaemonDied)
+    Ok(ServeEnd::DaemonDied)
 }
 
 /// Waits for a message or the exit of the daemon. Returns `true` if neither comes in time.
 fn hangs(daemon: &BlockingChannel, due: Instant) -> bool {
     while clock::now() < due {
-        if !daemon.is_silent_for(look_after(due.since(clock::now()))) {
+        if !daemon.is_silent_for(slew_safe_wait(due.since(clock::now()))) {
             return false;
         }
     }
-    (0..SILENCE_STEPS).all(|_| daemon.is_silent_for(LONGEST_SILENCE / SILENCE_STEPS))
+    (0..SILENCE_STEPS).all(|_| daemon.is_silent_for(KEEPALIVE_GRACE / SILENCE_STEPS))
 }
 
 /// Kills the daemon and waits until it is gone. Returns `false` if it is no longer this process's parent or cannot be
 /// killed.
 fn kill(daemon: &BlockingChannel, parent: Option<Pid>) -> bool {
     let is_killed = parent.is_some_and(|pid| getppid() == parent && kill_process(pid, Signal::KILL).is_ok());
-    while is_killed && matches!(daemon.receive::<ToForker>(), Ok(Some(_))) {}
+    while is_killed && matches!(daemon.receive::<ForkRequest>(), Ok(Some(_))) {}
     is_killed
 }
 
-fn how_ended(process: i32) -> io::Result<Ended> {
+fn exit_status(process: i32) -> io::Result<ExitReply> {
     // Without a pid, `waitpid` would reap any worker.
     let process = Pid::from_raw(process).ok_or(io::ErrorKind::InvalidData)?;
     Ok(waitpid(Some(process), WaitOptions::NOHANG)?.map(|(_, status)| exit_of(ExitStatus::from_raw(status.as_raw()))))

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
-use hastmon_core::config::{Files, Include, MAX_FILE_LEN, MAX_FILES};
+use hastmon_core::config::{ConfigFiles, Include, MAX_FILE_LEN, MAX_FILES};
 use zeroize::Zeroizing;
 
 use crate::text_file;
@@ -17,9 +17,9 @@ const MATCH: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
 
 /// Device and inode: the same for every path to one file.
-type Identity = (u64, u64);
+type FileId = (u64, u64);
 
-fn identity(file: &Metadata) -> Identity {
+fn identity(file: &Metadata) -> FileId {
     (file.dev(), file.ino())
 }
 
@@ -27,37 +27,37 @@ fn identity(file: &Metadata) -> Identity {
 ///
 /// # Errors
 /// If the main file cannot be read. Problems with an included file are reported later, at its `include` statement.
-pub(crate) fn read(path: &Path) -> io::Result<Files> {
-    let files = Files::new(&path.to_string_lossy(), text_file::read(path)?);
-    let mut reader = Reader {
+pub(crate) fn read(path: &Path) -> io::Result<ConfigFiles> {
+    let files = ConfigFiles::new(&path.to_string_lossy(), text_file::read(path)?);
+    let mut reader = IncludeReader {
         seen: fs::metadata(path).iter().map(identity).collect(),
         patterns: HashSet::new(),
-        room: MAX_FILE_LEN.saturating_sub(files.length()),
+        bytes_left: MAX_FILE_LEN.saturating_sub(files.length()),
         files,
     };
     while let Some(include) = reader.files.next_include() {
-        match reader.answer(&include) {
-            Ok(found) => reader.files.found(&include, found),
-            Err(why) => reader.files.failed(&include, why),
+        match reader.resolve(&include) {
+            Ok(found) => reader.files.add_included(&include, found),
+            Err(why) => reader.files.fail_include(&include, why),
         }
     }
     Ok(reader.files)
 }
 
-struct Reader {
-    files: Files,
+struct IncludeReader {
+    files: ConfigFiles,
     /// The files that have been read.
-    seen: HashSet<Identity>,
+    seen: HashSet<FileId>,
     /// The patterns that have been expanded. Each of many files may hold the same one, which finds nothing new.
     patterns: HashSet<PathBuf>,
     /// How many more bytes of text may be read.
-    room: usize,
+    bytes_left: usize,
 }
 
-impl Reader {
+impl IncludeReader {
     /// The names and texts of the files that an `include` adds. The limits are checked before any of them is opened.
-    fn answer(&mut self, include: &Include) -> Result<Vec<(String, Zeroizing<String>)>, String> {
-        let directory = Path::new(&include.by).parent().unwrap_or(Path::new("/"));
+    fn resolve(&mut self, include: &Include) -> Result<Vec<(String, Zeroizing<String>)>, String> {
+        let directory = Path::new(&include.included_from).parent().unwrap_or(Path::new("/"));
         let found = if include.path.contains('*') {
             self.expand(directory, include)?
         } else {
@@ -67,7 +67,7 @@ impl Reader {
             return Err(too_many());
         }
         let bytes = found.iter().fold(0_u64, |sum, (_, file)| sum.saturating_add(file.len()));
-        if bytes > text_file::most_bytes(self.room) {
+        if bytes > text_file::max_file_size(self.bytes_left) {
             return Err(too_long());
         }
         found.into_iter().map(|(path, _)| self.read_one(&path)).collect()
@@ -94,7 +94,8 @@ impl Reader {
         if self.files.has(&path.to_string_lossy()) {
             return Err("it is read already".to_string());
         }
-        self.files.skips(include, "this file is read already by another path, and is not read again".to_string());
+        self.files
+            .warn_skipped(include, "this file is read already by another path, and is not read again".to_string());
         Ok(None)
     }
 
@@ -116,17 +117,17 @@ impl Reader {
         // An empty conf.d is normal, and hides nothing.
         let is_empty = |directory: &Path| fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none());
         if paths.is_empty() && !whole.parent().is_some_and(is_empty) {
-            self.files.skips(include, format!("no file matches {}", whole.display()));
+            self.files.warn_skipped(include, format!("no file matches {}", whole.display()));
         }
         let mut found = Vec::new();
         for path in paths {
             match fs::metadata(&path) {
                 Ok(file) if file.is_file() => found.extend(self.seen.insert(identity(&file)).then_some((path, file))),
                 Ok(file) if is_null(&file) => {}
-                Ok(_) => {
-                    self.files.skips(include, format!("{} is not a regular file, and is not read", path.display()))
-                }
-                Err(error) => self.files.skips(include, format!("{} is not read: {error}", path.display())),
+                Ok(_) => self
+                    .files
+                    .warn_skipped(include, format!("{} is not a regular file, and is not read", path.display())),
+                Err(error) => self.files.warn_skipped(include, format!("{} is not read: {error}", path.display())),
             }
         }
         Ok(found)
@@ -135,10 +136,10 @@ impl Reader {
     fn read_one(&mut self, path: &Path) -> Result<(String, Zeroizing<String>), String> {
         let name = path.to_string_lossy().into_owned();
         // A pattern may match several files, so the message must name the one that failed.
-        let text = text_file::read_included(path, self.room).map_err(|error| format!("{name}: {error}"))?;
-        let room = self.room.checked_sub(text.len());
-        self.room = room.unwrap_or(0);
-        room.map(|_| (name, text)).ok_or_else(too_long)
+        let text = text_file::read_included(path, self.bytes_left).map_err(|error| format!("{name}: {error}"))?;
+        let bytes_left = self.bytes_left.checked_sub(text.len());
+        self.bytes_left = bytes_left.unwrap_or(0);
+        bytes_left.map(|_| (name, text)).ok_or_else(too_long)
     }
 }
 
@@ -170,17 +171,17 @@ mod tests {
         }
         let files = read(&dir.join("main.conf")).unwrap();
         let outcome = load_files(&files, &NodeName::new("a").unwrap());
-        let told: String = outcome.diagnostics.iter().map(|found| files.render(found) + "\n").collect();
+        let output: String = outcome.diagnostics.iter().map(|found| files.render(found) + "\n").collect();
         let names = |config: hastmon_core::config::Config| {
             config.resources.into_iter().map(|resource| resource.name).collect::<Vec<_>>().join(" ")
         };
-        outcome.config.map(names).ok_or_else(|| told.replace(&*dir.to_string_lossy(), ""))
+        outcome.config.map(names).ok_or_else(|| output.replace(&*dir.to_string_lossy(), ""))
     }
 
     const MAIN: &str = "node a 192.0.2.1\nnode b 192.0.2.2\nexec /x\n";
 
     #[test]
-    fn files_are_included_in_the_order_of_their_names_and_hidden_ones_are_not() {
+    fn files_are_included_in_name_order_without_hidden_ones() {
         let dir = tempfile::tempdir().unwrap();
         let main = format!("{MAIN}include conf.d/*.conf\nresource last {{ }}\ninclude *.conf");
         let files = [
@@ -229,8 +230,8 @@ mod tests {
             (".", "it is a directory"),
             ("big*", "the files together have more than"),
         ] {
-            let told = messages(dir.path(), &format!("include {path}"));
-            assert!(told.starts_with("Error") && told.contains(why), "{told}");
+            let output = messages(dir.path(), &format!("include {path}"));
+            assert!(output.starts_with("Error") && output.contains(why), "{output}");
         }
         assert_eq!(messages(dir.path(), "include /dev/null"), "");
     }
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_leaves_something_out_gets_a_warning() {
+    fn pattern_that_skips_files_gets_a_warning() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("conf.d")).unwrap();
         symlink("gone", dir.path().join("link.x")).unwrap();
@@ -253,29 +254,29 @@ mod tests {
             ("*.x", "is not read"),
             ("conf*", "is not read"),
         ] {
-            let told = messages(dir.path(), &format!("include {pattern}"));
-            assert!(told.starts_with("Warning") && told.contains(why), "{pattern}: {told}");
+            let output = messages(dir.path(), &format!("include {pattern}"));
+            assert!(output.starts_with("Warning") && output.contains(why), "{pattern}: {output}");
         }
         assert_eq!(messages(dir.path(), "include conf.d/*.conf"), "");
     }
 
     #[test]
-    fn a_mistake_is_told_with_the_file_in_which_it_stands() {
+    fn error_names_the_file_that_contains_it() {
         let dir = tempfile::tempdir().unwrap();
         let main = format!("{MAIN}resource web {{ }}\ninclude one\n");
-        let told =
+        let output =
             loaded(dir.path(), &[("main.conf", &main), ("one", "# x\ntimeout soon\nresource web { }")]).unwrap_err();
-        assert!(told.contains("/one:2:9"), "{told}");
-        assert!(told.contains("the first one is at line 4 of /main.conf"), "{told}");
+        assert!(output.contains("/one:2:9"), "{output}");
+        assert!(output.contains("the first one is at line 4 of /main.conf"), "{output}");
     }
 
     #[test]
-    fn a_file_that_is_missing_or_includes_itself_is_an_error_at_its_place() {
+    fn missing_or_recursive_include_is_reported_at_the_statement() {
         let dir = tempfile::tempdir().unwrap();
         for (path, why) in [("gone", "/gone: No such file or directory"), ("main.conf", "it is read already")] {
-            let told = loaded(dir.path(), &[("main.conf", &format!("{MAIN}include {path}"))]).unwrap_err();
-            assert!(told.contains(&format!("cannot include `{path}`: {why}")), "{told}");
-            assert!(told.contains("/main.conf:4:9"), "{told}");
+            let output = loaded(dir.path(), &[("main.conf", &format!("{MAIN}include {path}"))]).unwrap_err();
+            assert!(output.contains(&format!("cannot include `{path}`: {why}")), "{output}");
+            assert!(output.contains("/main.conf:4:9"), "{output}");
         }
     }
 }

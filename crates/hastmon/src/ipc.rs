@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::{ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use hastmon_core::guardian::{Account, Brief, Charge, Parting, Waiting};
+use hastmon_core::guardian::{OrderlyExit, WaitingWorker, WorkerReport, WorkerRequest, WorkerSetup};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -41,24 +41,23 @@ pub(crate) const VERSION: u32 = 1;
 pub(crate) struct Greeting {
     pub(crate) version: u32,
     /// The state for adoption; `None` if the worker is exiting.
-    pub(crate) waiting: Option<Box<Waiting>>,
+    pub(crate) waiting: Option<Box<WaitingWorker>>,
 }
 
 /// A message from the daemon to a worker.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToWorker {
     /// The first packet for a new worker. It carries the lease timer, if there is one.
-    Setup(Box<Setup>),
+    #[serde(rename = "Setup")]
+    WorkerLaunch(Box<WorkerLaunch>),
     /// A reply to a [`Greeting`]: the client is now the worker's daemon. It carries a new timer, if there is one.
-    Adopt {
-        feeder: Option<std::path::PathBuf>,
-        verbosity: u8,
-    },
+    Adopt { feeder: Option<std::path::PathBuf>, verbosity: u8 },
     /// The other reply to a greeting, understood by every version: no daemon will adopt the worker.
     Dismiss,
     /// The daemon is about to be replaced.
     Leaving,
-    Brief(Brief),
+    #[serde(rename = "Brief")]
+    Request(WorkerRequest),
     /// The new end of the permit, for a worker that has no timer or must wake for each renewal.
     Deadline(Instant),
     /// The new socket of the hardware watchdog feeder; `None` if there is none.
@@ -66,32 +65,36 @@ pub(crate) enum ToWorker {
     /// The worker's lock may be gone, so check and recreate it. The flag says whether the loss has been logged.
     RenewLock(bool),
     /// Something unmonitored has changed, so check the resource even though its monitors are quiet.
-    LookAgain,
+    #[serde(rename = "LookAgain")]
+    Recheck,
     /// Protocol 0: a secondary is sent a heartbeat. The packet carries copies of the two connections.
     Secondary,
 }
 
 /// Everything that a worker needs to start.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Setup {
+pub(crate) struct WorkerLaunch {
     /// The worker's task. Boxed, because deserializing it in place uses stack pages that a worker keeps.
-    pub(crate) charge: Box<Charge>,
+    #[serde(rename = "charge")]
+    pub(crate) worker: Box<WorkerSetup>,
     /// The socket of the hardware watchdog feeder, if there is one.
     pub(crate) feeder: Option<std::path::PathBuf>,
-    pub(crate) manner: Manner,
+    #[serde(rename = "manner")]
+    pub(crate) options: ProcessOptions,
     /// The file that the worker locks while it lives, so that no two workers of a resource act on this node, even under
     /// different daemons.
     pub(crate) lock: std::path::PathBuf,
     /// A worker of the previous daemon had something running. Once it has exited, its state file says whether it could
     /// stop that.
-    pub(crate) reads_note: bool,
+    #[serde(rename = "reads_note")]
+    pub(crate) reads_state_file: bool,
     /// Run with realtime priority and locked memory. This does not apply to the scripts.
     pub(crate) realtime: bool,
 }
 
 /// The options that the daemon passes to the processes that run scripts.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Manner {
+pub(crate) struct ProcessOptions {
     /// Log to standard error instead of syslog.
     pub(crate) foreground: bool,
     /// How often `-d` was given.
@@ -100,14 +103,14 @@ pub(crate) struct Manner {
     pub(crate) descriptor_limit: Option<u64>,
 }
 
-impl Manner {
+impl ProcessOptions {
     /// Applies the options to this process.
     ///
     /// # Errors
     /// Fails if the log or the descriptor limit cannot be set up.
-    pub(crate) fn adopt(self) -> io::Result<()> {
+    pub(crate) fn apply(self) -> io::Result<()> {
         log::init(self.verbosity);
-        log::to_place_of_loop(self.foreground)?;
+        log::use_nonblocking_sink(self.foreground)?;
         process::set_descriptor_limit(self.descriptor_limit)
     }
 }
@@ -116,18 +119,21 @@ impl Manner {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
     /// A report, with the time at which it was made.
-    Dated(Instant, Account),
+    #[serde(rename = "Dated")]
+    Report(Instant, WorkerReport),
     /// A report without a time, from an adopted worker of an earlier build.
-    Account(Account),
+    #[serde(rename = "Account")]
+    UndatedReport(WorkerReport),
     /// An event that the worker has logged, with its time. It is JSON text because a daemon of another version may not
     /// know it.
     Event(Instant, String),
     /// The worker is exiting.
-    Farewell(Parting),
+    #[serde(rename = "Farewell")]
+    Exiting(OrderlyExit),
 }
 
 /// Finishes a child process of the daemon: logs an error with the prefix `what`, and returns the exit code.
-pub(crate) fn end(what: &str, outcome: io::Result<()>) -> ExitCode {
+pub(crate) fn finish_process(what: &str, outcome: io::Result<()>) -> ExitCode {
     let code = match outcome {
         Ok(()) => sysexits::OK,
         Err(error) => {
@@ -206,14 +212,14 @@ impl Channel {
     pub(crate) async fn send(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         loop {
             match send_packet(self.socket.get_ref(), message, descriptors) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.room().await?,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
                 sent => return sent,
             }
         }
     }
 
     /// Waits until the channel is writable, or the other side is gone.
-    pub(crate) async fn room(&self) -> io::Result<()> {
+    pub(crate) async fn writable(&self) -> io::Result<()> {
         watched(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?.writable().await.map(drop)
     }
 
@@ -315,18 +321,18 @@ pub(crate) fn watched(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd
 
 /// The buffer for packets, used for one at a time. Packets may contain secrets of a resource's parts, so it is wiped,
 /// and has a fixed size because growing would leave copies. Only the pages that were used take memory.
-static ROOM: Mutex<[u8; MAX_PACKET]> = Mutex::new([0; MAX_PACKET]);
+static PACKET_BUFFER: Mutex<[u8; MAX_PACKET]> = Mutex::new([0; MAX_PACKET]);
 
-fn room() -> MutexGuard<'static, [u8; MAX_PACKET]> {
-    ROOM.lock().unwrap_or_else(PoisonError::into_inner)
+fn packet_buffer() -> MutexGuard<'static, [u8; MAX_PACKET]> {
+    PACKET_BUFFER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn send_packet(socket: &OwnedFd, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut room = room();
-    let mut rest = room.as_mut_slice();
+    let mut buffer = packet_buffer();
+    let mut rest = buffer.as_mut_slice();
     let written = serde_json::to_writer(&mut rest, message);
     let size = MAX_PACKET - rest.len();
-    let (packet, _) = room.split_at_mut(size);
+    let (packet, _) = buffer.split_at_mut(size);
     let sent = match written {
         Ok(()) => send_bytes(socket, packet, descriptors),
         // Serializing can fail only because the buffer is full.
@@ -347,16 +353,16 @@ fn send_bytes(socket: &OwnedFd, packet: &[u8], descriptors: &[BorrowedFd<'_>]) -
 }
 
 fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
-    let mut room = room();
+    let mut buffer = packet_buffer();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;
-    let received = recvmsg(socket, &mut [IoSliceMut::new(&mut *room)], &mut control, flags)?;
+    let received = recvmsg(socket, &mut [IoSliceMut::new(&mut *buffer)], &mut control, flags)?;
     // Descriptors beyond this process's limit are dropped, but the message is still valid.
     if received.flags.contains(ReturnFlags::TRUNC) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet between daemon and worker was cut short"));
     }
-    let packet = room.get_mut(..received.bytes).unwrap_or_default();
+    let packet = buffer.get_mut(..received.bytes).unwrap_or_default();
     if packet.is_empty() {
         return Ok(None);
     }
@@ -387,12 +393,12 @@ mod tests {
             let worker = Channel::new(worker).unwrap();
             let (mut reader, writer) = std::io::pipe().unwrap();
             let adopt = ToWorker::Adopt { feeder: None, verbosity: 3 };
-            daemon.send(&ToWorker::LookAgain, &[]).await.unwrap();
+            daemon.send(&ToWorker::Recheck, &[]).await.unwrap();
             daemon.send(&adopt, &[writer.as_fd()]).await.unwrap();
             drop((daemon, writer));
 
             let (first, none) = worker.receive::<ToWorker>().await.unwrap().unwrap();
-            assert!(matches!(first, ToWorker::LookAgain) && none.is_empty());
+            assert!(matches!(first, ToWorker::Recheck) && none.is_empty());
             let (second, mut passed) = worker.receive::<ToWorker>().await.unwrap().unwrap();
             assert!(matches!(second, ToWorker::Adopt { verbosity: 3, .. }));
             std::fs::File::from(passed.pop().unwrap()).write_all(b"through").unwrap();
@@ -407,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_arrives_while_the_other_side_looks_is_not_cut() {
+    fn message_arriving_during_a_poll_is_not_truncated() {
         const COUNT: u64 = 60_000;
         run(async {
             let (ours, theirs) = pair().unwrap();
@@ -423,8 +429,8 @@ mod tests {
                 });
             });
             for expected in 0..COUNT {
-                let heard = ours.receive::<u64>().await.unwrap();
-                assert!(matches!(heard, Some((number, _)) if number == expected));
+                let received = ours.receive::<u64>().await.unwrap();
+                assert!(matches!(received, Some((number, _)) if number == expected));
             }
             assert!(ours.receive::<FromWorker>().await.unwrap().is_none());
             sender.join().unwrap();
@@ -432,24 +438,24 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_of_a_side_that_has_not_read_everything_are_heard() {
+    fn last_message_is_received_from_a_side_that_exits_with_unread_data() {
         run(async {
             let (daemon, worker) = pair().unwrap();
             let worker = Channel::new(worker).unwrap();
-            daemon.send(&ToWorker::LookAgain, &[]).await.unwrap();
-            worker.send(&FromWorker::Farewell(Parting::Done), &[]).await.unwrap();
+            daemon.send(&ToWorker::Recheck, &[]).await.unwrap();
+            worker.send(&FromWorker::Exiting(OrderlyExit::Done), &[]).await.unwrap();
             drop(worker);
             let (last, _) = daemon.receive::<FromWorker>().await.unwrap().unwrap();
-            assert!(matches!(last, FromWorker::Farewell(Parting::Done)));
+            assert!(matches!(last, FromWorker::Exiting(OrderlyExit::Done)));
             assert!(daemon.receive::<FromWorker>().await.unwrap().is_none());
         });
     }
 
     #[test]
-    fn a_side_that_does_not_listen_holds_up_nobody() {
+    fn full_channel_does_not_block_the_sender() {
         run(async {
             let (daemon, _worker) = pair().unwrap();
-            let full = (0..100_000).find_map(|_| daemon.try_send(&ToWorker::LookAgain).err());
+            let full = (0..100_000).find_map(|_| daemon.try_send(&ToWorker::Recheck).err());
             assert_eq!(full.unwrap().kind(), io::ErrorKind::WouldBlock);
         });
     }
@@ -466,8 +472,8 @@ mod tests {
     /// A worker outlives an upgrade of its daemon. If this test fails, give the new field a default or raise
     /// [`VERSION`].
     #[test]
-    fn the_words_of_version_1_are_understood() {
-        const WORDS: &str = r#"[
+    fn messages_of_version_1_are_understood() {
+        const MESSAGES: &str = r#"[
             {"version":1,"waiting":{"resource":"web","permit":PERMIT,"heritage":HERITAGE,"is":IS,
                 "runs":{"exec":{"Script":"/r"},"limits":{"start":SPAN,"stop":SPAN,"kill":null,"status":SPAN,"other":SPAN}}}},
             [{"Adopt":{"feeder":null,"verbosity":0}},"Dismiss",{"Deadline":9},{"Feeder":"/f"},{"RenewLock":true},"LookAgain",
@@ -477,7 +483,7 @@ mod tests {
                 {"Account":{"number":1,"is":IS,"deeds":["Stopping","Closed","Failed",{"Watched":SPAN},"Noticed",
                     {"Finished":[{"hook":"stop","outcome":{"ended":{"code":0}},"took":SPAN},["line"]]}]}}]
         ]"#;
-        let text = WORDS
+        let text = MESSAGES
             .replace("PERMIT", r#"{"epoch":7,"until":9,"budget":BUDGET}"#)
             .replace(
                 "HERITAGE",
@@ -499,8 +505,8 @@ mod tests {
     }
 
     #[test]
-    fn an_account_without_its_time_is_understood() {
-        let said = serde_json::json!({ "Account": Account::default() });
-        assert!(matches!(serde_json::from_value(said), Ok(FromWorker::Account(_))));
+    fn report_without_a_time_is_understood() {
+        let message = serde_json::json!({ "Account": WorkerReport::default() });
+        assert!(matches!(serde_json::from_value(message), Ok(FromWorker::UndatedReport(_))));
     }
 }

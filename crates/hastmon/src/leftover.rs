@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::config::Resource;
 use hastmon_core::leftover::Leftover;
-use hastmon_core::started::Started;
+use hastmon_core::started::StartedBy;
 
 use crate::file_name::beside;
 use crate::note;
@@ -17,7 +17,7 @@ fn path_beside(lock: &Path) -> PathBuf {
 
 /// Writes the file. Call it while the lock is held.
 pub(crate) fn write(lock: &Path, resource: &Resource) -> io::Result<()> {
-    let text = Leftover::text(&resource.name, &Started::by(resource))
+    let text = Leftover::text(&resource.name, &StartedBy::of(resource))
         .ok_or_else(|| io::Error::other("a word has a line end"))?;
     note::write(&path_beside(lock), &text)
 }
@@ -35,7 +35,7 @@ pub(crate) fn find(
     configured: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = (PathBuf, Leftover, bool)> {
     locks.filter_map(move |lock| {
-        let is_held = Pidfile::found(&lock).is_some_and(|found| found.is_held);
+        let is_held = Pidfile::owner(&lock).is_some_and(|found| found.is_held);
         let left = read(&lock);
         if !is_held && left.as_ref().is_none_or(|left| !configured(&left.resource)) {
             remove(&lock);
@@ -48,7 +48,7 @@ pub(crate) fn find(
 pub(crate) fn read(lock: &Path) -> Option<Leftover> {
     let left = Leftover::from_text(&note::read(&path_beside(lock))?.0)?;
     let gone: Vec<String> =
-        left.runs.exec.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
+        left.started_by.exec.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
     for path in &gone {
         log::warn!(target: &left.resource, "{path} is gone, and what it has started may still run on this node: look, and stop it by hand");
     }
@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    fn noted(directory: &Path, script: &str) -> PathBuf {
+    fn write_test_file(directory: &Path, script: &str) -> PathBuf {
         let lock = directory.join("pid.web");
         let text = Leftover::text("web", &script.into()).unwrap();
         fs::write(path_beside(&lock), text).unwrap();
@@ -72,11 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn a_note_counts_only_if_nobody_else_could_write_it_and_stays_with_its_worker() {
+    fn file_is_trusted_only_if_private_and_stays_while_its_worker_lives() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = noted(directory.path(), "/bin/sh");
+        let lock = write_test_file(directory.path(), "/bin/sh");
         let found = |configured| find([lock.clone()].into_iter(), |_| configured).next();
-        let left = Leftover { resource: "web".to_string(), runs: "/bin/sh".into() };
+        let left = Leftover { resource: "web".to_string(), started_by: "/bin/sh".into() };
         let held = Pidfile::acquire(&lock).unwrap();
         assert_eq!(found(false), Some((lock.clone(), left.clone(), true)));
         held.remove().unwrap();
@@ -86,17 +86,17 @@ mod tests {
     }
 
     #[test]
-    fn the_note_of_a_script_that_is_gone_is_forgotten() {
+    fn leftover_of_a_missing_script_is_forgotten() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = noted(directory.path(), "/no/such/script");
+        let lock = write_test_file(directory.path(), "/no/such/script");
         assert_eq!(find([lock.clone()].into_iter(), |_| true).count(), 0);
         assert!(!path_beside(&lock).exists());
     }
 
     #[test]
-    fn what_has_left_the_file_is_found_once() {
+    fn leftover_of_a_removed_resource_is_found_once() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = noted(directory.path(), "/bin/sh");
+        let lock = write_test_file(directory.path(), "/bin/sh");
         assert_eq!([(); 2].map(|()| find([lock.clone()].into_iter(), |_| false).count()), [1, 0]);
     }
 }

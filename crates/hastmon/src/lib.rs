@@ -1,7 +1,7 @@
 //! The I/O shell around `hastmon-core`: sockets, processes, clocks, and the two loops that execute the core's
 //! decisions.
 //!
-//! [`daemon`] is the daemon's loop and [`guardian`] that of a worker. Each is one `select!` and one `match` over
+//! [`daemon`] is the daemon's loop and [`worker`] that of a worker. Each is one `select!` and one `match` over
 //! actions. [`ctl`] is hastmonctl.
 
 pub mod checker;

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_page_is_understood_to_the_last_macro() {
+    fn every_page_renders_without_unknown_macros() {
         for (name, source) in PAGES {
             let (text, unknown) = mdoc::render(source);
             assert_eq!(unknown, Vec::<String>::new(), "{name}: unknown to manual/mdoc.rs");
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_options_and_lists_look_as_people_know_them() {
+    fn options_and_lists_render_as_in_man() {
         let source = ".\\\" no text\n.Sh NAME\n.Nm x\n.Nd does it\n.Sh SYNOPSIS\n.Nm\n.Op Fl c Ar config\n.Cm all | Ar name ...\n\
                       .Sh TEXT\nWith\n.Fl c ,\nsee\n.Xr y 5 .\n.Bl -tag -width indent\n.It Fl v , Fl -verbose\nmore\n.It a\nshort\n.El\n\
                       .Bd -literal -offset indent\na  \\e b\n.Ed\n.Bl -enum -compact\n.It\none\n.It\ntwo\n.El\n";

@@ -27,14 +27,14 @@ use crate::resolver::Resolver;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NetError {
     /// A system error.
-    #[error("{}", in_words(.0))]
+    #[error("{}", describe_io_error(.0))]
     Io(#[from] io::Error),
     /// The other side has closed the connection between two messages.
     #[error("the other side closed the connection")]
     Closed,
     /// The other side has closed the connection in the middle of a message.
     #[error("the other side closed the connection in the middle of a message")]
-    Torn,
+    Truncated,
     /// The frame header is invalid.
     #[error(transparent)]
     Frame(#[from] frame::HeaderError),
@@ -46,7 +46,7 @@ pub(crate) enum NetError {
     Malformed(#[from] hastmon_core::wire::nv::DecodeError),
     /// The message lacks a field that is expected.
     #[error(transparent)]
-    Lacks(#[from] hastmon_core::wire::Lacks),
+    MissingField(#[from] hastmon_core::wire::MissingField),
     /// The other side answers with an error number.
     #[error("{}", peer_error(*.0))]
     Peer(i16),
@@ -57,26 +57,26 @@ pub(crate) enum NetError {
     Unanswered,
     /// The other side sent an unexpected message.
     #[error("it sent {0} out of turn")]
-    OutOfTurn(&'static str),
+    Unexpected(&'static str),
     /// A name resolves to no address, or to none of the right family.
     #[error("{0}")]
     NoAddress(String),
     /// An operation timed out.
-    #[error("no answer within {0:?}: {LOOK_THERE}")]
+    #[error("no answer within {0:?}: {UNREACHABLE_ADVICE}")]
     Timeout(std::time::Duration),
 }
 
 /// Advice for a host that does not answer.
-const LOOK_THERE: &str =
+const UNREACHABLE_ADVICE: &str =
     "look at the power, the cable and the firewall of that host, and at its address in the file here";
 
 /// Explains a connection error and what to check. The system's error number and text say neither.
-pub(crate) fn in_words(error: &io::Error) -> String {
+pub(crate) fn describe_io_error(error: &io::Error) -> String {
     use io::ErrorKind as Kind;
     let (meaning, system, to_do) = match error.kind() {
         Kind::ConnectionRefused => ("hastmon does not run there", "connection refused", "start it"),
-        Kind::HostUnreachable => ("that host is not found", "no route to host", LOOK_THERE),
-        Kind::TimedOut => ("that host does not answer", "timed out", LOOK_THERE),
+        Kind::HostUnreachable => ("that host is not found", "no route to host", UNREACHABLE_ADVICE),
+        Kind::TimedOut => ("that host does not answer", "timed out", UNREACHABLE_ADVICE),
         Kind::NetworkUnreachable | Kind::NetworkDown => {
             ("this host has no way there", "network unreachable", "look at its cable, addresses and routes")
         }
@@ -111,31 +111,31 @@ fn peer_error(number: i16) -> String {
 }
 
 /// The size of one read, in bytes. Enough for a heartbeat or its reply, with the frame.
-const READ_AT_ONCE: usize = 1024;
+const READ_SIZE: usize = 1024;
 
 /// Reads messages from a stream. [`next`](Self::next) is cancel safe, because partial data stays in the reader.
 #[derive(Debug)]
 pub(crate) struct MessageReader {
     versions: &'static [Version],
     limit: usize,
-    is_alone: bool,
+    is_exclusive: bool,
     buffer: Vec<u8>,
 }
 
 impl MessageReader {
     /// A reader of protocol 0 that takes no message larger than `limit` bytes.
     pub(crate) const fn new(limit: usize) -> Self {
-        Self::taking(&[Version::V0], limit)
+        Self::with_versions(&[Version::V0], limit)
     }
 
     /// A reader that takes messages of these versions, none larger than `limit` bytes.
-    pub(crate) const fn taking(versions: &'static [Version], limit: usize) -> Self {
-        Self { versions, limit, is_alone: false, buffer: Vec::new() }
+    pub(crate) const fn with_versions(versions: &'static [Version], limit: usize) -> Self {
+        Self { versions, limit, is_exclusive: false, buffer: Vec::new() }
     }
 
     /// Declares that nothing else will read from the stream, so the reader may read ahead.
-    pub(crate) fn alone(self) -> Self {
-        Self { is_alone: true, ..self }
+    pub(crate) fn exclusive(self) -> Self {
+        Self { is_exclusive: true, ..self }
     }
 
     /// Reads the next message.
@@ -155,10 +155,12 @@ impl MessageReader {
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<(Version, List), NetError> {
         loop {
-            match self.due()? {
-                Due::Message(version, message) => return Ok((version, message)),
-                Due::Bytes(most) if read(stream, most, &mut self.buffer).await? == 0 => return Err(self.why_ended()),
-                Due::Bytes(_) => {}
+            match self.next_step()? {
+                ReadStep::Message(version, message) => return Ok((version, message)),
+                ReadStep::Bytes(most) if read(stream, most, &mut self.buffer).await? == 0 => {
+                    return Err(self.why_ended());
+                }
+                ReadStep::Bytes(_) => {}
             }
         }
     }
@@ -168,12 +170,12 @@ impl MessageReader {
     ///
     /// # Errors
     /// As for [`next`](Self::next).
-    pub(crate) fn next_at_once(&mut self, stream: &TcpStream) -> Result<Option<List>, NetError> {
-        let mut room = [0; READ_AT_ONCE];
+    pub(crate) fn try_next(&mut self, stream: &TcpStream) -> Result<Option<List>, NetError> {
+        let mut buffer = [0; READ_SIZE];
         loop {
-            let piece = match self.due()? {
-                Due::Message(_, message) => return Ok(Some(message)),
-                Due::Bytes(most) => room.get_mut(..most).unwrap_or_default(),
+            let piece = match self.next_step()? {
+                ReadStep::Message(_, message) => return Ok(Some(message)),
+                ReadStep::Bytes(most) => buffer.get_mut(..most).unwrap_or_default(),
             };
             match rustix::io::read(stream, &mut *piece) {
                 Ok(0) => return Err(self.why_ended()),
@@ -184,7 +186,7 @@ impl MessageReader {
         }
     }
 
-    fn due(&mut self) -> Result<Due, NetError> {
+    fn next_step(&mut self) -> Result<ReadStep, NetError> {
         let missing = match self.buffer.first_chunk::<HEADER_SIZE>() {
             None => HEADER_SIZE - self.buffer.len(),
             Some(header) => {
@@ -197,22 +199,22 @@ impl MessageReader {
                         // Free the buffer, because most connections are idle most of the time.
                         self.buffer = Vec::new();
                     }
-                    return Ok(Due::Message(header.version, message));
+                    return Ok(ReadStep::Message(header.version, message));
                 }
                 whole - self.buffer.len()
             }
         };
         // A reader that shares the stream reads only this message. The rest may be meant for another process.
-        Ok(Due::Bytes(if self.is_alone { READ_AT_ONCE } else { missing.min(READ_AT_ONCE) }))
+        Ok(ReadStep::Bytes(if self.is_exclusive { READ_SIZE } else { missing.min(READ_SIZE) }))
     }
 
     fn why_ended(&self) -> NetError {
-        if self.buffer.is_empty() { NetError::Closed } else { NetError::Torn }
+        if self.buffer.is_empty() { NetError::Closed } else { NetError::Truncated }
     }
 }
 
 /// The reader's next step.
-enum Due {
+enum ReadStep {
     /// Return this message.
     Message(Version, List),
     /// Read at most this many bytes.
@@ -222,8 +224,8 @@ enum Due {
 /// Reads at most `most` bytes, and returns how many. No buffer is allocated until data has arrived.
 async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize, into: &mut Vec<u8>) -> io::Result<usize> {
     poll_fn(|context| {
-        let mut room = [0; READ_AT_ONCE];
-        let mut piece = ReadBuf::new(room.get_mut(..most).unwrap_or_default());
+        let mut buffer = [0; READ_SIZE];
+        let mut piece = ReadBuf::new(buffer.get_mut(..most).unwrap_or_default());
         ready!(Pin::new(&mut *stream).poll_read(context, &mut piece))?;
         into.extend_from_slice(piece.filled());
         Poll::Ready(Ok(piece.filled().len()))
@@ -241,7 +243,7 @@ pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &List,
 }
 
 /// Whether an address is of the family that the configuration asks for.
-pub(crate) const fn is_of(family: Family, ip: &IpAddr) -> bool {
+pub(crate) const fn is_of_family(family: Family, ip: &IpAddr) -> bool {
     match family {
         Family::Tcp4 => ip.is_ipv4(),
         Family::Tcp6 => ip.is_ipv6(),
@@ -274,7 +276,7 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Connects to the first address of `address` that answers. There is no timeout: the caller sets one, and uses
-    /// [`late`](Self::late) to explain it.
+    /// [`timeout_error`](Self::timeout_error) to explain it.
     ///
     /// # Errors
     /// Fails if there is no address, or none answers.
@@ -283,15 +285,15 @@ impl Dialer {
             Host::Ip(ip) => vec![*ip],
             Host::Name(name) => self.resolver.lookup(name).await.map_err(NetError::NoAddress)?,
         };
-        let ips = first::in_turns(ips.into_iter().filter(|ip| is_of(address.family, ip)));
-        match first::first(ips.into_iter().map(|ip| self.connect_to(SocketAddr::new(ip, address.port)))).await {
+        let ips = first::interleave_families(ips.into_iter().filter(|ip| is_of_family(address.family, ip)));
+        match first::first_success(ips.into_iter().map(|ip| self.connect_to(SocketAddr::new(ip, address.port)))).await {
             Some(connected) => Ok(connected?),
             None => Err(NetError::NoAddress(format!("{address} has no address of the family that it asks for"))),
         }
     }
 
     /// The error for a connection attempt that timed out after `limit`: either the name service or the host is slow.
-    pub(crate) fn late(&self, address: &Address, limit: Duration) -> NetError {
+    pub(crate) fn timeout_error(&self, address: &Address, limit: Duration) -> NetError {
         match &address.host {
             Host::Name(name) if !self.resolver.knows(name) => NetError::NoAddress(format!(
                 "the name {name} cannot be looked up: no answer within {limit:?}: look at the name service of this host (/etc/resolv.conf)"
@@ -303,7 +305,7 @@ impl Dialer {
     async fn connect_to(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(source) = self.source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
-            may_call_from(source, address.ip())?;
+            check_source(source, address.ip())?;
             socket.bind(SocketAddr::new(source, 0))?;
         } else if let Some(known) = self.known_source(address.ip()) {
             // Ignore a failure, because behind NAT this is not an address of this host.
@@ -311,7 +313,7 @@ impl Dialer {
         }
         limit_segments(&socket);
         let stream = socket.connect(address).await?;
-        suit(&stream)?;
+        configure_stream(&stream)?;
         Ok(stream)
     }
 
@@ -338,7 +340,7 @@ pub(crate) fn why_nobody_reaches(listen: &Address, ip: IpAddr) -> Option<String>
 }
 
 /// Rejects a loopback source for a remote host, for which the system would only say "Invalid argument".
-fn may_call_from(source: IpAddr, to: IpAddr) -> io::Result<()> {
+fn check_source(source: IpAddr, to: IpAddr) -> io::Result<()> {
     if source.is_loopback() && !to.is_loopback() && source_to(to).is_ok_and(|own| own != to) {
         let why = format!("no other host can be called from {source}, the address of `listen` here: leave that out");
         return Err(io::Error::other(why));
@@ -358,13 +360,13 @@ fn nearest(own: &[IpAddr], to: IpAddr) -> Option<IpAddr> {
 
 /// The literal IP addresses of this node. Empty if it has a name in one network and an address in another: connections
 /// into the first would then use that address, and fail with the second network.
-pub(crate) fn literal<'a>(called: impl IntoIterator<Item = &'a Address>) -> Rc<[IpAddr]> {
+pub(crate) fn literal_ips<'a>(called: impl IntoIterator<Item = &'a Address>) -> Rc<[IpAddr]> {
     let mut ips = Vec::new();
     for address in called {
-        for way in address.ways() {
-            match way.host {
+        for path in address.paths() {
+            match path.host {
                 Host::Ip(ip) => ips.push(ip),
-                Host::Name(_) if address.also.is_empty() => {}
+                Host::Name(_) if address.alternates.is_empty() => {}
                 Host::Name(_) => return Rc::default(),
             }
         }
@@ -392,7 +394,7 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// Fails if the connection is gone.
-pub(crate) fn suit(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn configure_stream(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
     Ok(sockopt::set_socket_keepalive(stream, true)?)
@@ -402,7 +404,7 @@ pub(crate) fn suit(stream: &TcpStream) -> io::Result<()> {
 ///
 /// # Errors
 /// As for [`Dialer::connect`] and [`send`].
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     dialer: &Dialer,
     address: &Address,
     key: Option<&Key>,
@@ -434,9 +436,9 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_the_network_says_what_it_means_and_what_to_look_at_and_no_number() {
-        let told = |errno: Errno| NetError::from(io::Error::from(errno)).to_string();
-        assert_eq!(told(Errno::CONNREFUSED), "hastmon does not run there (connection refused): start it");
+    fn network_error_gives_its_meaning_and_advice_without_a_number() {
+        let text = |errno: Errno| NetError::from(io::Error::from(errno)).to_string();
+        assert_eq!(text(Errno::CONNREFUSED), "hastmon does not run there (connection refused): start it");
         for (errno, words, place) in [
             (Errno::HOSTUNREACH, "no route to host", "of that host"),
             (Errno::TIMEDOUT, "timed out", "of that host"),
@@ -447,8 +449,8 @@ mod tests {
             (Errno::PIPE, "connection reset", "hastmon there has ended"),
             (Errno::MFILE, "Too many open files", ""),
         ] {
-            let told = told(errno);
-            assert!(told.contains(words) && told.contains(place) && !told.contains("os error"), "{told}");
+            let text = text(errno);
+            assert!(text.contains(words) && text.contains(place) && !text.contains("os error"), "{text}");
         }
         let late = NetError::Timeout(Duration::from_secs(1)).to_string();
         assert_eq!(
@@ -483,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_leaves_from_an_address_that_the_others_know() {
+    fn connection_uses_a_source_address_that_the_peers_know() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let own = ["192.0.2.1", "10.0.0.1", "2001:db8::1"].map(ip);
         for (chosen, expected) in
@@ -508,12 +510,12 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_a_version_that_is_not_asked_for_is_refused() {
+    fn message_of_an_unexpected_version_is_refused() {
         run(async {
             let newer = frame::encode(Version::V1, &List::new().with_u8("x", 1), 100).unwrap();
             let error = MessageReader::new(frame::NETWORK_LIMIT).next(&mut newer.as_slice()).await;
             assert!(matches!(error, Err(NetError::Frame(frame::HeaderError::Version(1)))));
-            let mut both = MessageReader::taking(&[Version::V0, Version::V1], frame::NETWORK_LIMIT);
+            let mut both = MessageReader::with_versions(&[Version::V0, Version::V1], frame::NETWORK_LIMIT);
             assert_eq!(both.next_with_version(&mut newer.as_slice()).await.unwrap().0, Version::V1);
             assert_eq!(both.next_with_version(&mut message("x").as_slice()).await.unwrap().0, Version::V0);
         });
@@ -525,7 +527,7 @@ mod tests {
             let bytes = message("one");
             let mut torn = bytes.get(..bytes.len() - 1).unwrap();
             let error = MessageReader::new(frame::NETWORK_LIMIT).next(&mut torn).await;
-            assert!(matches!(error, Err(NetError::Torn)));
+            assert!(matches!(error, Err(NetError::Truncated)));
             let error = MessageReader::new(8).next(&mut bytes.as_slice()).await;
             assert!(matches!(error, Err(NetError::Frame(_))));
         });

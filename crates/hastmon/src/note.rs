@@ -11,7 +11,7 @@ use rustix::fs::OFlags;
 use crate::os::file::open_trusted;
 
 /// Longer than any list of parts or of resources that a configuration may have.
-const MOST_BYTES: u64 = 4 * 1024 * 1024;
+const MAX_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Writes a new file, so that no secret goes into a file that someone else has put there.
 pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
@@ -27,5 +27,5 @@ pub(crate) fn remove(path: &Path) {
 pub(crate) fn read(path: &Path) -> Option<(String, Duration)> {
     let file = open_trusted(path, OFlags::RDONLY).ok()?;
     let age = file.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default();
-    Some((io::read_to_string(file.take(MOST_BYTES)).ok()?, age))
+    Some((io::read_to_string(file.take(MAX_BYTES)).ok()?, age))
 }

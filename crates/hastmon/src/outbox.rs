@@ -8,7 +8,7 @@ use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 
 /// Why a message was not queued.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum OutboxError {
     /// The queue is full.
     Full,
     /// The sending task has ended.
@@ -18,35 +18,35 @@ pub(crate) enum Refused {
 /// The producer's end. When it is dropped, the task gets the queued messages and then the end of the queue.
 #[derive(Debug)]
 pub(crate) struct Outbox<T> {
-    line: UnboundedSender<T>,
+    sender: UnboundedSender<T>,
     limit: usize,
 }
 
 /// The sending task's end.
 #[derive(Debug)]
-pub(crate) struct Unsent<T>(UnboundedReceiver<T>);
+pub(crate) struct OutboxReceiver<T>(UnboundedReceiver<T>);
 
 /// Creates a queue for at most `limit` messages.
-pub(crate) fn outbox<T>(limit: usize) -> (Outbox<T>, Unsent<T>) {
-    let (line, unsent) = unbounded();
-    (Outbox { line, limit }, Unsent(unsent))
+pub(crate) fn outbox<T>(limit: usize) -> (Outbox<T>, OutboxReceiver<T>) {
+    let (sender, unsent) = unbounded();
+    (Outbox { sender, limit }, OutboxReceiver(unsent))
 }
 
 impl<T> Outbox<T> {
     /// The number of messages that still fit.
-    pub(crate) fn room(&self) -> usize {
-        self.limit.saturating_sub(self.line.len())
+    pub(crate) fn free_slots(&self) -> usize {
+        self.limit.saturating_sub(self.sender.len())
     }
 
-    pub(crate) fn put(&self, message: T) -> Result<(), Refused> {
-        if self.room() == 0 && !self.line.is_closed() {
-            return Err(Refused::Full);
+    pub(crate) fn put(&self, message: T) -> Result<(), OutboxError> {
+        if self.free_slots() == 0 && !self.sender.is_closed() {
+            return Err(OutboxError::Full);
         }
-        self.line.unbounded_send(message).map_err(|_| Refused::Closed)
+        self.sender.unbounded_send(message).map_err(|_| OutboxError::Closed)
     }
 }
 
-impl<T> Unsent<T> {
+impl<T> OutboxReceiver<T> {
     /// The next message; `None` at the end. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<T> {
         self.0.recv().await.ok()
@@ -61,18 +61,18 @@ mod tests {
     fn messages_wait_in_order_up_to_the_limit_and_outlive_their_sender() {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
             let (ours, mut theirs) = outbox(2);
-            assert_eq!([1, 2, 3].map(|message| ours.put(message)), [Ok(()), Ok(()), Err(Refused::Full)]);
-            assert_eq!((theirs.recv().await, ours.room(), ours.put(4)), (Some(1), 1, Ok(())));
+            assert_eq!([1, 2, 3].map(|message| ours.put(message)), [Ok(()), Ok(()), Err(OutboxError::Full)]);
+            assert_eq!((theirs.recv().await, ours.free_slots(), ours.put(4)), (Some(1), 1, Ok(())));
             drop(ours);
             assert_eq!([theirs.recv().await, theirs.recv().await, theirs.recv().await], [Some(2), Some(4), None]);
         });
     }
 
     #[test]
-    fn a_task_that_has_ended_is_not_taken_for_one_that_is_behind() {
+    fn closed_queue_is_not_reported_as_full() {
         let (ours, theirs) = outbox(1);
         ours.put(1).unwrap();
         drop(theirs);
-        assert_eq!(ours.put(2), Err(Refused::Closed));
+        assert_eq!(ours.put(2), Err(OutboxError::Closed));
     }
 }

@@ -17,7 +17,7 @@ use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::process::{self, Owner};
 use hastmon_parts::sequence::{self, Named};
-use hastmon_parts::{Part as _, State, VARIABLE};
+use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::stopping::StopOptions;
@@ -31,9 +31,9 @@ pub(crate) const TIMEOUT: &str = "HASTMON_TIMEOUT";
 /// The environment variable with this node's name. Scripts get it too.
 pub(crate) const NODE: &str = "HASTMON_NODE";
 /// The timeout if none is given.
-const USUAL_TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The percentage of the timeout that the parts may use. The rest is for reporting errors before the hook is killed.
-const SHARE: u32 = 90;
+const TIMEOUT_PERCENT: u32 = 90;
 
 /// A pseudo-event: replace this process with the program named by the other arguments.
 const LAUNCH: &str = "launch";
@@ -41,21 +41,21 @@ const LAUNCH: &str = "launch";
 const NOT_LAUNCHED: u8 = 127;
 /// The variables that concern only the hook run, and are removed for a launched program. Its messages may be in any
 /// language.
-const OF_THE_CALL: [&str; 5] = [VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
+const HOOK_VARIABLES: [&str; 5] = [PARTS_VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
 
 /// The event that checks whether the parts could work on this node. Scripts never receive it.
 pub(crate) const CHECK: &str = "check";
 /// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
 pub(crate) const NEW: &str = "new";
 /// The event that follows a test run. Scripts never receive it.
-pub(crate) const AFTER_TRIAL: &str = "after-trial";
+pub(crate) const AFTER_TEST_RUN: &str = "after-trial";
 /// A pseudo-event: reserve space for program output. The arguments are resources, each with its number of programs.
 /// Resources that lack space are printed.
-pub(crate) const ROOM: &str = "room";
+pub(crate) const RESERVE_SPACE: &str = "room";
 /// The event of a role change. Its last argument is the new role.
 const ROLE: &str = "role";
 /// The exit code of `status` if the resource runs only in part, or its state is unknown.
-const CANNOT_TELL: u8 = 2;
+const STATUS_UNKNOWN: u8 = 2;
 
 /// The command that takes the place of a script. The caller appends the event and its arguments. The parts are passed
 /// in the environment, because they may contain secrets and ps(1) shows arguments.
@@ -64,7 +64,7 @@ const CANNOT_TELL: u8 = 2;
 /// Fails if this program's executable cannot be found.
 pub(crate) fn command(parts: &[Part]) -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
-    command.arg0(TITLE).env(VARIABLE, serde_json::to_string(parts)?);
+    command.arg0(TITLE).env(PARTS_VARIABLE, serde_json::to_string(parts)?);
     Ok(command)
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn command(parts: &[Part]) -> io::Result<Command> {
 fn launcher() -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(LAUNCH);
-    OF_THE_CALL.iter().for_each(|name| _ = command.env_remove(name));
+    HOOK_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
     Ok(command)
 }
 
@@ -80,65 +80,67 @@ fn launcher() -> io::Result<Command> {
 #[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
-    let mut words = std::env::args().skip(1).peekable();
-    if words.next_if(|word| word == LAUNCH).is_some() {
-        eprintln!("hastmon: {}", process::launch(words));
+    let mut args = std::env::args().skip(1).peekable();
+    if args.next_if(|arg| arg == LAUNCH).is_some() {
+        eprintln!("hastmon: {}", process::launch(args));
         return ExitCode::from(NOT_LAUNCHED);
     }
-    let parts = std::env::var(VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
-    let (Some(event), Some(parts)) = (words.next(), parts) else {
+    let parts = std::env::var(PARTS_VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
+    let (Some(event), Some(parts)) = (args.next(), parts) else {
         eprintln!("this is a part of hastmon, and not to be started by hand");
         return ExitCode::from(crate::os::sysexits::USAGE);
     };
-    let words: Vec<String> = words.collect();
-    if event == ROOM {
-        lack_room(&words).for_each(|resource| println!("{resource}"));
+    let args: Vec<String> = args.collect();
+    if event == RESERVE_SPACE {
+        lacking_space(&args).for_each(|resource| println!("{resource}"));
         return ExitCode::SUCCESS;
     }
     let limit = std::env::var(TIMEOUT).ok().and_then(|text| text.parse().ok());
-    let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(USUAL_TIMEOUT);
+    let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(DEFAULT_TIMEOUT);
     if event == CHECK {
-        let faults = match named(&parts, "", words.get(..1).unwrap_or_default()) {
-            Ok(named) if words.get(1).is_some_and(|word| word == NEW) => faults(&parts, &named),
+        let faults = match named(&parts, "", args.get(..1).unwrap_or_default()) {
+            Ok(named) if args.get(1).is_some_and(|arg| arg == NEW) => faults(&parts, &named),
             Ok(named) => faults_by(&parts, &named, |part| part.check_can_start()),
-            Err(why) => Vec::from([Fault { part: words.first().cloned().unwrap_or_default(), why, may_go: false }]),
+            Err(why) => {
+                Vec::from([PartFault { part: args.first().cloned().unwrap_or_default(), why, may_resolve: false }])
+            }
         };
-        let certain: Vec<&Fault> = faults.iter().filter(|fault| !fault.may_go).collect();
+        let certain: Vec<&PartFault> = faults.iter().filter(|fault| !fault.may_resolve).collect();
         certain.iter().for_each(|fault| println!("{}: {}", fault.part, fault.why));
         return ExitCode::from(u8::from(!certain.is_empty()));
     }
     let options = StopOptions::from_environment();
-    match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &words, options) {
+    match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &args, options) {
         Ok(named) => {
-            let role = words.last().map(String::as_str).filter(|_| event == ROLE);
-            ExitCode::from(act(&event, (&parts, &named), role, limit * SHARE / 100, options))
+            let role = args.last().map(String::as_str).filter(|_| event == ROLE);
+            ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))
         }
         Err(why) => {
             println!("{}", without_secrets(&parts, &why));
-            ExitCode::from(CANNOT_TELL)
+            ExitCode::from(STATUS_UNKNOWN)
         }
     }
 }
 
-/// The resources in `words` with a program that has no space for its output, or soon will not.
-fn lack_room(words: &[String]) -> impl Iterator<Item = &String> {
-    let pairs = words.chunks_exact(2).filter_map(|pair| Some((pair.first()?, pair.last()?.parse::<usize>().ok()?)));
-    let has_room = |resource: &str, number| process::keep_room(Owner { resource, node: "", number }).is_ok();
+/// The resources in `args` with a program that has no space for its output, or soon will not.
+fn lacking_space(args: &[String]) -> impl Iterator<Item = &String> {
+    let pairs = args.chunks_exact(2).filter_map(|pair| Some((pair.first()?, pair.last()?.parse::<usize>().ok()?)));
+    let has_room = |resource: &str, number| process::maintain_log(Owner { resource, node: "", number }).is_ok();
     pairs
         .filter(move |(resource, programs)| !(1..=*programs).all(|number| has_room(resource, number)))
         .map(|pair| pair.0)
 }
 
-/// Builds the runnable parts for this node. `words` are the arguments after the event, starting with the resource name.
+/// Builds the runnable parts for this node. `args` are the arguments after the event, starting with the resource name.
 ///
 /// # Errors
 /// Fails if a part can never be used.
-pub(crate) fn named(parts: &[Part], node: &str, words: &[String]) -> Result<Vec<Named>, String> {
-    named_with(parts, node, words, StopOptions::default())
+pub(crate) fn named(parts: &[Part], node: &str, args: &[String]) -> Result<Vec<Named>, String> {
+    named_with(parts, node, args, StopOptions::default())
 }
 
-fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
-    let resource = words.first().cloned().unwrap_or_default();
+fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
+    let resource = args.first().cloned().unwrap_or_default();
     let unit_name = |part: &Part| if let Part::Unit(name) = part { Some(name.clone()) } else { None };
     let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
     let (mut programs, mut agents) = (0, 0);
@@ -168,8 +170,8 @@ fn named_with(parts: &[Part], node: &str, words: &[String], options: StopOptions
                 Box::new(process::Process::new(program, owner, launcher))
             }
             Part::Exec(path) => {
-                let script = hastmon_parts::exec::Script::new(path, words.to_vec(), why_not_started);
-                Box::new(script.knowing_kill(options.defaults.kill.is_none()))
+                let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);
+                Box::new(script.with_kill_support(options.defaults.kill.is_none()))
             }
         })
     };
@@ -188,38 +190,42 @@ fn journal_key(at: usize, line: &str) -> String {
 }
 
 /// Why a part cannot work on this node.
-pub(crate) struct Fault {
+pub(crate) struct PartFault {
     /// The part, as written in the configuration.
     pub(crate) part: String,
     /// The reason, with advice.
     pub(crate) why: String,
     /// An earlier part may fix this fault when it is started.
-    pub(crate) may_go: bool,
+    pub(crate) may_resolve: bool,
 }
 
 /// Checks each part without changing anything. `named` are the same parts in runnable form.
-pub(crate) fn faults(parts: &[Part], named: &[Named]) -> Vec<Fault> {
+pub(crate) fn faults(parts: &[Part], named: &[Named]) -> Vec<PartFault> {
     faults_by(parts, named, |part| part.check())
 }
 
-fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part) -> Result<(), String>) -> Vec<Fault> {
+fn faults_by(
+    parts: &[Part],
+    named: &[Named],
+    check: fn(&dyn hastmon_parts::Part) -> Result<(), String>,
+) -> Vec<PartFault> {
     let (mut found, mut may_come) = (Vec::new(), false);
     for (at, (part, named)) in parts.iter().zip(named).enumerate() {
         let before = parts.get(..at).unwrap_or_default();
         // An agent also checks the files of its service, which may be on a disk that an earlier part mounts.
-        let may_go = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
+        let may_resolve = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
         let fault = match part {
-            Part::Process(words) => {
-                let may_go = may_go || words.first().is_some_and(|path| is_on_any(parts, path));
-                program_fault(words).map(|why| (why, may_go))
+            Part::Process(args) => {
+                let may_resolve = may_resolve || args.first().is_some_and(|path| is_on_any(parts, path));
+                program_fault(args).map(|why| (why, may_resolve))
             }
-            _ if may_go => check(&*named.part).err().map(|why| (why, true)),
-            _ => check(&*named.part).err().map(|why| without_those_before(part, &*named.part, before, why)),
+            _ if may_resolve => check(&*named.part).err().map(|why| (why, true)),
+            _ => check(&*named.part).err().map(|why| fault_without_earlier_parts(part, &*named.part, before, why)),
         };
-        found.extend(fault.map(|(why, may_go)| Fault {
+        found.extend(fault.map(|(why, may_resolve)| PartFault {
             part: named.name.clone(),
             why: part.without_secrets(&why),
-            may_go,
+            may_resolve,
         }));
         // A script or an agent may provide what later parts need, such as a volume group or a replicated disk.
         may_come |= matches!(part, Part::Exec(_) | Part::Ocf { .. });
@@ -228,7 +234,7 @@ fn faults_by(parts: &[Part], named: &[Named], check: fn(&dyn hastmon_parts::Part
 }
 
 /// The fault of a part on a node where the earlier parts are not running, and whether they may fix it.
-fn without_those_before(
+fn fault_without_earlier_parts(
     part: &Part,
     as_it_is: &dyn hastmon_parts::Part,
     before: &[Part],
@@ -241,7 +247,7 @@ fn without_those_before(
         return (why, has_unit && matches!(part, Part::Address { .. }));
     };
     // This checks only fstab(5), which no part changes.
-    if let Err(why) = as_it_is.take_charge() {
+    if let Err(why) = as_it_is.take_control() {
         return (why, false);
     }
     let device_may_come = (has_unit || is_on_any(before, device)) && !Path::new(device).exists();
@@ -259,8 +265,8 @@ fn without_those_before(
 }
 
 /// Why a program cannot be started.
-fn program_fault(words: &[String]) -> Option<String> {
-    let path = words.first()?;
+fn program_fault(args: &[String]) -> Option<String> {
+    let path = args.first()?;
     match std::fs::metadata(path) {
         Err(error) => Some(match path.split_once(' ') {
             Some((program, _)) if Path::new(program).is_file() => {
@@ -312,24 +318,24 @@ fn act(
     } else if event == Hook::Kill.name() {
         sequence::kill(parts, within).err().unwrap_or_default()
     } else if event == Hook::Status.name() {
-        let (state, told) = sequence::status(parts);
-        told.iter().for_each(print);
+        let (state, lines) = sequence::status(parts);
+        lines.iter().for_each(print);
         return match state {
-            State::Runs | State::Troubled(_) => 0,
-            State::Stopped => 1,
-            State::Unclear(_) => CANNOT_TELL,
+            PartState::Running | PartState::Degraded(_) => 0,
+            PartState::Stopped => 1,
+            PartState::Unclear(_) => STATUS_UNKNOWN,
         };
-    } else if event == AFTER_TRIAL {
-        parts.iter().filter_map(|named| named.tell(named.part.forget_trial()).err()).collect()
+    } else if event == AFTER_TEST_RUN {
+        parts.iter().filter_map(|named| named.tell(named.part.clean_up_test_run()).err()).collect()
     } else {
         let charge = |part: &dyn hastmon_parts::Part| match role {
             None => Ok(()),
             // In the role init hastmon does nothing by itself, so administrators may control the part.
             Some(role) if role == Role::Init.as_str() => part.release(),
-            Some(_) => part.take_charge(),
+            Some(_) => part.take_control(),
         };
         let charged = parts.iter().filter_map(|named| named.tell(charge(&*named.part)).err());
-        charged.chain(parts.iter().filter_map(|named| named.tell(named.part.tell(event)).err())).collect()
+        charged.chain(parts.iter().filter_map(|named| named.tell(named.part.notify(event)).err())).collect()
     };
     failed.iter().for_each(print);
     u8::from(!failed.is_empty())
@@ -342,8 +348,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_inside_of_the_quotes_of_a_program_are_told_as_that() {
-        let fault = |word: &str| program_fault(&[word.to_string()]);
+    fn arguments_inside_the_quotes_of_a_program_are_diagnosed() {
+        let fault = |arg: &str| program_fault(&[arg.to_string()]);
         assert!(
             fault("/bin/sh -c true").unwrap().ends_with("there is /bin/sh: write its arguments outside of the quotes")
         );
@@ -352,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_of_one_resource_do_not_take_the_files_of_another_for_theirs() {
+    fn agents_of_one_resource_use_separate_files() {
         let dummy = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
         if !Path::new(dummy).exists() || !rustix::process::geteuid().is_root() {
             writeln!(io::stderr(), "NOT CHECKED: agents side by side: this needs root and the package resource-agents")
@@ -366,17 +372,20 @@ mod tests {
         let first = &agents.first().unwrap().part;
         first.start().unwrap();
         let with_one = states();
-        let stopped = sequence::stop(&agents[1..], USUAL_TIMEOUT);
+        let stopped = sequence::stop(&agents[1..], DEFAULT_TIMEOUT);
         let after = states();
-        first.stop(USUAL_TIMEOUT).unwrap();
+        first.stop(DEFAULT_TIMEOUT).unwrap();
         assert_eq!(stopped, Ok(()));
-        assert_eq!([with_one, after], [[State::Runs, State::Stopped], [State::Runs, State::Stopped]]);
+        assert_eq!(
+            [with_one, after],
+            [[PartState::Running, PartState::Stopped], [PartState::Running, PartState::Stopped]]
+        );
     }
 
     /// For each faulty part, whether an earlier part may fix it.
     fn may_go(parts: &[Part]) -> Vec<(String, bool)> {
         let named = named(parts, "", &["res".to_owned()]).unwrap();
-        faults(parts, &named).into_iter().map(|fault| (fault.part, fault.may_go)).collect()
+        faults(parts, &named).into_iter().map(|fault| (fault.part, fault.may_resolve)).collect()
     }
 
     fn filesystem(device: &str, directory: &str, kind: Option<&str>) -> Part {
@@ -386,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_file_system_has_is_not_missing_where_that_is_not_mounted() {
+    fn path_on_an_earlier_unmounted_file_system_is_not_a_certain_fault() {
         let lab = tempfile::tempdir().unwrap();
         let [srv, other] = ["srv", "other"].map(|name| lab.path().join(name).to_str().unwrap().to_owned());
         [&srv, &other].into_iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
@@ -404,7 +413,7 @@ mod tests {
             (filesystem(&disk, &format!("{other}/db"), None), Some(false)),
             (filesystem(&below, &format!("{other}/db"), Some("none")), Some(false)),
         ] {
-            let expected: Vec<_> = expected.map(|may_go| (second.to_string(), may_go)).into_iter().collect();
+            let expected: Vec<_> = expected.map(|may_resolve| (second.to_string(), may_resolve)).into_iter().collect();
             assert_eq!(may_go(&[first.clone(), second.clone()]), expected);
             // A file system that is mounted later does not help.
             let alone = expected.iter().map(|(part, _)| (part.clone(), false)).collect::<Vec<_>>();
@@ -413,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_may_bring_an_interface_or_a_disk_and_nothing_that_is_installed() {
+    fn unit_may_provide_an_interface_or_disk_but_no_installed_file() {
         let unit = Part::Unit("hastmon-test-none".to_owned());
         let address =
             Part::Address { address: [192, 0, 2, 10].into(), prefix: 24, interface: Some("none0".to_owned()) };
@@ -421,9 +430,9 @@ mod tests {
         let directory = filesystem("/dev/mapper/none", "/etc/none", None);
         let program = Part::Process(vec!["/none".to_owned()]);
         for (part, with_unit) in [(address, true), (disk, true), (directory, false), (program, false)] {
-            let told = |may_go| Some((part.to_string(), may_go));
-            assert_eq!(may_go(std::slice::from_ref(&part)).pop(), told(false));
-            assert_eq!(may_go(&[unit.clone(), part.clone()]).pop(), told(with_unit));
+            let lines = |may_resolve| Some((part.to_string(), may_resolve));
+            assert_eq!(may_go(std::slice::from_ref(&part)).pop(), lines(false));
+            assert_eq!(may_go(&[unit.clone(), part.clone()]).pop(), lines(with_unit));
         }
         let other = Part::Unit("hastmon-test-other".to_owned());
         assert_eq!(may_go(&[unit, other.clone()]).pop(), Some((other.to_string(), false)));

@@ -7,7 +7,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::names::Names;
+use hastmon_core::names::DnsCache;
 use hastmon_core::time::Instant;
 use tokio::sync::{Semaphore, watch};
 
@@ -16,55 +16,56 @@ use crate::os::{clock, thread};
 /// How long a result stays fresh. It is short, so that a moved name takes effect soon.
 const FRESH_FOR: Duration = Duration::from_secs(15);
 /// The interval at which the daemon checks for names that are due. A name without an address is looked up every time.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of simultaneous lookups, each in its own thread. Names in different zones hang independently.
 const MAX_AT_ONCE: usize = 4;
 
 /// The addresses of a name, or an error text that includes the name.
-pub(crate) type Answer = Result<Vec<IpAddr>, String>;
+pub(crate) type LookupResult = Result<Vec<IpAddr>, String>;
 
 /// A caching resolver, shared by all tasks of a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     names: Rc<RefCell<HashMap<String, Entry>>>,
-    turns: Rc<Semaphore>,
+    slots: Rc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
     /// The lookup in progress.
-    pending: Option<watch::Receiver<Option<Answer>>>,
+    pending: Option<watch::Receiver<Option<LookupResult>>>,
     /// The last successful result. It is used while the name service is down or slow.
-    good: Option<Good>,
+    cached: Option<CachedAddresses>,
     /// A caller is waiting in [`Resolver::refresh`].
-    is_refreshed: bool,
+    is_refreshing: bool,
 }
 
 #[derive(Debug)]
-struct Good {
+struct CachedAddresses {
     addresses: Vec<IpAddr>,
     fresh_until: Instant,
     /// [`Resolver::refresh`] has returned this result. Not yet so after a lookup for a connection.
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl Entry {
     fn is_fresh(&self) -> bool {
-        self.good.as_ref().is_some_and(|good| clock::now() < good.fresh_until)
+        self.cached.as_ref().is_some_and(|cached| clock::now() < cached.fresh_until)
     }
 }
 
 impl Resolver {
     pub(crate) fn new() -> Self {
-        Self { names: Rc::default(), turns: Rc::new(Semaphore::new(MAX_AT_ONCE)) }
+        Self { names: Rc::default(), slots: Rc::new(Semaphore::new(MAX_AT_ONCE)) }
     }
 
     /// Creates a resolver with saved addresses. They are used until the name service, which is asked on first use,
     /// returns others.
-    pub(crate) fn knowing(names: &Names) -> Self {
+    pub(crate) fn with_saved(names: &DnsCache) -> Self {
         let entry = |addresses: &[IpAddr]| {
-            let good = Good { addresses: addresses.to_vec(), fresh_until: clock::now(), is_told: true };
-            Entry { good: Some(good), ..Entry::default() }
+            let cached =
+                CachedAddresses { addresses: addresses.to_vec(), fresh_until: clock::now(), is_reported: true };
+            Entry { cached: Some(cached), ..Entry::default() }
         };
         let known = names.iter().map(|(name, addresses)| (name.to_string(), entry(addresses)));
         Self { names: Rc::new(RefCell::new(known.collect())), ..Self::new() }
@@ -72,7 +73,7 @@ impl Resolver {
 
     /// Whether `name` has ever been resolved, so that no lookup needs to be waited for.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        self.names.borrow().get(name).is_some_and(|entry| entry.good.is_some())
+        self.names.borrow().get(name).is_some_and(|entry| entry.cached.is_some())
     }
 
     /// The addresses of `name`, for connecting. A cached result is returned at once, and refreshed in the background if
@@ -80,11 +81,11 @@ impl Resolver {
     ///
     /// # Errors
     /// Fails if the name has no address and never had one.
-    pub(crate) async fn lookup(&self, name: &str) -> Answer {
+    pub(crate) async fn lookup(&self, name: &str) -> LookupResult {
         let (known, is_fresh) = {
             let names = self.names.borrow();
             let entry = names.get(name);
-            let known = entry.and_then(|entry| entry.good.as_ref()).map(|good| good.addresses.clone());
+            let known = entry.and_then(|entry| entry.cached.as_ref()).map(|cached| cached.addresses.clone());
             (known, entry.is_some_and(Entry::is_fresh))
         };
         if is_fresh && let Some(addresses) = known {
@@ -99,47 +100,47 @@ impl Resolver {
 
     /// Looks `name` up if that is due. Returns `None` if it is not due or already being refreshed. Also returns, once,
     /// a result that was found for a connection meanwhile.
-    pub(crate) async fn refresh(&self, name: &str) -> Option<Answer> {
+    pub(crate) async fn refresh(&self, name: &str) -> Option<LookupResult> {
         if let Some(entry) = self.names.borrow_mut().get_mut(name) {
-            if entry.is_refreshed {
+            if entry.is_refreshing {
                 return None;
             }
             if entry.is_fresh() {
-                let untold = entry.good.as_mut().filter(|good| !good.is_told)?;
-                untold.is_told = true;
-                return Some(Ok(untold.addresses.clone()));
+                let unreported = entry.cached.as_mut().filter(|cached| !cached.is_reported)?;
+                unreported.is_reported = true;
+                return Some(Ok(unreported.addresses.clone()));
             }
         }
         let pending = self.start(name);
-        self.note(name, |entry| entry.is_refreshed = true);
+        self.update(name, |entry| entry.is_refreshing = true);
         let answer = Self::wait(name, pending).await;
-        self.note(name, |entry| {
-            entry.is_refreshed = false;
-            entry.good.iter_mut().for_each(|good| good.is_told |= answer.is_ok());
+        self.update(name, |entry| {
+            entry.is_refreshing = false;
+            entry.cached.iter_mut().for_each(|cached| cached.is_reported |= answer.is_ok());
         });
         Some(answer)
     }
 
-    fn note(&self, name: &str, what: impl FnOnce(&mut Entry)) {
+    fn update(&self, name: &str, what: impl FnOnce(&mut Entry)) {
         self.names.borrow_mut().get_mut(name).map(what);
     }
 
     /// Marks all cached results as stale, for example at a reload.
     pub(crate) fn expire(&self) {
         for entry in self.names.borrow_mut().values_mut() {
-            if let Some(good) = &mut entry.good {
-                good.fresh_until = clock::now();
+            if let Some(cached) = &mut entry.cached {
+                cached.fresh_until = clock::now();
             }
         }
     }
 
-    async fn wait(name: &str, mut pending: watch::Receiver<Option<Answer>>) -> Answer {
+    async fn wait(name: &str, mut pending: watch::Receiver<Option<LookupResult>>) -> LookupResult {
         let found = pending.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
         found.unwrap_or_else(|| Err(format!("looking up {name} was cut short")))
     }
 
     /// The lookup in progress, or a new one. It continues even if no caller waits any more.
-    fn start(&self, name: &str) -> watch::Receiver<Option<Answer>> {
+    fn start(&self, name: &str) -> watch::Receiver<Option<LookupResult>> {
         let mut names = self.names.borrow_mut();
         let entry = names.entry(name.to_string()).or_default();
         if let Some(pending) = &entry.pending {
@@ -150,14 +151,15 @@ impl Resolver {
         let (this, name) = (self.clone(), name.to_string());
         tokio::task::spawn_local(async move {
             // The semaphore is never closed.
-            let turn = this.turns.acquire().await;
+            let permit = this.slots.acquire().await;
             let answer = look_up(&name).await;
-            drop(turn);
-            this.note(&name, |entry| {
+            drop(permit);
+            this.update(&name, |entry| {
                 entry.pending = None;
                 if let Ok(addresses) = &answer {
                     let fresh_until = clock::now() + FRESH_FOR;
-                    entry.good = Some(Good { addresses: addresses.clone(), fresh_until, is_told: false });
+                    entry.cached =
+                        Some(CachedAddresses { addresses: addresses.clone(), fresh_until, is_reported: false });
                 }
             });
             // All callers may have stopped waiting.
@@ -167,7 +169,7 @@ impl Resolver {
     }
 }
 
-async fn look_up(name: &str) -> Answer {
+async fn look_up(name: &str) -> LookupResult {
     let wanted = name.to_string();
     // Flatten the two errors: one from the thread, and one from the lookup.
     match thread::run("look-up", move || (wanted.as_str(), 0).to_socket_addrs()).await.and_then(|found| found) {
@@ -193,13 +195,13 @@ mod tests {
 
     /// A resolver with a saved address for `name`.
     fn knows(name: &str) -> Resolver {
-        let mut names = Names::default();
+        let mut names = DnsCache::default();
         names.insert(name.to_string(), vec![OLD]);
-        Resolver::knowing(&names)
+        Resolver::with_saved(&names)
     }
 
     #[test]
-    fn a_name_that_is_known_is_never_waited_for_and_looked_up_for_the_next_time() {
+    fn cached_name_is_returned_at_once_and_refreshed_in_the_background() {
         run(async {
             let resolver = knows("localhost");
             let lookup = resolver.lookup("localhost");
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_daemon_hears_that_a_name_is_lost_while_connections_go_on_with_what_was_known() {
+    fn failed_refresh_is_reported_while_connections_use_the_cached_address() {
         run(async {
             let name = "nodename.invalid";
             let resolver = knows(name);
@@ -223,10 +225,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_fresh_is_not_looked_up_and_what_was_never_known_is_looked_up_every_time() {
+    fn fresh_name_is_not_looked_up_but_an_unresolved_one_always_is() {
         run(async {
             let fresh = knows("nodename.invalid");
-            fresh.note("nodename.invalid", |entry| entry.good.as_mut().unwrap().fresh_until = clock::now() + FRESH_FOR);
+            fresh.update("nodename.invalid", |entry| {
+                entry.cached.as_mut().unwrap().fresh_until = clock::now() + FRESH_FOR
+            });
             assert_eq!(fresh.refresh("nodename.invalid").await, None);
             let resolver = Resolver::new();
             for _ in 0..2 {
@@ -236,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_looked_up_for_a_connection_is_told_to_the_daemon_once() {
+    fn lookup_for_a_connection_is_reported_to_the_daemon_once() {
         run(async {
             let resolver = Resolver::new();
             let found = resolver.lookup("localhost").await;

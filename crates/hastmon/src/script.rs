@@ -55,7 +55,7 @@ pub(crate) fn locale(inherit: bool) -> Option<(&'static str, &'static str)> {
 }
 
 /// Converts the result of waiting for a process.
-pub(crate) fn how_ended(seen: io::Result<ExitStatus>) -> Exit {
+pub(crate) fn exit_of_wait(seen: io::Result<ExitStatus>) -> Exit {
     seen.map_or_else(|error| Exit::NotStarted(format!("its end cannot be seen: {error}")), exit_of)
 }
 

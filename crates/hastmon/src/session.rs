@@ -23,8 +23,8 @@ pub(crate) mod tests;
 use std::fmt;
 use std::io;
 
-use hastmon_core::config::{Key, Theirs};
-use hastmon_core::link::{Fault, LATE};
+use hastmon_core::config::{Key, SecretMatch};
+use hastmon_core::link::{PATH_LAG_TIMEOUT, PathError};
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::sentences::SECRETS_DIFFER;
@@ -70,17 +70,17 @@ pub(crate) enum SessionError {
     #[error("the session has carried as many messages as it may, and a new one is due")]
     Exhausted,
     /// This network path timed out, while another path of the link still works.
-    #[error("no answer for {} s", LATE.as_secs())]
-    Late,
+    #[error("no answer for {} s", PATH_LAG_TIMEOUT.as_secs())]
+    PathTimeout,
     /// The peer reads more slowly than messages are sent to it.
     #[error("it does not read what is sent to it")]
     Behind,
     /// The peer violates the multipath protocol.
     #[error(transparent)]
-    Fault(#[from] Fault),
+    Fault(#[from] PathError),
     /// The session has already ended with another error.
     #[error("the session is over")]
-    Over,
+    Ended,
     /// The encryption itself failed, most likely for lack of random numbers.
     #[error("the encryption failed: {0}")]
     Noise(snow::Error),
@@ -120,8 +120,8 @@ impl SessionError {
 
 /// An open session. The first error ends it and closes the connection.
 pub(crate) struct Session<S = TcpStream> {
-    open: Option<Box<Open<S>>>,
-    theirs: Theirs,
+    open: Option<Box<OpenSession<S>>>,
+    theirs: SecretMatch,
 }
 
 impl<S> fmt::Debug for Session<S> {
@@ -149,15 +149,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 
     async fn begin(stream: S, hello: List, key: Option<&Key>, is_tagged: bool) -> Result<(Self, List), SessionError> {
-        let mut open = Open::new(stream);
+        let mut open = OpenSession::new(stream);
         let answer = match key {
-            None => open.ask_in_plain(&hello).await?,
-            Some(key) => open.ask_sealed(&hello, key, is_tagged).await?,
+            None => open.handshake_plain(&hello).await?,
+            Some(key) => open.handshake_encrypted(&hello, key, is_tagged).await?,
         };
         if answer.str(REFUSAL).is_some() {
             return Err(SessionError::Refused(answer));
         }
-        Ok((Self { open: Some(open), theirs: Theirs::Same }, answer))
+        Ok((Self { open: Some(open), theirs: SecretMatch::Same }, answer))
     }
 
     /// Answers `first`, the first message of a version 1 connection; [`MessageReader`] must have read no byte beyond
@@ -168,30 +168,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Fails if the connection breaks, or with a key error of [`SessionError`]. The client is told of the error if
     /// possible.
     pub(crate) async fn answer(stream: S, first: &List, answer: List, key: Option<&Key>) -> Result<Self, SessionError> {
-        let mut open = Open::new(stream);
+        let mut open = OpenSession::new(stream);
         let sealed = match (key, first.fields().get(NOISE).is_some(), first.u8s(NOISE)) {
             (None, false, _) => {
-                noise::fitting(&answer)?;
+                noise::encode_checked(&answer)?;
                 open.put(&answer).await?;
-                return Ok(Self { open: Some(open), theirs: Theirs::Same });
+                return Ok(Self { open: Some(open), theirs: SecretMatch::Same });
             }
             (None, true, _) => Err(SessionError::NotKeyedHere),
             (Some(_), _, None) => Err(SessionError::PeerNotKeyed),
             (Some(key), _, Some(message)) => noise::respond(key, first, message, &answer),
         };
-        let (ciphers, sealed) = open.or_tell(sealed).await?;
+        let (ciphers, sealed) = open.report_to_peer(sealed).await?;
         open.put(&sealed).await?;
         let proof = open.recv().await.map_err(|error| match error {
-            SessionError::Net(NetError::Closed | NetError::Torn) => SessionError::Unproven,
+            SessionError::Net(NetError::Closed | NetError::Truncated) => SessionError::Unproven,
             error => error,
         })?;
-        let (cipher, theirs) = proved(ciphers, &proof)?;
+        let (cipher, theirs) = verify_proof(ciphers, &proof)?;
         open.cipher = Some(cipher);
         Ok(Self { open: Some(open), theirs })
     }
 
     /// On the server side: which secret the client has.
-    pub(crate) const fn theirs(&self) -> Theirs {
+    pub(crate) const fn theirs(&self) -> SecretMatch {
         self.theirs
     }
 
@@ -209,7 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// # Errors
     /// Any error ends the session.
     pub(crate) async fn recv(&mut self) -> Result<List, SessionError> {
-        let received = self.open.as_mut().ok_or(SessionError::Over)?.recv().await;
+        let received = self.open.as_mut().ok_or(SessionError::Ended)?.recv().await;
         received.inspect_err(|_| self.open = None)
     }
 
@@ -219,18 +219,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Any error ends the session, except for a list above [`PLAINTEXT_LIMIT`](frame::PLAINTEXT_LIMIT), of which
     /// nothing is sent.
     pub(crate) async fn send(&mut self, list: &List) -> Result<(), SessionError> {
-        noise::fitting(list)?;
-        let sent = self.open.as_mut().ok_or(SessionError::Over)?.send(list).await;
+        noise::encode_checked(list)?;
+        let sent = self.open.as_mut().ok_or(SessionError::Ended)?.send(list).await;
         sent.inspect_err(|_| self.open = None)
     }
 }
 
 /// Verifies the client's first encrypted list. The cipher that opens it shows which secret the client has.
-fn proved(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, Theirs), SessionError> {
+fn verify_proof(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, SecretMatch), SessionError> {
     let mut refused = SessionError::Mismatch;
-    for (mut cipher, theirs) in ciphers.into_iter().zip([Theirs::Same, Theirs::Former]) {
+    for (mut cipher, theirs) in ciphers.into_iter().zip([SecretMatch::Same, SecretMatch::Former]) {
         match cipher.unseal(proof) {
-            Ok(said) if said.fields().get(ANOTHER).is_some() => return Ok((cipher, Theirs::Unknown)),
+            Ok(list) if list.fields().get(ANOTHER).is_some() => return Ok((cipher, SecretMatch::Unknown)),
             Ok(_) => return Ok((cipher, theirs)),
             Err(error) => refused = error,
         }
@@ -243,13 +243,13 @@ fn proved(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, Theirs), Sessio
 /// # Errors
 /// Fails if the connection breaks first.
 pub(crate) async fn refuse(stream: impl AsyncRead + AsyncWrite + Unpin, refusal: List) -> Result<(), SessionError> {
-    let mut open = Open::new(stream);
+    let mut open = OpenSession::new(stream);
     open.put(&refusal).await?;
     Ok(open.stream.shutdown().await.map_err(NetError::from)?)
 }
 
 /// A session that has not ended.
-struct Open<S> {
+struct OpenSession<S> {
     stream: S,
     reader: MessageReader,
     /// The cipher; `None` if the session is not encrypted.
@@ -258,14 +258,14 @@ struct Open<S> {
     unsent: Vec<u8>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> OpenSession<S> {
     fn new(stream: S) -> Box<Self> {
-        let reader = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).alone();
+        let reader = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).exclusive();
         Box::new(Self { stream, reader, cipher: None, unsent: Vec::new() })
     }
 
-    async fn ask_in_plain(&mut self, hello: &List) -> Result<List, SessionError> {
-        noise::fitting(hello)?;
+    async fn handshake_plain(&mut self, hello: &List) -> Result<List, SessionError> {
+        noise::encode_checked(hello)?;
         self.put(hello).await?;
         let answer = self.recv().await?;
         match answer.fields().get(NOISE) {
@@ -274,7 +274,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
         }
     }
 
-    async fn ask_sealed(&mut self, hello: &List, key: &Key, is_tagged: bool) -> Result<List, SessionError> {
+    async fn handshake_encrypted(&mut self, hello: &List, key: &Key, is_tagged: bool) -> Result<List, SessionError> {
         let (handshake, hello) = Handshake::begin(key, hello)?;
         self.put(&if is_tagged { tag::add(hello, key) } else { hello }).await?;
         let answer = self.recv().await?;
@@ -282,7 +282,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
             let is_refusal = answer.str(REFUSAL).is_some();
             return Err(if is_refusal { SessionError::Refused(answer) } else { SessionError::PeerNotKeyed });
         }
-        let (cipher, answer, is_former) = self.or_tell(handshake.finish(&answer)).await?;
+        let (cipher, answer, is_former) = self.report_to_peer(handshake.finish(&answer)).await?;
         self.cipher = Some(cipher);
         let proof = List::new();
         self.send(&if is_former { proof.with_u8(ANOTHER, 1) } else { proof }).await?;
@@ -290,7 +290,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Open<S> {
     }
 
     /// Reports a handshake error to the peer, so that its administrator sees it too.
-    async fn or_tell<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
+    async fn report_to_peer<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
         if let Some(why) = result.as_ref().err().and_then(SessionError::for_the_peer) {
             // Return the original error, whether or not the peer receives it.
             let _ = self.put(&List::new().with_str(REFUSAL, &SECRETS_DIFFER.add_to(why))).await;

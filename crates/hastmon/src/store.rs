@@ -12,8 +12,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use hastmon_core::lease::record::{MAX_TEXT_LEN, Record, RecordError};
-use hastmon_core::names::{self, Names};
+use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
+use hastmon_core::names::{self, DnsCache};
 use hastmon_core::pause::{self, PauseRecord};
 use rustix::fs::{OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
@@ -36,9 +36,9 @@ const PAUSE_PREFIX: &str = "pause.";
 /// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";
 /// The temporary file used to test for free space.
-const TRIAL: &str = "room~";
+const PROBE_FILE: &str = "room~";
 /// With fewer free blocks than this, a test write is made. A record takes one block, and its name may take another.
-const LEAST_BLOCKS: u64 = 4;
+const MIN_FREE_BLOCKS: u64 = 4;
 /// The suffix of a file that is being written. No encoded resource name ends with it.
 const UNFINISHED: &str = "~";
 
@@ -107,7 +107,7 @@ impl StoreError {
 
 /// The pid of the daemon that uses a state directory.
 pub(crate) fn used_by(directory: &Path) -> Option<u32> {
-    Pidfile::found(&directory.join(LOCK)).filter(|found| found.is_held).map(|found| found.pid)
+    Pidfile::owner(&directory.join(LOCK)).filter(|found| found.is_held).map(|found| found.pid)
 }
 
 /// Looks at the lock of a state directory as [`Store::open`] would, without taking it.
@@ -178,10 +178,10 @@ impl Store {
     /// # Errors
     /// A vote may exist. A [`Damaged`](StoreError::Damaged) record stays damaged, so assume the longest possible vote.
     /// After other errors, the read can be retried.
-    pub(crate) fn read(&self, resource: &str) -> Result<Option<Record>, StoreError> {
+    pub(crate) fn read(&self, resource: &str) -> Result<Option<VoteRecord>, StoreError> {
         let path = self.path(resource);
         let Some(text) = read_file(&path, MAX_TEXT_LEN)? else { return Ok(None) };
-        let record = str::from_utf8(&text).map_err(|_| RecordError::Damaged).and_then(Record::from_text);
+        let record = str::from_utf8(&text).map_err(|_| RecordError::Damaged).and_then(VoteRecord::from_text);
         record.map(Some).map_err(|source| StoreError::Damaged { path, source })
     }
 
@@ -189,7 +189,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if any step fails. The vote must then not be given.
-    pub(crate) fn write(&self, resource: &str, record: &Record) -> Result<(), StoreError> {
+    pub(crate) fn write(&self, resource: &str, record: &VoteRecord) -> Result<(), StoreError> {
         self.replace(&self.path(resource), &record.to_text(), MAX_TEXT_LEN)
     }
 
@@ -198,18 +198,19 @@ impl Store {
     ///
     /// # Errors
     /// Fails if a record could not be written.
-    pub(crate) fn room(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_writable(&self) -> Result<(), StoreError> {
         // Use the path, as writes do, because something else may have been mounted there.
-        let told = rustix::fs::statvfs(&self.directory);
-        let told = told.map_err(|error| failed("examine", &self.directory, error.into()))?;
+        let stats = rustix::fs::statvfs(&self.directory);
+        let stats = stats.map_err(|error| failed("examine", &self.directory, error.into()))?;
         // Some file systems report no totals.
-        let is_full = (told.f_blocks > 0 && told.f_bavail < LEAST_BLOCKS) || (told.f_files > 0 && told.f_ffree == 0);
-        if !is_full && !told.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        let is_full =
+            (stats.f_blocks > 0 && stats.f_bavail < MIN_FREE_BLOCKS) || (stats.f_files > 0 && stats.f_ffree == 0);
+        if !is_full && !stats.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(());
         }
-        let path = self.directory.join(TRIAL);
+        let path = self.directory.join(PROBE_FILE);
         remove(&path)?;
-        let written = write_synced(&path, TRIAL);
+        let written = write_synced(&path, PROBE_FILE);
         remove(&path)?;
         written
     }
@@ -274,16 +275,16 @@ impl Store {
     }
 
     /// The cached host names; empty if they cannot be read, because they can be looked up again.
-    pub(crate) fn read_names(&self) -> Names {
+    pub(crate) fn read_names(&self) -> DnsCache {
         let path = self.directory.join(NAMES);
         let text = match read_file(&path, names::MAX_TEXT_LEN) {
             Ok(text) => text.unwrap_or_default(),
             Err(error) => {
                 log::info!("{error}");
-                return Names::default();
+                return DnsCache::default();
             }
         };
-        let found = str::from_utf8(&text).ok().and_then(Names::from_text);
+        let found = str::from_utf8(&text).ok().and_then(DnsCache::from_text);
         if found.is_none() && !text.is_empty() {
             log::info!("{} is damaged: the names in it are looked up", path.display());
         }

@@ -13,7 +13,7 @@ use crate::os::file::open_own;
 
 /// The maximum file size for a text of this length: UTF-16 needs two bytes per letter. A few bytes are added, so that a
 /// longer text is noticed.
-pub(crate) const fn most_bytes(text_len: usize) -> u64 {
+pub(crate) const fn max_file_size(text_len: usize) -> u64 {
     2 * text_len as u64 + 4
 }
 
@@ -26,17 +26,17 @@ pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     read_up_to(File::open(path)?, MAX_FILE_LEN)
 }
 
-/// Reads an included file that may have `room` bytes of text. Never blocks, even if the path has just become a pipe.
+/// Reads an included file that may have `max_len` bytes of text. Never blocks, even if the path has just become a pipe.
 ///
 /// # Errors
 /// If the file cannot be read.
-pub(crate) fn read_included(path: &Path, room: usize) -> io::Result<Zeroizing<String>> {
-    let how = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
-    read_up_to(open(path, how, Mode::empty())?.into(), room)
+pub(crate) fn read_included(path: &Path, max_len: usize) -> io::Result<Zeroizing<String>> {
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    read_up_to(open(path, flags, Mode::empty())?.into(), max_len)
 }
 
 fn read_up_to(file: File, text_len: usize) -> io::Result<Zeroizing<String>> {
-    let limit = most_bytes(text_len);
+    let limit = max_file_size(text_len);
     let expected = file.metadata()?.len().saturating_add(1).min(limit);
     // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(usize::try_from(expected).unwrap_or_default()));
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_without_end_is_not_read_without_end() {
+    fn endless_file_is_read_only_up_to_the_limit() {
         assert!(read(Path::new("/dev/zero")).unwrap().len() > MAX_FILE_LEN);
     }
 }

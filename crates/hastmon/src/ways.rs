@@ -15,33 +15,33 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::config::{MAX_WAYS, Theirs};
-use hastmon_core::link::{Link, MAX_UNHEARD};
-use hastmon_core::ways::Report;
+use hastmon_core::config::{MAX_NODE_ADDRESSES, SecretMatch};
+use hastmon_core::link::{MAX_UNACKED, MultipathLink};
+use hastmon_core::ways::PathReport;
 use hastmon_core::wire::nv::List;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
-use self::call::Calls;
-pub(crate) use self::call::{Call, CallError};
-pub(crate) use self::joined::Joined;
-pub(crate) use self::kept::{Closing, Kept};
+use self::call::MultipathDialer;
+pub(crate) use self::call::{DialError, DialRequest};
+pub(crate) use self::joined::MultipathAcceptor;
+pub(crate) use self::kept::{ClosingLinks, LinkTask};
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
-use crate::outbox::{Outbox, Unsent, outbox};
+use crate::outbox::{Outbox, OutboxReceiver, outbox};
 use crate::session::{Session, SessionError};
 
 /// The capacity of the path event queue. A path that finds it full waits.
-const MAX_NEWS: usize = 16;
+const EVENT_QUEUE_SIZE: usize = 16;
 /// The maximum number of messages queued for a path: all that it must resend, and as many new ones. A path that is
 /// further behind is dropped.
-const MAX_UNSENT: usize = 2 * MAX_UNHEARD;
+const MAX_UNSENT: usize = 2 * MAX_UNACKED;
 /// The delay before a lost path is reconnected. An exiting node has closed all paths by then, and is not mistaken for
 /// one that has lost a network.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The limit of the doubling reconnect delay. A network that is down for weeks costs little, and is used soon after it
 /// returns.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a closing connection waits for the peer to read the last messages. A dead peer delays an exit by no more
 /// than this.
@@ -49,28 +49,28 @@ const LINGER: Duration = Duration::from_millis(200);
 
 /// An event received on a link.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum LinkEvent {
     Message(List),
     /// A path of the link was lost or is back.
-    Way(Report),
+    NetPath(PathReport),
 }
 
 /// An established link.
 #[derive(Debug)]
-pub(crate) enum Line {
-    One(Session),
-    Several(Box<Bundle>),
+pub(crate) enum PeerLink {
+    Single(Session),
+    Multipath(Box<PathSet>),
 }
 
-impl Line {
+impl PeerLink {
     /// Receives the next event. Cancel safe.
     ///
     /// # Errors
     /// Fails if the link is lost.
-    pub(crate) async fn recv(&mut self) -> Result<Heard, SessionError> {
+    pub(crate) async fn recv(&mut self) -> Result<LinkEvent, SessionError> {
         match self {
-            Self::One(session) => session.recv().await.map(Heard::Message),
-            Self::Several(bundle) => bundle.recv().await,
+            Self::Single(session) => session.recv().await.map(LinkEvent::Message),
+            Self::Multipath(bundle) => bundle.recv().await,
         }
     }
 
@@ -80,17 +80,17 @@ impl Line {
     /// Fails if the link is lost.
     pub(crate) async fn send(&mut self, message: &List) -> Result<(), SessionError> {
         match self {
-            Self::One(session) => session.send(message).await,
-            Self::Several(bundle) => bundle.send(message),
+            Self::Single(session) => session.send(message).await,
+            Self::Multipath(bundle) => bundle.send(message),
         }
     }
 
-    /// Sends the queued messages and passes received events to `hear`. Returns the error when the link breaks, or
+    /// Sends the queued messages and passes received events to `on_receive`. Returns the error when the link breaks, or
     /// `None` once the queue has ended and everything has been sent.
-    pub(crate) async fn converse(
+    pub(crate) async fn run(
         mut self,
-        mut unsent: Unsent<List>,
-        mut hear: impl AsyncFnMut(Heard) -> Result<(), SessionError>,
+        mut unsent: OutboxReceiver<List>,
+        mut on_receive: impl AsyncFnMut(LinkEvent) -> Result<(), SessionError>,
     ) -> Option<SessionError> {
         loop {
             let step = tokio::select! {
@@ -101,8 +101,8 @@ impl Line {
                         return None;
                     }
                 },
-                heard = self.recv() => match heard {
-                    Ok(heard) => hear(heard).await,
+                received = self.recv() => match received {
+                    Ok(received) => on_receive(received).await,
                     Err(error) => Err(error),
                 },
             };
@@ -113,10 +113,10 @@ impl Line {
     }
 
     /// On the server side: which secret the client has.
-    pub(crate) const fn theirs(&self) -> Theirs {
+    pub(crate) const fn theirs(&self) -> SecretMatch {
         match self {
-            Self::One(session) => session.theirs(),
-            Self::Several(bundle) => bundle.theirs,
+            Self::Single(session) => session.theirs(),
+            Self::Multipath(bundle) => bundle.theirs,
         }
     }
 
@@ -125,232 +125,241 @@ impl Line {
         match self {
             // Wait for the peer: its reply to a closed socket would reset the connection, and lose what it has not read
             // yet.
-            Self::One(session) => _ = tokio::time::timeout(LINGER, session.close()).await,
-            Self::Several(bundle) => bundle.close().await,
+            Self::Single(session) => _ = tokio::time::timeout(LINGER, session.close()).await,
+            Self::Multipath(bundle) => bundle.close().await,
         }
     }
 }
 
 /// An event of a path, which is identified by its index.
-pub(crate) enum News {
+pub(crate) enum PathEvent {
     /// The path is up. The boxed value is dropped together with it.
     Joined(usize, Session, Box<dyn Any>),
     /// The path could not be established.
-    NotReached(usize, CallError),
+    NotReached(usize, DialError),
     /// A message has arrived on a connection.
-    Heard(usize, u64, List),
+    Received(usize, u64, List),
     /// A connection is gone.
     Lost(usize, u64, SessionError),
 }
 
 /// The sender through which the paths' tasks report their events.
-pub(crate) type Door = mpsc::Sender<News>;
+pub(crate) type PathEventSender = mpsc::Sender<PathEvent>;
 
 /// The paths of one multipath link.
-pub(crate) struct Bundle {
-    link: Link,
-    ways: Vec<Way>,
-    news: Door,
-    inbox: mpsc::Receiver<News>,
+pub(crate) struct PathSet {
+    link: MultipathLink,
+    paths: Vec<NetPath>,
+    events: PathEventSender,
+    inbox: mpsc::Receiver<PathEvent>,
     /// The tasks of the paths that are up.
-    carriers: JoinSet<()>,
+    path_tasks: JoinSet<()>,
     /// Reconnects lost paths; `None` on the server side, which never does.
-    call: Option<Rc<Calls>>,
-    callers: JoinSet<()>,
+    dialer: Option<Rc<MultipathDialer>>,
+    dial_tasks: JoinSet<()>,
     /// The last connection number that was assigned.
-    last: u64,
+    last_number: u64,
     /// The path reports not yet delivered, at most one per path.
-    reports: VecDeque<Report>,
+    reports: VecDeque<PathReport>,
     /// Which secret the client has.
-    theirs: Theirs,
+    theirs: SecretMatch,
 }
 
 #[derive(Debug)]
-struct Way {
-    open: Option<Open>,
+struct NetPath {
+    open: Option<PathConnection>,
     /// The delay before the next reconnect.
-    pause: Duration,
+    reconnect_delay: Duration,
 }
 
 /// A connection.
 #[derive(Debug)]
-struct Open {
+struct PathConnection {
     number: u64,
     outbox: Outbox<List>,
     task: AbortHandle,
 }
 
-impl fmt::Debug for Bundle {
+impl fmt::Debug for PathSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bundle").field("ways", &self.ways).finish_non_exhaustive()
+        f.debug_struct("Bundle").field("ways", &self.paths).finish_non_exhaustive()
     }
 }
 
-impl Bundle {
-    fn new(call: Option<Rc<Calls>>, callers: JoinSet<()>, news: Door, inbox: mpsc::Receiver<News>) -> Self {
-        let ways = (0..MAX_WAYS).map(|_| Way { open: None, pause: FIRST_PAUSE }).collect();
-        let (link, carriers) = (Link::new(MAX_WAYS), JoinSet::new());
+impl PathSet {
+    fn new(
+        dialer: Option<Rc<MultipathDialer>>,
+        dial_tasks: JoinSet<()>,
+        events: PathEventSender,
+        inbox: mpsc::Receiver<PathEvent>,
+    ) -> Self {
+        let paths =
+            (0..MAX_NODE_ADDRESSES).map(|_| NetPath { open: None, reconnect_delay: MIN_RECONNECT_DELAY }).collect();
+        let (link, path_tasks) = (MultipathLink::new(MAX_NODE_ADDRESSES), JoinSet::new());
         Self {
             link,
-            ways,
-            news,
+            paths,
+            events,
             inbox,
-            carriers,
-            call,
-            callers,
-            last: 0,
+            path_tasks,
+            dialer,
+            dial_tasks,
+            last_number: 0,
             reports: VecDeque::new(),
-            theirs: Theirs::Same,
+            theirs: SecretMatch::Same,
         }
     }
 
     /// Creates the server side, before any path is up. All paths arrive through the returned sender.
-    pub(crate) fn answering() -> (Self, Door) {
-        let (news, inbox) = mpsc::channel(MAX_NEWS);
-        (Self::new(None, JoinSet::new(), news.clone(), inbox), news)
+    pub(crate) fn answering() -> (Self, PathEventSender) {
+        let (events, inbox) = mpsc::channel(EVENT_QUEUE_SIZE);
+        (Self::new(None, JoinSet::new(), events.clone(), inbox), events)
     }
 
     /// Waits for the first path.
     ///
     /// # Errors
     /// Fails if that path cannot be established.
-    pub(crate) async fn first(mut self) -> Result<Line, CallError> {
+    pub(crate) async fn first(mut self) -> Result<PeerLink, DialError> {
         loop {
             match self.inbox.recv().await {
-                Some(News::Joined(way, session, held)) => {
+                Some(PathEvent::Joined(path, session, held)) => {
                     self.theirs = session.theirs();
-                    self.join(way, session, held);
-                    return Ok(Line::Several(Box::new(self)));
+                    self.join(path, session, held);
+                    return Ok(PeerLink::Multipath(Box::new(self)));
                 }
-                Some(News::NotReached(_, error)) => return Err(error),
-                Some(News::Heard(..) | News::Lost(..)) => {}
-                None => return Err(SessionError::Over.into()),
+                Some(PathEvent::NotReached(_, error)) => return Err(error),
+                Some(PathEvent::Received(..) | PathEvent::Lost(..)) => {}
+                None => return Err(SessionError::Ended.into()),
             }
         }
     }
 
-    async fn recv(&mut self) -> Result<Heard, SessionError> {
+    async fn recv(&mut self) -> Result<LinkEvent, SessionError> {
         loop {
             if let Some(report) = self.reports.pop_front() {
-                return Ok(Heard::Way(report));
+                return Ok(LinkEvent::NetPath(report));
             }
             if !self.link.is_up() {
-                return Err(SessionError::Over);
+                return Err(SessionError::Ended);
             }
             let deadline = self.link.next_deadline();
-            let news = tokio::select! {
-                Some(news) = self.inbox.recv() => news,
+            let event = tokio::select! {
+                Some(event) = self.inbox.recv() => event,
                 () = sleep_until(deadline) => {
                     self.give_up_late();
                     continue;
                 }
             };
-            if let Some(message) = self.take(news)? {
-                return Ok(Heard::Message(message));
+            if let Some(message) = self.on_event(event)? {
+                return Ok(LinkEvent::Message(message));
             }
         }
     }
 
     /// Handles a path event. Returns its message if it is the first copy.
-    fn take(&mut self, news: News) -> Result<Option<List>, SessionError> {
-        match news {
-            News::Joined(way, session, held) => self.join(way, session, held),
-            News::NotReached(way, error) => self.on_not_reached(way, &error),
-            News::Heard(way, number, message) if self.is(way, number) => {
-                let heard = self.link.hear(clock::now(), way, message);
-                if let Some(receipt) = self.link.receipt() {
-                    self.say(&receipt)?;
+    fn on_event(&mut self, event: PathEvent) -> Result<Option<List>, SessionError> {
+        match event {
+            PathEvent::Joined(path, session, held) => self.join(path, session, held),
+            PathEvent::NotReached(path, error) => self.on_not_reached(path, &error),
+            PathEvent::Received(path, number, message) if self.is_current(path, number) => {
+                let received = self.link.receive(clock::now(), path, message);
+                if let Some(receipt) = self.link.take_ack() {
+                    self.send_on_all(&receipt)?;
                 }
-                match heard {
+                match received {
                     Ok(message) => return Ok(message),
-                    Err(fault) => self.lose(way, SessionError::Fault(fault))?,
+                    Err(fault) => self.lose(path, SessionError::Fault(fault))?,
                 }
             }
-            News::Lost(way, number, error) if self.is(way, number) => self.lose(way, error)?,
-            News::Heard(..) | News::Lost(..) => {}
+            PathEvent::Lost(path, number, error) if self.is_current(path, number) => self.lose(path, error)?,
+            PathEvent::Received(..) | PathEvent::Lost(..) => {}
         }
         Ok(None)
     }
 
     /// Whether `number` is the path's current connection.
-    fn is(&self, way: usize, number: u64) -> bool {
-        let open = self.ways.get(way).and_then(|way| way.open.as_ref());
+    fn is_current(&self, path: usize, number: u64) -> bool {
+        let open = self.paths.get(path).and_then(|path| path.open.as_ref());
         open.is_some_and(|open| open.number == number)
     }
 
     fn join(&mut self, at: usize, session: Session, held: Box<dyn Any>) {
-        let Some(way) = self.ways.get_mut(at) else { return };
+        let Some(path) = self.paths.get_mut(at) else { return };
         // An old connection that is still open here was lost by the peer.
-        way.open.take().into_iter().for_each(|open| open.task.abort());
-        self.last += 1;
-        let number = self.last;
+        path.open.take().into_iter().for_each(|open| open.task.abort());
+        self.last_number += 1;
+        let number = self.last_number;
         let (outbox, unsent) = outbox(MAX_UNSENT);
         // The new queue has space for all of these messages.
-        self.link.join(at).into_iter().for_each(|message| _ = outbox.put(message));
-        while self.carriers.try_join_next().is_some() {}
-        let task = self.carriers.spawn_local(carry(session, (at, number), unsent, self.news.clone(), held));
-        *way = Way { open: Some(Open { number, outbox, task }), pause: FIRST_PAUSE };
+        self.link.add_path(at).into_iter().for_each(|message| _ = outbox.put(message));
+        while self.path_tasks.try_join_next().is_some() {}
+        let task = self.path_tasks.spawn_local(run_path(session, (at, number), unsent, self.events.clone(), held));
+        *path = NetPath { open: Some(PathConnection { number, outbox, task }), reconnect_delay: MIN_RECONNECT_DELAY };
         self.report(at, None);
     }
 
     /// Closes a path's connection at once. Its messages also travel over the other paths.
     fn lose(&mut self, at: usize, error: SessionError) -> Result<(), SessionError> {
-        self.link.lose(at);
-        let open = self.ways.get_mut(at).and_then(|way| way.open.take());
+        self.link.remove_path(at);
+        let open = self.paths.get_mut(at).and_then(|path| path.open.take());
         open.into_iter().for_each(|open| open.task.abort());
         if !self.link.is_up() {
             return Err(error);
         }
-        self.call_again(at);
+        self.reconnect(at);
         Ok(())
     }
 
     /// Drops the paths that have timed out. Another path has delivered what they have not, so the node is alive.
     fn give_up_late(&mut self) {
-        while let Some(at) = self.link.late(clock::now()) {
-            self.report(at, Some(SessionError::Late.to_string()));
-            if self.lose(at, SessionError::Late).is_err() {
+        while let Some(at) = self.link.lagging_path(clock::now()) {
+            self.report(at, Some(SessionError::PathTimeout.to_string()));
+            if self.lose(at, SessionError::PathTimeout).is_err() {
                 return;
             }
         }
     }
 
-    fn on_not_reached(&mut self, at: usize, error: &CallError) {
+    fn on_not_reached(&mut self, at: usize, error: &DialError) {
         // A refusal is not a path failure: the peer no longer knows the link, which is about to end.
-        if !matches!(error, CallError::Session(SessionError::Refused(_))) {
-            self.report(at, Some(error.of_one_way()));
+        if !matches!(error, DialError::Session(SessionError::Refused(_))) {
+            self.report(at, Some(error.describe_for_path()));
         }
-        self.call_again(at);
+        self.reconnect(at);
     }
 
-    fn call_again(&mut self, at: usize) {
-        let (Some(call), Some(way)) = (&self.call, self.ways.get_mut(at)) else { return };
-        let pause = way.pause;
-        way.pause = (pause * 2).min(LONGEST_PAUSE);
-        while self.callers.try_join_next().is_some() {}
-        let (call, news) = (Rc::clone(call), self.news.clone());
-        self.callers.spawn_local(async move {
+    fn reconnect(&mut self, at: usize) {
+        let (Some(dialer), Some(path)) = (&self.dialer, self.paths.get_mut(at)) else { return };
+        let pause = path.reconnect_delay;
+        path.reconnect_delay = (pause * 2).min(MAX_RECONNECT_DELAY);
+        while self.dial_tasks.try_join_next().is_some() {}
+        let (dialer, events) = (Rc::clone(dialer), self.events.clone());
+        self.dial_tasks.spawn_local(async move {
             tokio::time::sleep(pause).await;
-            Calls::reach(call, at, true, news).await;
+            MultipathDialer::reach(dialer, at, true, events).await;
         });
     }
 
     fn report(&mut self, at: usize, lost: Option<String>) {
-        let Some((call, address)) = self.call.as_ref().and_then(|call| Some((call, call.way(at)?))) else { return };
-        let report = Report { node: call.node(), address: address.to_string(), lost };
+        let Some((dialer, address)) = self.dialer.as_ref().and_then(|dialer| Some((dialer, dialer.path_address(at)?)))
+        else {
+            return;
+        };
+        let report = PathReport { node: dialer.node(), address: address.to_string(), lost };
         self.reports.retain(|old| old.address != report.address);
         self.reports.push_back(report);
     }
 
     fn send(&mut self, message: &List) -> Result<(), SessionError> {
-        let message = self.link.say(message.clone()).map_err(|_| SessionError::Behind)?;
-        self.say(&message)
+        let message = self.link.send(message.clone()).map_err(|_| SessionError::Behind)?;
+        self.send_on_all(&message)
     }
 
     /// Sends a message over every path that is up, and drops any path whose queue is full.
-    fn say(&mut self, message: &List) -> Result<(), SessionError> {
-        for at in 0..self.ways.len() {
-            let outbox = self.ways.get(at).and_then(|way| way.open.as_ref()).map(|open| &open.outbox);
+    fn send_on_all(&mut self, message: &List) -> Result<(), SessionError> {
+        for at in 0..self.paths.len() {
+            let outbox = self.paths.get(at).and_then(|path| path.open.as_ref()).map(|open| &open.outbox);
             if outbox.is_some_and(|outbox| outbox.put(message.clone()).is_err()) {
                 self.lose(at, SessionError::Behind)?;
             }
@@ -359,22 +368,28 @@ impl Bundle {
     }
 
     async fn close(mut self) {
-        self.callers.abort_all();
+        self.dial_tasks.abort_all();
         self.inbox.close();
-        self.ways.clear();
-        while self.carriers.join_next().await.is_some() {}
+        self.paths.clear();
+        while self.path_tasks.join_next().await.is_some() {}
     }
 }
 
 /// Runs one connection until it breaks or its queue ends.
-async fn carry(session: Session, (way, number): (usize, u64), unsent: Unsent<List>, news: Door, _held: Box<dyn Any>) {
-    let hear = async |heard| {
-        if let Heard::Message(message) = heard {
-            let _ = news.send(News::Heard(way, number, message)).await;
+async fn run_path(
+    session: Session,
+    (path, number): (usize, u64),
+    unsent: OutboxReceiver<List>,
+    events: PathEventSender,
+    _held: Box<dyn Any>,
+) {
+    let on_receive = async |received| {
+        if let LinkEvent::Message(message) = received {
+            let _ = events.send(PathEvent::Received(path, number, message)).await;
         }
         Ok(())
     };
-    if let Some(error) = Line::One(session).converse(unsent, hear).await {
-        let _ = news.send(News::Lost(way, number, error)).await;
+    if let Some(error) = PeerLink::Single(session).run(unsent, on_receive).await {
+        let _ = events.send(PathEvent::Lost(path, number, error)).await;
     }
 }

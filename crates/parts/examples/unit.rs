@@ -6,7 +6,7 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use hastmon_parts::{Part, State, unit};
+use hastmon_parts::{Part, PartState, unit};
 
 fn main() -> ExitCode {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -23,16 +23,16 @@ fn main() -> ExitCode {
     let unit = unit::new(name.to_owned(), "web".to_owned(), Vec::new());
     let done = match action {
         "check" => unit.check(),
-        "doubt" => unit.doubt().map_or(Ok(()), Err),
-        "take_charge" => unit.take_charge(),
+        "doubt" => unit.warning().map_or(Ok(()), Err),
+        "take_charge" => unit.take_control(),
         "start" => unit.start(),
         "stop" => unit.stop(Duration::from_secs(seconds)),
         "kill" => unit.kill(Duration::from_millis(seconds)),
         "release" => unit.release(),
         "status" => match unit.status() {
-            State::Runs | State::Troubled(_) => Ok(()),
-            State::Stopped => return ExitCode::from(1),
-            State::Unclear(why) => Err(why),
+            PartState::Running | PartState::Degraded(_) => Ok(()),
+            PartState::Stopped => return ExitCode::from(1),
+            PartState::Unclear(why) => Err(why),
         },
         _ => Err("unit check|doubt|take_charge|start|stop|kill|status|release NAME [SECONDS]".to_owned()),
     };

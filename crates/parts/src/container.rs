@@ -16,7 +16,7 @@ const START_COMMANDS: [&str; 4] = ["run", "start", "up", "play"];
 const CGROUPS_INSIDE: [&str; 2] = ["split", "disabled"];
 
 /// The client, if the command line starts a container that outlives that client. The line may be a shell command.
-pub(crate) fn runs_by(line: &str) -> Option<&'static str> {
+pub(crate) fn detached_client(line: &str) -> Option<&'static str> {
     let (client, rest) = after_client(line)?;
     (rest.iter().any(|word| START_COMMANDS.contains(word)) && !stays_inside(line)).then_some(client)
 }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_that_runs_a_container_elsewhere_is_known() {
+    fn command_that_starts_a_detached_container_is_recognized() {
         for (line, expected) in [
             ("/usr/bin/docker run --rm --name web nginx", Some("docker")),
             ("/bin/sh -c 'exec podman --log-level=info start -a web'", Some("podman")),
@@ -58,7 +58,7 @@ mod tests {
             ("/usr/sbin/dockerd", None),
             ("", None),
         ] {
-            assert_eq!(runs_by(line), expected, "{line}");
+            assert_eq!(detached_client(line), expected, "{line}");
         }
     }
 }

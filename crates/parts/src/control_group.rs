@@ -9,10 +9,10 @@ use rustix::io::{Errno, pread};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::proc;
-use crate::watch::Sign;
+use crate::watch::Trigger;
 
 /// The mount point of the control groups.
-const GROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// The mount point of version 2 in a hybrid setup with version 1.
 const UNIFIED: &str = "/sys/fs/cgroup/unified";
@@ -21,20 +21,20 @@ const UNIFIED: &str = "/sys/fs/cgroup/unified";
 ///
 /// # Errors
 /// If the group cannot be read.
-pub(crate) fn any_of(group: &str) -> Result<Option<String>, String> {
+pub(crate) fn any_process(group: &str) -> Result<Option<String>, String> {
     // A unit that has never had a process has no group.
     if group.is_empty() {
         return Ok(None);
     }
-    let root = hierarchy(Path::new(GROUPS))
-        .ok_or_else(|| format!("{GROUPS} shows no control groups, so nobody can tell what runs in {group}"))?;
+    let root = hierarchy(Path::new(CGROUP_ROOT))
+        .ok_or_else(|| format!("{CGROUP_ROOT} shows no control groups, so nobody can tell what runs in {group}"))?;
     let all = all_in(&root.join(group.trim_start_matches('/')))
         .map_err(|error| format!("nobody can tell what runs in {group}: {error}"))?;
     Ok(all.first().map(proc::name))
 }
 
 /// A trigger that fires when the last process of a group has exited. Requires version 2.
-pub(crate) fn watch(group: &str) -> Option<Sign> {
+pub(crate) fn watch(group: &str) -> Option<Trigger> {
     let events = File::open(version_2()?.join(group.trim_start_matches('/')).join("cgroup.events")).ok()?;
     let has_processes = |events: &OwnedFd| {
         let mut text = [0; 128];
@@ -42,12 +42,12 @@ pub(crate) fn watch(group: &str) -> Option<Sign> {
         let length = pread(events, &mut text, 0).unwrap_or_default();
         text.get(..length).is_some_and(|text| String::from_utf8_lossy(text).contains("populated 1"))
     };
-    Some(Sign::urgent(events.into(), has_processes))
+    Some(Trigger::urgent(events.into(), has_processes))
 }
 
-/// Kills all processes of a group and its subgroups. Use [`any_of`] to see whether any remain.
+/// Kills all processes of a group and its subgroups. Use [`any_process`] to see whether any remain.
 pub(crate) fn kill_all_of(group: &str) {
-    if let Some(root) = hierarchy(Path::new(GROUPS)).filter(|_| !group.trim_matches('/').is_empty()) {
+    if let Some(root) = hierarchy(Path::new(CGROUP_ROOT)).filter(|_| !group.trim_matches('/').is_empty()) {
         kill_in(&root.join(group.trim_start_matches('/')));
     }
 }
@@ -62,29 +62,29 @@ pub(crate) fn kill_in(group: &Path) {
 }
 
 fn version_2() -> Option<&'static Path> {
-    [GROUPS, UNIFIED].map(Path::new).into_iter().find(|root| root.join("cgroup.controllers").exists())
+    [CGROUP_ROOT, UNIFIED].map(Path::new).into_iter().find(|root| root.join("cgroup.controllers").exists())
 }
 
 /// Creates a version 2 group below this process's group and returns its directory; `None` if that is not possible.
-pub(crate) fn below_own(name: &str) -> Option<PathBuf> {
-    let group = place_below_own(name)?;
+pub(crate) fn create_below_own(name: &str) -> Option<PathBuf> {
+    let group = path_below_own(name)?;
     // Reuse a group left by an earlier run, so that its processes are found too.
     fs::create_dir(&group).or_else(|error| if group.is_dir() { Ok(()) } else { Err(error) }).ok()?;
     Some(group)
 }
 
 /// The directory of a group below this process's group, whether or not it exists.
-pub(crate) fn place_below_own(name: &str) -> Option<PathBuf> {
-    Some(of("self")?.join(name))
+pub(crate) fn path_below_own(name: &str) -> Option<PathBuf> {
+    Some(group_of("self")?.join(name))
 }
 
 /// The group with this name that contains the process, directly or through a subgroup.
-pub(crate) fn around(process: Pid, name: &str) -> Option<PathBuf> {
-    of(&process.to_string())?.ancestors().find(|group| group.ends_with(name)).map(Path::to_owned)
+pub(crate) fn find_ancestor(process: Pid, name: &str) -> Option<PathBuf> {
+    group_of(&process.to_string())?.ancestors().find(|group| group.ends_with(name)).map(Path::to_owned)
 }
 
 /// The group of a process in version 2.
-fn of(process: &str) -> Option<PathBuf> {
+fn group_of(process: &str) -> Option<PathBuf> {
     let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
     let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     Some(version_2()?.join(own))
@@ -92,7 +92,7 @@ fn of(process: &str) -> Option<PathBuf> {
 
 /// Removes a group and its subgroups, as far as they are empty.
 pub(crate) fn remove(group: &Path) {
-    below(group).unwrap_or_default().iter().for_each(|group| remove(group));
+    subgroups(group).unwrap_or_default().iter().for_each(|group| remove(group));
     let _ = fs::remove_dir(group);
 }
 
@@ -109,19 +109,19 @@ pub(crate) fn all_in(group: &Path) -> io::Result<Vec<Pid>> {
     let processes = match fs::read_to_string(group.join("cgroup.procs")) {
         Ok(processes) => processes,
         // The group has been removed, which is only possible when it is empty.
-        Err(error) if error.kind() == ErrorKind::NotFound || is(&error, Errno::NODEV) => return Ok(Vec::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound || is_errno(&error, Errno::NODEV) => return Ok(Vec::new()),
         // A threaded group: its processes are listed in the parent group.
-        Err(error) if is(&error, Errno::OPNOTSUPP) => String::new(),
+        Err(error) if is_errno(&error, Errno::OPNOTSUPP) => String::new(),
         Err(error) => return Err(error),
     };
     let mut all: Vec<Pid> = processes.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)).collect();
-    for group in below(group)? {
+    for group in subgroups(group)? {
         all.extend(all_in(&group)?);
     }
     Ok(all)
 }
 
-fn below(group: &Path) -> io::Result<Vec<PathBuf>> {
+fn subgroups(group: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(group) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -137,7 +137,7 @@ fn below(group: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(groups)
 }
 
-fn is(error: &io::Error, errno: Errno) -> bool {
+fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno.raw_os_error())
 }
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_in_a_group_below_is_found_and_a_group_that_is_gone_is_empty() {
+    fn subgroup_processes_are_found_and_missing_group_is_empty() {
         let dir = tempfile::tempdir().unwrap();
         group(dir.path(), "");
         group(&dir.path().join("a"), "");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hierarchy_of_systemd_is_found_in_both_versions() {
+    fn systemd_hierarchy_is_found_in_both_versions() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(hierarchy(dir.path()), None);
         group(&dir.path().join("systemd"), "");

@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use crate::{Part, State, VARIABLE};
+use crate::{PARTS_VARIABLE, Part, PartState};
 
 /// The mode bits for execute permission.
 const MAY_RUN: u32 = 0o111;
@@ -19,41 +19,41 @@ pub type Explain = fn(&str, &io::Error) -> String;
 #[derive(Clone, Debug)]
 pub struct Script {
     path: String,
-    words: Vec<String>,
+    args: Vec<String>,
     explain: Explain,
-    knows_kill: bool,
+    supports_kill: bool,
 }
 
 impl Script {
-    /// `words`: the arguments after the event, starting with the resource name.
+    /// `args`: the arguments after the event, starting with the resource name.
     #[must_use]
-    pub const fn new(path: String, words: Vec<String>, explain: Explain) -> Self {
-        Self { path, words, explain, knows_kill: true }
+    pub const fn new(path: String, args: Vec<String>, explain: Explain) -> Self {
+        Self { path, args, explain, supports_kill: true }
     }
 
     /// Sets whether the script supports `kill`. If not, `stop` is run instead, because a script reports success for an
     /// unknown event without stopping anything.
     #[must_use]
-    pub const fn knowing_kill(mut self, knows_kill: bool) -> Self {
-        self.knows_kill = knows_kill;
+    pub const fn with_kill_support(mut self, supports_kill: bool) -> Self {
+        self.supports_kill = supports_kill;
         self
     }
 
     /// Runs the script. It inherits this process's stdout and stderr.
-    fn call(&self, event: &str) -> io::Result<ExitStatus> {
+    fn run(&self, event: &str) -> io::Result<ExitStatus> {
         self.command(event).status()
     }
 
     fn command(&self, event: &str) -> Command {
         let mut command = Command::new(&self.path);
-        command.arg(event).args(&self.words).env("HASTMON_EVENT", event).env_remove(VARIABLE);
+        command.arg(event).args(&self.args).env("HASTMON_EVENT", event).env_remove(PARTS_VARIABLE);
         command
     }
 
-    fn must(&self, event: &str) -> Result<(), String> {
-        match self.call(event) {
+    fn run_checked(&self, event: &str) -> Result<(), String> {
+        match self.run(event) {
             Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(format!("{event}: {}", in_words(status))),
+            Ok(status) => Err(format!("{event}: {}", describe_exit(status))),
             Err(error) => Err(format!("{event}: {}", (self.explain)(&self.path, &error))),
         }
     }
@@ -69,35 +69,35 @@ impl Part for Script {
     }
 
     fn start(&self) -> Result<(), String> {
-        self.must("start")
+        self.run_checked("start")
     }
 
     fn stop(&self, _: Duration) -> Result<(), String> {
-        self.must("stop")
+        self.run_checked("stop")
     }
 
     fn kill(&self, _: Duration) -> Result<(), String> {
-        self.must(if self.knows_kill { "kill" } else { "stop" })
+        self.run_checked(if self.supports_kill { "kill" } else { "stop" })
     }
 
-    fn status(&self) -> State {
-        match self.call("status") {
+    fn status(&self) -> PartState {
+        match self.run("status") {
             Ok(status) => match status.code() {
-                Some(0) => State::Runs,
-                Some(1) => State::Stopped,
-                _ => State::Unclear(format!("status: {}", in_words(status))),
+                Some(0) => PartState::Running,
+                Some(1) => PartState::Stopped,
+                _ => PartState::Unclear(format!("status: {}", describe_exit(status))),
             },
-            Err(error) => State::Unclear(format!("status: {}", (self.explain)(&self.path, &error))),
+            Err(error) => PartState::Unclear(format!("status: {}", (self.explain)(&self.path, &error))),
         }
     }
 
-    fn tell(&self, event: &str) -> Result<(), String> {
-        self.must(event)
+    fn notify(&self, event: &str) -> Result<(), String> {
+        self.run_checked(event)
     }
 }
 
 /// Describes a script's exit status. A shell reports a killed program with exit code 128 plus the signal.
-fn in_words(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     let of_shell = status.code().filter(|code| (129..160).contains(code)).map(|code| code - 128);
     match (status.signal(), of_shell) {
         (Some(signal), _) => format!("the script was killed (signal {signal})"),
@@ -110,31 +110,31 @@ fn in_words(status: ExitStatus) -> String {
 mod tests {
     use super::*;
 
-    fn script(path: &str, words: &[&str]) -> Script {
-        Script::new(path.into(), words.iter().map(ToString::to_string).collect(), |_, error| error.to_string())
+    fn script(path: &str, args: &[&str]) -> Script {
+        Script::new(path.into(), args.iter().map(ToString::to_string).collect(), |_, error| error.to_string())
     }
 
     #[test]
-    fn the_exit_code_of_status_says_what_is_there() {
-        let of = |words: &str| script("/bin/sh", &[words]);
+    fn status_exit_code_maps_to_a_state() {
+        let of = |args: &str| script("/bin/sh", &[args]);
         // `sh status …` finds no such file.
-        assert!(matches!(of("x").status(), State::Unclear(_)));
+        assert!(matches!(of("x").status(), PartState::Unclear(_)));
         let missing = script("/nonexistent/script", &[]);
-        assert!(matches!(missing.status(), State::Unclear(why) if why.contains("No such file")));
+        assert!(matches!(missing.status(), PartState::Unclear(why) if why.contains("No such file")));
         let code = |code| script(&format!("/bin/{code}"), &[]).status();
-        assert_eq!([code("true"), code("false")], [State::Runs, State::Stopped]);
+        assert_eq!([code("true"), code("false")], [PartState::Running, PartState::Stopped]);
     }
 
     #[test]
-    fn a_script_that_was_killed_and_one_of_its_programs_are_told_apart_from_an_exit_code() {
-        let told = |raw| in_words(ExitStatus::from_raw(raw));
-        assert_eq!(told(9), "the script was killed (signal 9)");
-        assert_eq!(told(137 << 8), "a program in the script was killed (signal 9)");
-        assert_eq!(told(2 << 8), "exit status: 2");
+    fn killed_script_killed_child_and_exit_code_are_distinguished() {
+        let found = |raw| describe_exit(ExitStatus::from_raw(raw));
+        assert_eq!(found(9), "the script was killed (signal 9)");
+        assert_eq!(found(137 << 8), "a program in the script was killed (signal 9)");
+        assert_eq!(found(2 << 8), "exit status: 2");
     }
 
     #[test]
-    fn one_that_is_not_there_or_no_program_cannot_work() {
+    fn missing_or_non_executable_script_fails_the_check() {
         let check = |path: &str| script(path, &[]).check();
         assert_eq!(check("/bin/sh"), Ok(()));
         assert!(check("/nonexistent/script").unwrap_err().contains("No such file"));
@@ -142,15 +142,15 @@ mod tests {
     }
 
     #[test]
-    fn it_is_told_the_event_and_no_other_part() {
+    fn script_gets_the_event_but_not_the_parts_variable() {
         let command = script("/x", &["web"]).command("start");
-        let told = |name: &str| command.get_envs().find(|(known, _)| *known == name).unwrap().1;
-        assert_eq!((told("HASTMON_EVENT"), told(VARIABLE)), (Some("start".as_ref()), None));
+        let found = |name: &str| command.get_envs().find(|(known, _)| *known == name).unwrap().1;
+        assert_eq!((found("HASTMON_EVENT"), found(PARTS_VARIABLE)), (Some("start".as_ref()), None));
     }
 
     #[test]
-    fn a_call_that_fails_names_its_event() {
-        let told = script("/bin/false", &[]).stop(Duration::ZERO).unwrap_err();
-        assert!(told.starts_with("stop: ") && told.contains('1'), "{told}");
+    fn failed_run_names_its_event() {
+        let found = script("/bin/false", &[]).stop(Duration::ZERO).unwrap_err();
+        assert!(found.starts_with("stop: ") && found.contains('1'), "{found}");
     }
 }

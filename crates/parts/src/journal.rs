@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::names::{directory_of, file_name, run_directory};
+use crate::names::{file_name, resource_directory, run_directory};
 
 /// Entries are padded to this length and overwritten in place. A reader never sees an empty file, and an update needs no free space.
 const ENTRY_BYTES: usize = 16;
@@ -50,7 +50,7 @@ impl Journal {
     /// The journal of a part of `resource` on `node`. `key` distinguishes the part from the others.
     #[must_use]
     pub fn new(resource: &str, node: &str, key: &str) -> Self {
-        Self::at(directory_of(run_directory(), resource).join(file_name(&format!("condition@{node}-{key}"))))
+        Self::at(resource_directory(run_directory(), resource).join(file_name(&format!("condition@{node}-{key}"))))
     }
 
     /// A journal in the file at `path`.

@@ -29,26 +29,26 @@ pub mod watch;
 
 /// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
 /// every program started for a part.
-pub const VARIABLE: &str = "HASTMON_PARTS";
+pub const PARTS_VARIABLE: &str = "HASTMON_PARTS";
 
 /// The state of a part on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum PartState {
     /// The part is running.
-    Runs,
+    Running,
     /// The part is running, but has a problem that a restart would not fix. Holds the log message.
-    Troubled(String),
+    Degraded(String),
     /// Nothing of the part is present on this node.
     Stopped,
     /// The part is present but not working, or its state cannot be determined. Holds the log message.
     Unclear(String),
 }
 
-impl State {
+impl PartState {
     /// Whether the part is running, possibly with a warning.
     #[must_use]
     pub const fn is_up(&self) -> bool {
-        matches!(self, Self::Runs | Self::Troubled(_))
+        matches!(self, Self::Running | Self::Degraded(_))
     }
 }
 
@@ -70,7 +70,7 @@ pub trait Part {
     }
 
     /// A warning about a risk that does not prevent the part from working, with advice. Changes nothing.
-    fn doubt(&self) -> Option<String> {
+    fn warning(&self) -> Option<String> {
         None
     }
 
@@ -78,7 +78,7 @@ pub trait Part {
     ///
     /// # Errors
     /// If something else may still start it.
-    fn take_charge(&self) -> Result<(), String> {
+    fn take_control(&self) -> Result<(), String> {
         Ok(())
     }
 
@@ -94,7 +94,7 @@ pub trait Part {
     ///
     /// # Errors
     /// If something of the test run remains.
-    fn forget_trial(&self) -> Result<(), String> {
+    fn clean_up_test_run(&self) -> Result<(), String> {
         self.release()
     }
 
@@ -120,10 +120,10 @@ pub trait Part {
     }
 
     /// Returns the current state quickly, without starting or stopping anything.
-    fn status(&self) -> State;
+    fn status(&self) -> PartState;
 
     /// Why the part stopped without being asked to, if that is known.
-    fn last_words(&self) -> Option<String> {
+    fn exit_reason(&self) -> Option<String> {
         None
     }
 
@@ -142,8 +142,8 @@ pub trait Part {
         false
     }
 
-    /// The status just before a start. Any error, and no answer `within` the limit, is [`State::Unclear`].
-    fn probe(&self, _within: Duration) -> State {
+    /// The status just before a start. Any error, and no answer `within` the limit, is [`PartState::Unclear`].
+    fn probe(&self, _within: Duration) -> PartState {
         self.status()
     }
 
@@ -161,17 +161,17 @@ pub trait Part {
     ///
     /// # Errors
     /// If the script fails.
-    fn tell(&self, _event: &str) -> Result<(), String> {
+    fn notify(&self, _event: &str) -> Result<(), String> {
         Ok(())
     }
 
     /// Whether stopping the part takes negligible time.
-    fn ends_at_once(&self) -> bool {
+    fn stops_instantly(&self) -> bool {
         false
     }
 
     /// Whether later parts depend on this one, so that they must be restarted with it.
-    fn carries_others(&self) -> bool {
+    fn has_dependents(&self) -> bool {
         false
     }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::journal::{Condition, Journal};
-use crate::{Part, State};
+use crate::{Part, PartState};
 
 /// A part, and its line in the configuration.
 pub struct Named {
@@ -41,7 +41,7 @@ impl Named {
     }
 
     /// The status of the part, which is never "stopped" while a stop is unfinished.
-    pub(crate) fn status(&self) -> State {
+    pub(crate) fn status(&self) -> PartState {
         let is_agent = self.part.is_agent();
         let mut before = self.journal.read();
         if is_agent && before == Some(Condition::Running) {
@@ -51,13 +51,13 @@ impl Named {
         }
         let state = self.part.status();
         let after = match (before, &state) {
-            (Some(Condition::Stopping), State::Stopped) => return State::Unclear(self.unfinished_stop()),
+            (Some(Condition::Stopping), PartState::Stopped) => return PartState::Unclear(self.unfinished_stop()),
             (Some(Condition::Stopping), _) => Condition::Stopping,
-            (_, State::Runs | State::Troubled(_)) => Condition::Running,
-            (None | Some(Condition::Stopped), State::Unclear(_)) => Condition::Doubtful,
-            (Some(same), State::Unclear(_)) => same,
-            (Some(same), State::Stopped) if is_agent => same,
-            (_, State::Stopped) => Condition::Stopped,
+            (_, PartState::Running | PartState::Degraded(_)) => Condition::Running,
+            (None | Some(Condition::Stopped), PartState::Unclear(_)) => Condition::Doubtful,
+            (Some(same), PartState::Unclear(_)) => same,
+            (Some(same), PartState::Stopped) if is_agent => same,
+            (_, PartState::Stopped) => Condition::Stopped,
         };
         self.journal.replace(before, after);
         state
@@ -71,7 +71,7 @@ impl Named {
     /// Decides what precedes a start. An agent's probe may take `within`.
     pub(crate) fn preparation(&self, has_dependents: bool, within: Duration) -> Preparation {
         let before = self.journal.read();
-        let carries_others = has_dependents && self.part.carries_others();
+        let carries_others = has_dependents && self.part.has_dependents();
         if before == Some(Condition::Stopping) {
             return Preparation::Recover;
         }
@@ -84,11 +84,11 @@ impl Named {
         }
         // The parts before it have just been started, so the agent may see more than at the last status.
         match self.part.probe(within) {
-            State::Runs | State::Troubled(_) => Preparation::Skip,
-            State::Unclear(_) => Preparation::Recover,
-            State::Stopped if before == Some(Condition::Running) => Preparation::Recover,
-            State::Stopped if carries_others => Preparation::StopDependents,
-            State::Stopped => Preparation::Nothing,
+            PartState::Running | PartState::Degraded(_) => Preparation::Skip,
+            PartState::Unclear(_) => Preparation::Recover,
+            PartState::Stopped if before == Some(Condition::Running) => Preparation::Recover,
+            PartState::Stopped if carries_others => Preparation::StopDependents,
+            PartState::Stopped => Preparation::Nothing,
         }
     }
 
@@ -112,7 +112,7 @@ impl Named {
             (Ok(()), Some(why)) if !never_ran => Err(why),
             // Nothing was there to stop. Many scripts and agents report an error then, above all without their disk.
             (Err(_), refusal)
-                if (was_stopped || (never_ran && refusal.is_some())) && self.part.status() == State::Stopped =>
+                if (was_stopped || (never_ran && refusal.is_some())) && self.part.status() == PartState::Stopped =>
             {
                 Ok(())
             }

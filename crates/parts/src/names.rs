@@ -9,7 +9,7 @@ pub(crate) fn run_directory() -> &'static Path {
 }
 
 /// The directory of a resource's state files. `run` is /run, which is cleared at boot.
-pub(crate) fn directory_of(run: &Path, resource: &str) -> PathBuf {
+pub(crate) fn resource_directory(run: &Path, resource: &str) -> PathBuf {
     run.join("hastmon").join(format!("resource-{}", file_name(resource)))
 }
 
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_told_apart_and_cannot_leave_their_directory() {
+    fn escaped_names_are_distinct_and_stay_in_their_directory() {
         assert_eq!(file_name("nginx@1.service"), "nginx@1.service");
         assert_eq!(file_name(r"dev-disk\x2d1.mount"), "dev-disk=5cx2d1.mount");
         assert_eq!(file_name("../a b%=\n"), "..=2fa=20b=25=3d=0a");

@@ -10,7 +10,7 @@ use rustix::process::Pid;
 #[derive(Debug)]
 pub struct Stat {
     /// The main thread has exited and has not been reaped yet. Other threads may still run.
-    pub has_ended: bool,
+    pub is_zombie: bool,
     /// The parent's PID.
     pub parent: i32,
     /// The process group id.
@@ -20,7 +20,7 @@ pub struct Stat {
     /// The number of threads.
     pub threads: u32,
     /// The start time, in hundredths of a second since boot.
-    pub began: String,
+    pub start_time: String,
 }
 
 /// The PIDs of all processes, in directory order.
@@ -78,12 +78,12 @@ impl Stat {
         let fields: Vec<&str> = stat_fields(text)?.collect();
         let field = |number: usize| fields.get(number - 3).copied();
         Some(Self {
-            has_ended: matches!(field(3)?, "Z" | "X"),
+            is_zombie: matches!(field(3)?, "Z" | "X"),
             parent: field(4)?.parse().ok()?,
             group: field(5)?.parse().ok()?,
             session: field(6)?.parse().ok()?,
             threads: field(20)?.parse().ok()?,
-            began: field(22)?.to_owned(),
+            start_time: field(22)?.to_owned(),
         })
     }
 }
@@ -93,11 +93,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_known_whatever_it_calls_itself() {
+    fn stat_is_parsed_whatever_the_process_name() {
         let text = String::from_utf8_lossy(b"12 (a) Z 7 \xff) S 1 34 56 0 -1 0 0 0 0 0 0 0 0 0 20 0 2 0 789 0");
         let stat = Stat::parse(&text).unwrap();
-        assert_eq!((stat.has_ended, stat.parent, stat.group, stat.session), (false, 1, 34, 56));
-        assert_eq!((stat.threads, stat.began.as_str()), (2, "789"));
+        assert_eq!((stat.is_zombie, stat.parent, stat.group, stat.session), (false, 1, 34, 56));
+        assert_eq!((stat.threads, stat.start_time.as_str()), (2, "789"));
         assert!(Stat::parse("12 (a) S 1").is_none());
     }
 }

@@ -10,23 +10,23 @@ use rustix::event::{Timespec, poll};
 use rustix::fs::{MemfdFlags, OFlags, SealFlags, fcntl_add_seals, fcntl_setfl, memfd_create};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::VARIABLE;
+use crate::PARTS_VARIABLE;
 
 /// The search path for system programs, independent of the daemon's environment.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The output limit, above which older output is discarded, because it is kept in memory. The largest agent metadata is
 /// a tenth of this.
-const MOST_OUTPUT: u64 = 1 << 20;
+const MAX_OUTPUT: u64 = 1 << 20;
 /// The longest polling interval for a running program. The first intervals are much shorter, because most programs take
 /// milliseconds.
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of output lines quoted in an error: enough for the reason, yet still one log line.
-const LINES_TOLD: usize = 4;
+const MAX_QUOTED_LINES: usize = 4;
 /// The number of output characters quoted in an error, for programs that print long lines.
-const CHARACTERS_TOLD: usize = 600;
+const MAX_QUOTED_CHARS: usize = 600;
 
 /// The result of running a program.
-pub(crate) struct Ended {
+pub(crate) struct RunOutput {
     /// `None` if the program timed out. It was then killed, but not waited for.
     pub(crate) status: Option<ExitStatus>,
     /// The standard output.
@@ -35,17 +35,17 @@ pub(crate) struct Ended {
     pub(crate) errors: String,
 }
 
-impl Ended {
+impl RunOutput {
     pub(crate) fn succeeded(&self) -> bool {
         self.status.is_some_and(|status| status.success())
     }
 
     /// The failure reason for an error message: the last lines of standard error, or else of standard output.
-    pub(crate) fn words(&self) -> String {
-        let words = last_lines(&self.errors);
-        let words = if words.is_empty() { last_lines(&self.output) } else { words };
+    pub(crate) fn reason(&self) -> String {
+        let tail = last_lines(&self.errors);
+        let tail = if tail.is_empty() { last_lines(&self.output) } else { tail };
         let silent = || self.status.map_or_else(|| "it has said nothing".to_owned(), |status| status.to_string());
-        if words.is_empty() { silent() } else { words }
+        if tail.is_empty() { silent() } else { tail }
     }
 }
 
@@ -53,10 +53,10 @@ impl Ended {
 ///
 /// # Errors
 /// If it cannot be started, or its output cannot be captured.
-pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result<Ended> {
-    let (mut output, mut errors) = (Printed::new()?, Printed::new()?);
+pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result<RunOutput> {
+    let (mut output, mut errors) = (OutputCapture::new()?, OutputCapture::new()?);
     let start = now();
-    command.env_remove(VARIABLE);
+    command.env_remove(PARTS_VARIABLE);
     let mut child = command.stdin(Stdio::null()).stdout(output.writer()?).stderr(errors.writer()?).spawn()?;
     let mut interval = Duration::from_millis(1);
     let status = loop {
@@ -70,10 +70,10 @@ pub(crate) fn run(command: &mut Command, within: Option<Duration>) -> io::Result
         }
         output.limit()?;
         errors.limit()?;
-        pause(interval);
-        interval = (interval * 2).min(LONGEST_PAUSE);
+        sleep(interval);
+        interval = (interval * 2).min(MAX_POLL_INTERVAL);
     };
-    Ok(Ended { status, output: output.read()?, errors: errors.read()? })
+    Ok(RunOutput { status, output: output.read()?, errors: errors.read()? })
 }
 
 /// The monotonic time, for measuring durations.
@@ -82,25 +82,25 @@ pub(crate) fn now() -> Duration {
 }
 
 /// Sleeps. A signal may end the sleep early.
-pub(crate) fn pause(time: Duration) {
+pub(crate) fn sleep(time: Duration) {
     let _ = poll(&mut [], Timespec::try_from(time).ok().as_ref());
 }
 
 /// The last lines joined into one, without control characters and without a final full stop.
 pub(crate) fn last_lines(text: &str) -> String {
     let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let told = lines.get(lines.len().saturating_sub(LINES_TOLD)..).unwrap_or_default().join("; ");
-    let told: String = told.chars().filter(|character| !character.is_control()).collect();
-    let skipped = told.chars().count().saturating_sub(CHARACTERS_TOLD);
-    let end: String = told.chars().skip(skipped).collect();
+    let joined = lines.get(lines.len().saturating_sub(MAX_QUOTED_LINES)..).unwrap_or_default().join("; ");
+    let joined: String = joined.chars().filter(|character| !character.is_control()).collect();
+    let skipped = joined.chars().count().saturating_sub(MAX_QUOTED_CHARS);
+    let end: String = joined.chars().skip(skipped).collect();
     format!("{}{}", if skipped > 0 { "..." } else { "" }, end.trim_end_matches('.'))
 }
 
 /// Captures a program's output in a memory file instead of a pipe. A service left behind may keep it open for ever: a
 /// pipe would never reach end of file, and closing it would kill the service at its next write.
-struct Printed(File);
+struct OutputCapture(File);
 
-impl Printed {
+impl OutputCapture {
     fn new() -> io::Result<Self> {
         let file = memfd_create(c"output", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         fcntl_setfl(&file, OFlags::APPEND)?;
@@ -113,7 +113,7 @@ impl Printed {
 
     /// Discards the output if it exceeds the limit.
     fn limit(&self) -> io::Result<()> {
-        if self.0.metadata()?.len() > MOST_OUTPUT { self.0.set_len(0) } else { Ok(()) }
+        if self.0.metadata()?.len() > MAX_OUTPUT { self.0.set_len(0) } else { Ok(()) }
     }
 
     fn read(&mut self) -> io::Result<String> {
@@ -121,9 +121,9 @@ impl Printed {
         // ignore.
         let _ = fcntl_add_seals(&self.0, SealFlags::GROW | SealFlags::WRITE);
         let length = self.0.metadata()?.len();
-        self.0.seek(SeekFrom::Start(length.saturating_sub(MOST_OUTPUT)))?;
+        self.0.seek(SeekFrom::Start(length.saturating_sub(MAX_OUTPUT)))?;
         let mut bytes = Vec::new();
-        self.0.by_ref().take(MOST_OUTPUT).read_to_end(&mut bytes)?;
+        self.0.by_ref().take(MAX_OUTPUT).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }
@@ -132,26 +132,26 @@ impl Printed {
 mod tests {
     use super::*;
 
-    fn shell(script: &str) -> Ended {
+    fn shell(script: &str) -> RunOutput {
         run(Command::new("sh").args(["-c", script]), Some(Duration::from_secs(20))).unwrap()
     }
 
     #[test]
-    fn a_program_that_says_too_much_is_heard_out_and_its_last_words_are_kept() {
-        let ended = shell("yes | head -c 3000000; echo the end");
-        assert!(ended.succeeded() && ended.output.ends_with("the end\n"));
-        assert!(ended.output.len() <= usize::try_from(MOST_OUTPUT).unwrap());
+    fn oversized_output_is_drained_and_its_end_is_kept() {
+        let result = shell("yes | head -c 3000000; echo the end");
+        assert!(result.succeeded() && result.output.ends_with("the end\n"));
+        assert!(result.output.len() <= usize::try_from(MAX_OUTPUT).unwrap());
     }
 
     #[test]
-    fn what_this_process_was_told_of_its_parts_is_told_to_no_other() {
+    fn parts_variable_is_not_passed_to_children() {
         let mut command = Command::new("env");
-        let ended = run(command.env(VARIABLE, "a secret"), None).unwrap();
-        assert!(ended.succeeded() && ended.output.contains("PATH=") && !ended.output.contains(VARIABLE));
+        let result = run(command.env(PARTS_VARIABLE, "a secret"), None).unwrap();
+        assert!(result.succeeded() && result.output.contains("PATH=") && !result.output.contains(PARTS_VARIABLE));
     }
 
     #[test]
-    fn a_service_that_is_left_behind_with_the_output_delays_nobody() {
+    fn background_service_holding_the_output_causes_no_delay() {
         let start = now();
         assert_eq!(shell("sleep 3 & echo started").output, "started\n");
         assert!(now() - start < Duration::from_secs(3));

@@ -5,15 +5,15 @@ use std::time::Duration;
 pub use crate::named::Named;
 use crate::named::Preparation;
 use crate::program::now;
-use crate::{Part, State};
+use crate::{Part, PartState};
 
 /// A part's share of the remaining stop time, in per cent. Earlier parts must also be stopped, even if this one fails.
-const SHARE: u32 = 80;
+const STOP_SHARE: u32 = 80;
 /// The most time reserved for earlier parts that stop instantly.
-const A_MOMENT: Duration = Duration::from_millis(500);
+const INSTANT_STOP_RESERVE: Duration = Duration::from_millis(500);
 
 /// An agent's probe may take the start time divided by this, so that a probe that hangs leaves time for the recovery.
-const PROBE_PARTS: u32 = 4;
+const PROBE_DIVISOR: u32 = 4;
 /// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
 const RECOVERY_SHARE: u32 = 75;
 
@@ -29,7 +29,7 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
         stop(parts.get(first..).unwrap_or_default(), left * RECOVERY_SHARE / 100).map_err(|why| why.join("\n"))
     };
     for (at, named) in parts.iter().enumerate() {
-        match named.preparation(at + 1 < parts.len(), within / PROBE_PARTS) {
+        match named.preparation(at + 1 < parts.len(), within / PROBE_DIVISOR) {
             Preparation::Skip => continue,
             Preparation::Nothing => {}
             Preparation::StopDependents => stop_from(at + 1)?,
@@ -46,7 +46,7 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
 /// # Errors
 /// One for each part that may still run.
 pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
-    end(parts, within, |part, within| part.stop(within))
+    stop_in_reverse(parts, within, |part, within| part.stop(within))
 }
 
 /// Like [`stop`], with a separate time limit for each part.
@@ -64,13 +64,13 @@ pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>
 /// # Errors
 /// One for each part that may still run.
 pub fn kill(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
-    end(parts, within, |part, within| part.kill(within))
+    stop_in_reverse(parts, within, |part, within| part.kill(within))
 }
 
-fn end(
+fn stop_in_reverse(
     parts: &[Named],
     within: Duration,
-    way: impl Fn(&dyn Part, Duration) -> Result<(), String>,
+    stop_part: impl Fn(&dyn Part, Duration) -> Result<(), String>,
 ) -> Result<(), Vec<String>> {
     let began = now();
     let failed: Vec<String> = parts
@@ -79,7 +79,7 @@ fn end(
         .rev()
         .filter_map(|(before, named)| {
             let left = within.saturating_sub(now() - began);
-            named.end(|part| way(part, share(parts.get(..before).unwrap_or_default(), left))).err()
+            named.end(|part| stop_part(part, share(parts.get(..before).unwrap_or_default(), left))).err()
         })
         .collect();
     if failed.is_empty() { Ok(()) } else { Err(failed) }
@@ -87,38 +87,40 @@ fn end(
 
 /// A part's share of the remaining time, given the parts that are stopped after it.
 fn share(before: &[Named], left: Duration) -> Duration {
-    let usual = left * SHARE / 100;
+    let usual = left * STOP_SHARE / 100;
     match before {
         [] => left,
-        _ if before.iter().all(|named| named.part.ends_at_once()) => usual.max(left.saturating_sub(A_MOMENT)),
+        _ if before.iter().all(|named| named.part.stops_instantly()) => {
+            usual.max(left.saturating_sub(INSTANT_STOP_RESERVE))
+        }
         _ => usual,
     }
 }
 
 /// The combined state of all parts, and messages about parts that have a problem or differ from the others.
 #[must_use]
-pub fn status(parts: &[Named]) -> (State, Vec<String>) {
-    let found: Vec<(&Named, State)> = parts.iter().map(|named| (named, named.status())).collect();
-    if found.iter().all(|(_, state)| *state == State::Stopped) {
-        let told = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.last_words()?)));
-        return (State::Stopped, told.collect());
+pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
+    let found: Vec<(&Named, PartState)> = parts.iter().map(|named| (named, named.status())).collect();
+    if found.iter().all(|(_, state)| *state == PartState::Stopped) {
+        let messages = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.exit_reason()?)));
+        return (PartState::Stopped, messages.collect());
     }
     if found.iter().all(|(_, state)| state.is_up()) {
-        let troubled = found.iter().filter_map(|(named, state)| match state {
-            State::Troubled(why) => Some(format!("{}: {why}", named.name)),
+        let warnings = found.iter().filter_map(|(named, state)| match state {
+            PartState::Degraded(why) => Some(format!("{}: {why}", named.name)),
             _ => None,
         });
-        return (State::Runs, troubled.collect());
+        return (PartState::Running, warnings.collect());
     }
-    let told = found.iter().map(|(named, state)| match state {
-        State::Runs => format!("{}: runs", named.name),
-        State::Stopped => {
-            let words = named.part.last_words().map_or(String::new(), |words| format!(": {words}"));
-            format!("{}: does not run{words}", named.name)
+    let messages = found.iter().map(|(named, state)| match state {
+        PartState::Running => format!("{}: runs", named.name),
+        PartState::Stopped => {
+            let reason = named.part.exit_reason().map_or(String::new(), |reason| format!(": {reason}"));
+            format!("{}: does not run{reason}", named.name)
         }
-        State::Troubled(why) | State::Unclear(why) => format!("{}: {why}", named.name),
+        PartState::Degraded(why) | PartState::Unclear(why) => format!("{}: {why}", named.name),
     });
-    (State::Unclear("some of it runs".to_string()), told.collect())
+    (PartState::Unclear("some of it runs".to_string()), messages.collect())
 }
 
 #[cfg(test)]
@@ -128,39 +130,39 @@ mod tests {
     use std::rc::Rc;
 
     /// A part that records its starts and stops.
-    struct Fake {
+    struct FakePart {
         name: &'static str,
         runs: RefCell<bool>,
         fails: bool,
-        is_ground: bool,
-        notes: Rc<RefCell<Vec<String>>>,
+        is_base: bool,
+        calls: Rc<RefCell<Vec<String>>>,
     }
 
-    impl Part for Fake {
+    impl Part for FakePart {
         fn check(&self) -> Result<(), String> {
             Ok(())
         }
         fn start(&self) -> Result<(), String> {
-            self.notes.borrow_mut().push(format!("start {}", self.name));
+            self.calls.borrow_mut().push(format!("start {}", self.name));
             *self.runs.borrow_mut() = !self.fails;
             if self.fails { Err("no".to_string()) } else { Ok(()) }
         }
         fn stop(&self, _: Duration) -> Result<(), String> {
-            self.notes.borrow_mut().push(format!("stop {}", self.name));
+            self.calls.borrow_mut().push(format!("stop {}", self.name));
             *self.runs.borrow_mut() = false;
             if self.fails { Err("no".to_string()) } else { Ok(()) }
         }
-        fn status(&self) -> State {
-            if *self.runs.borrow() { State::Runs } else { State::Stopped }
+        fn status(&self) -> PartState {
+            if *self.runs.borrow() { PartState::Running } else { PartState::Stopped }
         }
-        fn last_words(&self) -> Option<String> {
+        fn exit_reason(&self) -> Option<String> {
             self.fails.then(|| "killed".to_string())
         }
-        fn ends_at_once(&self) -> bool {
+        fn stops_instantly(&self) -> bool {
             self.name == "address"
         }
-        fn carries_others(&self) -> bool {
-            self.is_ground
+        fn has_dependents(&self) -> bool {
+            self.is_base
         }
     }
 
@@ -168,34 +170,34 @@ mod tests {
 
     /// Three parts that depend on `disk` being first. The one named by `fails` fails.
     fn parts(fails: &str) -> (Vec<Named>, Rc<RefCell<Vec<String>>>) {
-        let notes = Rc::<RefCell<Vec<String>>>::default();
+        let calls = Rc::<RefCell<Vec<String>>>::default();
         let named = |name: &'static str| Named {
             name: name.to_string(),
             journal: crate::journal::Journal::default(),
-            part: Box::new(Fake {
+            part: Box::new(FakePart {
                 name,
                 runs: RefCell::default(),
                 fails: name == fails,
-                is_ground: name == "disk",
-                notes: Rc::clone(&notes),
+                is_base: name == "disk",
+                calls: Rc::clone(&calls),
             }),
         };
-        (["disk", "address", "unit"].map(named).into(), notes)
+        (["disk", "address", "unit"].map(named).into(), calls)
     }
 
     #[test]
-    fn parts_start_in_their_order_and_stop_in_the_other() {
-        let (parts, notes) = parts("");
+    fn parts_start_in_order_and_stop_in_reverse() {
+        let (parts, calls) = parts("");
         start(&parts, WITHIN).unwrap();
-        assert_eq!(status(&parts), (State::Runs, Vec::new()));
-        notes.borrow_mut().clear();
+        assert_eq!(status(&parts), (PartState::Running, Vec::new()));
+        calls.borrow_mut().clear();
         stop(&parts, WITHIN).unwrap();
-        assert_eq!(*notes.borrow(), ["stop unit", "stop address", "stop disk"]);
-        assert_eq!(status(&parts), (State::Stopped, Vec::new()));
+        assert_eq!(*calls.borrow(), ["stop unit", "stop address", "stop disk"]);
+        assert_eq!(status(&parts), (PartState::Stopped, Vec::new()));
     }
 
     #[test]
-    fn an_address_takes_no_time_from_the_stop_of_the_service_behind_it() {
+    fn address_leaves_almost_all_stop_time_to_the_service() {
         let (parts, _) = parts("");
         let of = |before: &[Named], seconds| share(before, Duration::from_secs(seconds)).as_millis();
         assert_eq!([of(&[], 60), of(&parts[1..2], 60), of(&parts[..2], 60)], [60_000, 59_500, 48_000]);
@@ -203,35 +205,35 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_beside_others_that_run_says_why() {
+    fn stopped_part_among_running_ones_reports_its_reason() {
         let (parts, _) = parts("unit");
         parts[..2].iter().for_each(|named| named.part.start().unwrap());
         assert_eq!(status(&parts).1, ["disk: runs", "address: runs", "unit: does not run: killed"]);
     }
 
     #[test]
-    fn a_start_ends_with_the_part_that_fails_and_a_stop_goes_on() {
-        let (parts, notes) = parts("address");
+    fn start_aborts_at_a_failed_part_but_stop_continues() {
+        let (parts, calls) = parts("address");
         assert_eq!(start(&parts, WITHIN), Err("address: no".to_string()));
-        assert!(!notes.borrow().contains(&"start unit".to_string()));
+        assert!(!calls.borrow().contains(&"start unit".to_string()));
         assert_eq!(stop(&parts, WITHIN), Err(vec!["address: no".to_string()]));
-        assert_eq!(notes.borrow().last().unwrap(), "stop disk");
+        assert_eq!(calls.borrow().last().unwrap(), "stop disk");
     }
 
     #[test]
-    fn what_stands_on_a_part_that_has_gone_is_started_anew_and_nothing_else() {
-        let (parts, notes) = parts("");
+    fn only_dependents_of_a_lost_part_are_restarted() {
+        let (parts, calls) = parts("");
         start(&parts, WITHIN).unwrap();
-        notes.borrow_mut().clear();
+        calls.borrow_mut().clear();
         start(&parts, WITHIN).unwrap();
-        assert_eq!(*notes.borrow(), ["start disk", "start address", "start unit"]);
+        assert_eq!(*calls.borrow(), ["start disk", "start address", "start unit"]);
         parts[1].part.stop(WITHIN).unwrap();
-        let (state, told) = status(&parts);
-        assert!(matches!(state, State::Unclear(_)));
-        assert_eq!(told, ["disk: runs", "address: does not run", "unit: runs"]);
+        let (state, messages) = status(&parts);
+        assert!(matches!(state, PartState::Unclear(_)));
+        assert_eq!(messages, ["disk: runs", "address: does not run", "unit: runs"]);
         parts[0].part.stop(WITHIN).unwrap();
-        notes.borrow_mut().clear();
+        calls.borrow_mut().clear();
         start(&parts, WITHIN).unwrap();
-        assert_eq!(*notes.borrow(), ["stop unit", "stop address", "start disk", "start address", "start unit"]);
+        assert_eq!(*calls.borrow(), ["stop unit", "stop address", "start disk", "start address", "start unit"]);
     }
 }

@@ -30,7 +30,7 @@ mod stand_in;
 mod systemd;
 
 #[cfg(not(target_os = "linux"))]
-use rc::Rc as Manager;
+use rc::RcService as Manager;
 #[cfg(target_os = "linux")]
 use systemd::Systemd as Manager;
 

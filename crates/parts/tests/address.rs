@@ -6,13 +6,13 @@ use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
-use hastmon_parts::address::trouble_of_all;
-use hastmon_parts::watch::{ENOUGH_FOR, NOT_YET};
-use hastmon_parts::{Part, State};
+use hastmon_parts::address::network_problem;
+use hastmon_parts::watch::{SETTLING_CHECK_INTERVAL, WATCHED_CHECK_INTERVAL};
+use hastmon_parts::{Part, PartState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
-use lan::{FAMILIES, LONGEST_WAIT, Lan, WITHIN, address, now, unclear};
+use lan::{FAMILIES, Lan, MAX_WAIT, STOP_TIMEOUT, address, now, unclear};
 
 #[cfg(test)]
 #[path = "address/lan.rs"]
@@ -25,32 +25,32 @@ fn clients_reach_the_new_host_at_once() {
         let (part, ip) = (address(&format!("{ip}/{prefix}")), ip.parse().unwrap());
         for (from, to) in [("old", "new"), ("new", "old")] {
             lan.inside(from, || part.check().and_then(|()| part.start())).unwrap();
-            assert!(lan.ask("client", from, ip).is_some());
-            lan.inside(from, || part.stop(WITHIN)).unwrap();
-            assert_eq!(lan.inside(from, || part.status()), State::Stopped);
+            assert!(lan.ping("client", from, ip).is_some());
+            lan.inside(from, || part.stop(STOP_TIMEOUT)).unwrap();
+            assert_eq!(lan.inside(from, || part.status()), PartState::Stopped);
             let begin = now();
             lan.inside(to, || part.start()).unwrap();
             let started = now() - begin;
-            let answered = lan.ask("client", to, ip).expect("the client still asks the old host");
+            let answered = lan.ping("client", to, ip).expect("the client still asks the old host");
             let begin = now();
-            assert_eq!(lan.inside(to, || part.status()), State::Runs);
-            let looked = now() - begin;
-            println!("{ip}: start took {started:?}, the first answer came {answered:?} later, a look took {looked:?}");
+            assert_eq!(lan.inside(to, || part.status()), PartState::Running);
+            let checked = now() - begin;
+            println!("{ip}: start took {started:?}, the first answer came {answered:?} later, a look took {checked:?}");
         }
-        lan.inside("old", || part.stop(WITHIN)).unwrap();
+        lan.inside("old", || part.stop(STOP_TIMEOUT)).unwrap();
     }
 }
 
 #[test]
-fn a_client_that_missed_the_announcement_learns_it_at_the_next_look() {
+fn client_that_missed_the_announcement_gets_it_at_the_next_check() {
     let Some(lan) = Lan::new(&["old", "new", "client"]) else { return };
     for (ip, prefix, _) in FAMILIES {
         let part = address(&format!("{ip}/{prefix}"));
         lan.inside("new", || part.start()).unwrap();
         let old = lan.mac("old");
         lan.ip("client", &format!("neighbour replace {ip} lladdr {old} dev eth0 nud reachable"));
-        assert_eq!(lan.inside("new", || part.status()), State::Runs);
-        assert!(lan.ask("client", "new", ip.parse().unwrap()).is_some());
+        assert_eq!(lan.inside("new", || part.status()), PartState::Running);
+        assert!(lan.ping("client", "new", ip.parse().unwrap()).is_some());
     }
 }
 
@@ -65,34 +65,38 @@ fn starting_again_adds_nothing_and_announces_again() {
         lan.ip("client", &format!("neighbour replace {ip} lladdr {old} dev eth0 nud reachable"));
         lan.inside("new", || part.start()).unwrap();
         assert_eq!(lan.ip("new", "address show dev eth0"), before);
-        assert!(lan.ask("client", "new", ip.parse().unwrap()).is_some());
+        assert!(lan.ping("client", "new", ip.parse().unwrap()).is_some());
     }
 }
 
 #[test]
-fn the_loss_of_an_address_is_told_when_it_happens_and_changes_of_others_are_not() {
+fn watch_fires_for_this_address_but_not_for_others() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     for (ip, prefix, start) in FAMILIES {
         let part = address(&format!("{ip}/{prefix}"));
         lan.inside("a", || {
             part.start().unwrap();
             let watch = part.watch(true);
-            assert_eq!(watch.enough_for, NOT_YET, "it has to be announced for a while");
-            let (changes, _, holds) = watch.signs.into_iter().next().unwrap().into_parts();
-            assert!(holds(&changes) && !is_ready(&changes));
+            assert_eq!(watch.check_interval, SETTLING_CHECK_INTERVAL, "it has to be announced for a while");
+            let (changes, _, is_unchanged) = watch.triggers.into_iter().next().unwrap().into_parts();
+            assert!(is_unchanged(&changes) && !is_ready(&changes));
             lan.ip("a", &format!("address add {start}200/{prefix} dev eth0"));
-            assert!(is_ready(&changes) && holds(&changes) && !is_ready(&changes));
-            let held = lan.addresses("a", "eth0").into_iter().find(|held| held.starts_with(&format!("{ip}/"))).unwrap();
-            lan.ip("a", &format!("address del {held} dev eth0"));
-            assert!(is_ready(&changes) && !holds(&changes));
+            assert!(is_ready(&changes) && is_unchanged(&changes) && !is_ready(&changes));
+            let assigned = lan
+                .addresses("a", "eth0")
+                .into_iter()
+                .find(|assigned| assigned.starts_with(&format!("{ip}/")))
+                .unwrap();
+            lan.ip("a", &format!("address del {assigned} dev eth0"));
+            assert!(is_ready(&changes) && !is_unchanged(&changes));
             // On a node where the address is stopped, the watch fires when somebody adds it.
             let watch = part.watch(false);
-            assert_eq!(watch.enough_for, ENOUGH_FOR);
-            let (changes, _, holds) = watch.signs.into_iter().next().unwrap().into_parts();
-            assert!(holds(&changes));
-            lan.ip("a", &format!("address add {held} dev eth0"));
-            assert!(is_ready(&changes) && !holds(&changes));
-            part.stop(WITHIN).unwrap();
+            assert_eq!(watch.check_interval, WATCHED_CHECK_INTERVAL);
+            let (changes, _, is_unchanged) = watch.triggers.into_iter().next().unwrap().into_parts();
+            assert!(is_unchanged(&changes));
+            lan.ip("a", &format!("address add {assigned} dev eth0"));
+            assert!(is_ready(&changes) && !is_unchanged(&changes));
+            part.stop(STOP_TIMEOUT).unwrap();
         });
     }
 }
@@ -103,23 +107,23 @@ fn is_ready(descriptor: &OwnedFd) -> bool {
 }
 
 #[test]
-fn all_other_addresses_stay_when_one_goes() {
+fn removing_one_address_keeps_all_others() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     let before = lan.addresses("a", "eth0");
     for (ip, prefix, start) in FAMILIES {
         let (one, other) = (address(&format!("{ip}/{prefix}")), address(&format!("{start}200/{prefix}")));
         lan.inside("a", || one.start().and_then(|()| other.start())).unwrap();
-        lan.inside("a", || one.stop(WITHIN)).unwrap();
-        assert_eq!(lan.inside("a", || (one.status(), other.status())), (State::Stopped, State::Runs));
-        lan.inside("a", || other.stop(WITHIN)).unwrap();
+        lan.inside("a", || one.stop(STOP_TIMEOUT)).unwrap();
+        assert_eq!(lan.inside("a", || (one.status(), other.status())), (PartState::Stopped, PartState::Running));
+        lan.inside("a", || other.stop(STOP_TIMEOUT)).unwrap();
         // Stopping an address that is already gone succeeds.
-        lan.inside("a", || other.stop(WITHIN)).unwrap();
+        lan.inside("a", || other.stop(STOP_TIMEOUT)).unwrap();
         assert_eq!(lan.addresses("a", "eth0"), before);
     }
 }
 
 #[test]
-fn an_address_goes_with_whatever_prefix_and_from_whatever_interface() {
+fn stop_removes_the_address_with_any_prefix_from_any_interface() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     lan.ip("a", "link add other0 type veth peer name other1");
     let before = lan.addresses("a", "eth0");
@@ -128,18 +132,18 @@ fn an_address_goes_with_whatever_prefix_and_from_whatever_interface() {
         // Skip duplicate address detection, so that the address is usable at once.
         let now = if prefix == 64 { " nodad" } else { "" };
         lan.ip("a", &format!("address add {ip}/{prefix} dev eth0{now}"));
-        assert_eq!(lan.inside("a", || part.status()), State::Runs);
+        assert_eq!(lan.inside("a", || part.status()), PartState::Running);
         let single = if prefix == 24 { 32 } else { 128 };
         lan.ip("a", &format!("address add {ip}/{single} dev other0"));
         assert!(unclear(lan.inside("a", || part.status())).contains("is on other0, and belongs on eth0"));
-        lan.inside("a", || part.stop(WITHIN)).unwrap();
-        assert_eq!(lan.inside("a", || part.status()), State::Stopped);
+        lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
+        assert_eq!(lan.inside("a", || part.status()), PartState::Stopped);
         assert_eq!(lan.addresses("a", "eth0"), before);
     }
 }
 
 #[test]
-fn addresses_that_hang_on_the_floating_one_stay_when_it_goes() {
+fn secondary_addresses_survive_removal_of_the_floating_one() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     let part = address("198.51.100.100/24 eth0");
     let setting = "/proc/sys/net/ipv4/conf/eth0/promote_secondaries";
@@ -150,7 +154,7 @@ fn addresses_that_hang_on_the_floating_one_stay_when_it_goes() {
     written.unwrap();
     lan.inside("a", || part.start()).unwrap();
     lan.ip("a", "address add 198.51.100.7/24 dev eth0");
-    lan.inside("a", || part.stop(WITHIN)).unwrap();
+    lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
     let left = lan.addresses("a", "eth0");
     assert!(
         left.contains(&"198.51.100.7/24".to_owned()) && !left.contains(&"198.51.100.100/24".to_owned()),
@@ -160,7 +164,7 @@ fn addresses_that_hang_on_the_floating_one_stay_when_it_goes() {
 }
 
 #[test]
-fn another_host_with_the_address_is_named() {
+fn duplicate_on_another_host_is_reported() {
     let Some(lan) = Lan::new(&["a", "b"]) else { return };
     // A host answers for its addresses on all its interfaces, which must not count as another host.
     lan.ip("a", &format!("link add eth1 type veth peer name second netns {}", lan.name("bridge")));
@@ -169,22 +173,22 @@ fn another_host_with_the_address_is_named() {
     for (ip, prefix, _) in FAMILIES {
         let part = address(&format!("{ip}/{prefix}"));
         lan.inside("a", || part.start()).unwrap();
-        assert_eq!(lan.inside("a", || part.status()), State::Runs);
+        assert_eq!(lan.inside("a", || part.status()), PartState::Running);
         lan.inside("b", || part.start()).unwrap();
         // A busy host's reply may come too late for one check, so check repeatedly.
-        let (begin, mut state) = (now(), State::Runs);
-        while state == State::Runs && now() - begin < LONGEST_WAIT {
+        let (begin, mut state) = (now(), PartState::Running);
+        while state == PartState::Running && now() - begin < MAX_WAIT {
             state = lan.inside("a", || part.status());
         }
-        let State::Troubled(why) = state else { panic!("{state:?}") };
+        let PartState::Degraded(why) = state else { panic!("{state:?}") };
         assert!(why.contains("is on another host, too") && why.contains(&lan.mac("b")), "{why}");
-        lan.inside("b", || part.stop(WITHIN)).unwrap();
-        assert_eq!(lan.inside("a", || part.status()), State::Runs);
+        lan.inside("b", || part.stop(STOP_TIMEOUT)).unwrap();
+        assert_eq!(lan.inside("a", || part.status()), PartState::Running);
     }
 }
 
 #[test]
-fn an_address_that_the_kernel_found_to_be_a_duplicate_is_added_anew() {
+fn address_marked_duplicate_by_the_kernel_is_added_again() {
     let Some(lan) = Lan::new(&["a", "b", "client"]) else { return };
     let part = address("2001:db8::100/64");
     lan.inside("a", || part.start()).unwrap();
@@ -194,32 +198,32 @@ fn an_address_that_the_kernel_found_to_be_a_duplicate_is_added_anew() {
     while !lan.ip("b", "address show dev eth0").contains("dadfailed") {
         let why = unclear(lan.inside("b", || part.status()));
         assert!(why.contains("is not used"), "{why}");
-        assert!(now() - begin < LONGEST_WAIT);
+        assert!(now() - begin < MAX_WAIT);
     }
     assert!(unclear(lan.inside("b", || part.status())).contains("another host had it when it came"));
-    lan.inside("a", || part.stop(WITHIN)).unwrap();
+    lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
     lan.inside("b", || part.start()).unwrap();
-    assert_eq!(lan.inside("b", || part.status()), State::Runs);
-    assert!(lan.ask("client", "b", "2001:db8::100".parse().unwrap()).is_some());
+    assert_eq!(lan.inside("b", || part.status()), PartState::Running);
+    assert!(lan.ping("client", "b", "2001:db8::100".parse().unwrap()).is_some());
 }
 
 #[test]
-fn without_a_link_it_neither_runs_nor_starts() {
+fn address_neither_runs_nor_starts_without_a_carrier() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     let part = address("192.0.2.100/24");
     lan.inside("a", || part.start()).unwrap();
     lan.ip("bridge", "link set to-a down");
     assert!(unclear(lan.inside("a", || part.status())).contains("eth0 has no link"));
-    lan.inside("a", || part.stop(WITHIN)).unwrap();
+    lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
     assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 has no link"));
     assert!(lan.inside("a", || part.check()).unwrap_err().contains("eth0 has no link"));
-    assert_eq!(lan.inside("a", || part.status()), State::Stopped);
+    assert_eq!(lan.inside("a", || part.status()), PartState::Stopped);
     lan.ip("a", "link set eth0 down");
     assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 is switched off: ip link set eth0 up"));
 }
 
 #[test]
-fn a_subnet_that_no_interface_has_needs_a_named_one_and_works_there() {
+fn foreign_subnet_needs_a_named_interface_and_works_there() {
     let Some(lan) = Lan::new(&["a", "client"]) else { return };
     for (line, own, client) in [
         ("198.51.100.100/24", "eth0 192.0.2.0/24", "198.51.100.7/24"),
@@ -231,21 +235,21 @@ fn a_subnet_that_no_interface_has_needs_a_named_one_and_works_there() {
         let part = address(&format!("{line} eth0"));
         lan.ip("client", &format!("address add {client} dev eth0"));
         lan.inside("a", || part.check().and_then(|()| part.start())).unwrap();
-        assert!(lan.ask("client", "a", line.split('/').next().unwrap().parse().unwrap()).is_some());
+        assert!(lan.ping("client", "a", line.split('/').next().unwrap().parse().unwrap()).is_some());
         // The running floating address is not mistaken for the host's own.
         lan.inside("a", || part.check()).unwrap();
         // A second floating address does not depend on the first.
         let second = address(&format!("{} eth0", line.replace("100/", "101/")));
-        lan.inside("a", || second.start().and_then(|()| part.stop(WITHIN))).unwrap();
-        assert_eq!(lan.inside("a", || (second.status(), part.status())), (State::Runs, State::Stopped));
+        lan.inside("a", || second.start().and_then(|()| part.stop(STOP_TIMEOUT))).unwrap();
+        assert_eq!(lan.inside("a", || (second.status(), part.status())), (PartState::Running, PartState::Stopped));
         assert!(
-            lan.ask("client", "a", line.replace("100/", "101 ").split(' ').next().unwrap().parse().unwrap()).is_some()
+            lan.ping("client", "a", line.replace("100/", "101 ").split(' ').next().unwrap().parse().unwrap()).is_some()
         );
     }
 }
 
 #[test]
-fn the_own_address_of_the_host_is_refused() {
+fn hosts_own_address_is_refused() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     for line in ["192.0.2.1/24", "192.0.2.1/24 eth0", "2001:db8::1/64", "2001:db8::1/64 eth0"] {
         let error = lan.inside("a", || address(line).check()).unwrap_err();
@@ -257,37 +261,37 @@ fn the_own_address_of_the_host_is_refused() {
 }
 
 #[test]
-fn the_own_address_of_the_host_is_never_taken_away() {
+fn hosts_own_address_is_never_removed() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     lan.ip("a", "link add other0 type veth peer name other1");
     lan.ip("a", "address add 198.51.100.9/24 dev other0 valid_lft 600 preferred_lft 600");
     let before = ["eth0", "other0"].map(|name| lan.addresses("a", name));
     for line in ["192.0.2.1/24", "192.0.2.1/24 eth0", "2001:db8::1/64", "2001:db8::1/64 eth0", "198.51.100.9/24 eth0"] {
         let part = address(line);
-        lan.inside("a", || part.stop(WITHIN).and_then(|()| part.kill(WITHIN))).unwrap();
+        lan.inside("a", || part.stop(STOP_TIMEOUT).and_then(|()| part.kill(STOP_TIMEOUT))).unwrap();
         assert!(lan.inside("a", || part.start()).unwrap_err().contains("is this host's own"), "{line}");
         assert_eq!(["eth0", "other0"].map(|name| lan.addresses("a", name)), before, "{line}");
         // The part counts as stopped, and explains why the address is present anyway.
-        assert_eq!(lan.inside("a", || part.status()), State::Stopped, "{line}");
-        assert!(lan.inside("a", || part.last_words()).unwrap().contains("is this host's own"), "{line}");
+        assert_eq!(lan.inside("a", || part.status()), PartState::Stopped, "{line}");
+        assert!(lan.inside("a", || part.exit_reason()).unwrap().contains("is this host's own"), "{line}");
         lan.inside("a", || {
-            let (changes, _, holds) = part.watch(false).signs.into_iter().next().unwrap().into_parts();
-            assert!(holds(&changes), "{line}");
+            let (changes, _, is_unchanged) = part.watch(false).triggers.into_iter().next().unwrap().into_parts();
+            assert!(is_unchanged(&changes), "{line}");
         });
     }
 }
 
 #[test]
-fn loopback_takes_one_address_and_no_subnet() {
+fn loopback_gets_a_single_address_not_a_subnet() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     for (ip, prefix, _) in FAMILIES {
         let part = address(&format!("{ip}/{prefix} lo"));
         lan.inside("a", || part.check().and_then(|()| part.start())).unwrap();
-        assert_eq!(lan.inside("a", || part.status()), State::Runs);
+        assert_eq!(lan.inside("a", || part.status()), PartState::Running);
         let single = format!("{ip}/{}", if prefix == 24 { 32 } else { 128 });
         assert!(lan.addresses("a", "lo").contains(&single));
-        lan.inside("a", || part.stop(WITHIN)).unwrap();
-        assert_eq!(lan.inside("a", || part.status()), State::Stopped);
+        lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
+        assert_eq!(lan.inside("a", || part.status()), PartState::Stopped);
     }
 }
 
@@ -296,11 +300,11 @@ fn loopback_takes_one_address_and_no_subnet() {
 fn assert_works(lan: &Lan, line: &str, interface: &str) {
     let part = address(line);
     let ip = format!("{}/", line.split('/').next().unwrap());
-    let is_listed = || lan.addresses("a", interface).iter().any(|held| held.starts_with(&ip));
+    let is_listed = || lan.addresses("a", interface).iter().any(|assigned| assigned.starts_with(&ip));
     assert_eq!(lan.inside("a", || part.check().and_then(|()| part.start())), Ok(()), "{line}");
-    assert_eq!((lan.inside("a", || part.status()), is_listed()), (State::Runs, true), "{line}");
-    assert_eq!(lan.inside("a", || part.stop(WITHIN)), Ok(()), "{line}");
-    assert_eq!((lan.inside("a", || part.status()), is_listed()), (State::Stopped, false), "{line}");
+    assert_eq!((lan.inside("a", || part.status()), is_listed()), (PartState::Running, true), "{line}");
+    assert_eq!(lan.inside("a", || part.stop(STOP_TIMEOUT)), Ok(()), "{line}");
+    assert_eq!((lan.inside("a", || part.status()), is_listed()), (PartState::Stopped, false), "{line}");
 }
 
 #[test]
@@ -315,7 +319,7 @@ fn an_interface_without_a_hardware_address_takes_an_address() {
     let mut vpn =
         lan.inside("a", || Command::new("python3").args(["-c", attach]).stdin(Stdio::piped()).spawn()).unwrap();
     let begin = now();
-    while lan.inside("a", || address("198.51.100.100/24 vpn0").check()).is_err() && now() - begin < 6 * LONGEST_WAIT {
+    while lan.inside("a", || address("198.51.100.100/24 vpn0").check()).is_err() && now() - begin < 6 * MAX_WAIT {
         poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 20_000_000 })).unwrap();
     }
     for line in ["198.51.100.100/24 vpn0", "198.51.100.100/24", "203.0.113.9/32 vpn0", "2001:db8:1::9/64 vpn0"] {
@@ -323,20 +327,20 @@ fn an_interface_without_a_hardware_address_takes_an_address() {
     }
     // The tunnel does not hide that the host is unplugged.
     lan.ip("bridge", "link set to-a down");
-    assert!(lan.inside("a", || trouble_of_all([192, 0, 2, 1].into())).unwrap().contains("eth0 has no link"));
+    assert!(lan.inside("a", || network_problem([192, 0, 2, 1].into())).unwrap().contains("eth0 has no link"));
     drop(vpn.stdin.take());
     assert!(vpn.wait().unwrap().success());
 }
 
 #[test]
-fn an_address_left_on_a_tunnel_is_not_stopped() {
+fn address_left_on_a_tunnel_does_not_count_as_stopped() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     lan.ip("a", "tuntap add vpn0 mode tun");
     lan.ip("a", "address add 192.0.2.100/32 dev vpn0");
     let part = address("192.0.2.100/24");
     assert!(unclear(lan.inside("a", || part.status())).contains("is on vpn0"));
-    lan.inside("a", || part.stop(WITHIN)).unwrap();
-    assert_eq!((lan.inside("a", || part.status()), lan.addresses("a", "vpn0")), (State::Stopped, Vec::new()));
+    lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
+    assert_eq!((lan.inside("a", || part.status()), lan.addresses("a", "vpn0")), (PartState::Stopped, Vec::new()));
 }
 
 #[test]
@@ -359,14 +363,14 @@ fn unusual_addresses_that_the_kernel_accepts_work() {
     ] {
         assert_works(&lan, line, "eth0");
     }
-    let doubt = |line: &str| lan.inside("a", || address(line).doubt());
-    assert!(doubt("192.0.2.255/24").unwrap().contains("is the broadcast address of its subnet"));
-    assert!(doubt("192.0.2.0/24").unwrap().contains("is the network address of its subnet"));
-    assert_eq!(["192.0.2.255/24 lo", "192.0.2.0/31 eth0", "192.0.2.100/24"].map(doubt), [None, None, None]);
+    let warning = |line: &str| lan.inside("a", || address(line).warning());
+    assert!(warning("192.0.2.255/24").unwrap().contains("is the broadcast address of its subnet"));
+    assert!(warning("192.0.2.0/24").unwrap().contains("is the network address of its subnet"));
+    assert_eq!(["192.0.2.255/24 lo", "192.0.2.0/31 eth0", "192.0.2.100/24"].map(warning), [None, None, None]);
 }
 
 #[test]
-fn what_no_host_can_have_is_refused_in_words() {
+fn invalid_address_is_refused_with_a_reason() {
     for (line, expected) in [
         ("192.0.2.10/33", "must be 1 to 32, as in 192.0.2.10/24"),
         ("192.0.2.10/0", "must be 1 to 32"),
@@ -383,7 +387,7 @@ fn what_no_host_can_have_is_refused_in_words() {
 }
 
 #[test]
-fn what_a_host_sends_by_itself_comes_from_its_own_address() {
+fn outgoing_traffic_uses_the_hosts_own_address() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     for (ip, prefix, start) in FAMILIES {
         lan.inside("a", || address(&format!("{ip}/{prefix}")).start()).unwrap();
@@ -398,7 +402,7 @@ fn what_a_host_sends_by_itself_comes_from_its_own_address() {
 }
 
 #[test]
-fn a_capability_that_is_missing_is_named() {
+fn missing_capability_is_named() {
     let Some(lan) = Lan::new(&["a"]) else { return };
     for missing in [CapabilitySet::NET_ADMIN, CapabilitySet::NET_RAW] {
         let part = address("192.0.2.100/24");

@@ -15,14 +15,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use hastmon_parts::filesystem::Filesystem;
-use hastmon_parts::{Part, State};
+use hastmon_parts::{Part, PartState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use self::apart::{is_apart, not_checked, run};
+use self::apart::{is_isolated, not_checked, run};
 
 /// The time limit of a stop that should succeed.
-const PLENTY: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A directory with an ext4 image file `disk` and a mount point `www`.
 struct Lab(tempfile::TempDir);
@@ -30,7 +30,7 @@ struct Lab(tempfile::TempDir);
 impl Lab {
     /// Returns `None` outside of the test's namespace, or if this machine has no loop devices.
     fn new(test: &str) -> Option<Self> {
-        if !is_apart(test, &["--mount"]) {
+        if !is_isolated(test, &["--mount"]) {
             return None;
         }
         let lab = Self(tempfile::tempdir().unwrap());
@@ -113,7 +113,7 @@ fn now() -> Duration {
 
 #[test]
 fn a_mount_that_goes_is_told_when_it_happens_and_another_is_not() {
-    if !is_apart("a_mount_that_goes_is_told_when_it_happens_and_another_is_not", &["--mount"]) {
+    if !is_isolated("a_mount_that_goes_is_told_when_it_happens_and_another_is_not", &["--mount"]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -125,13 +125,13 @@ fn a_mount_that_goes_is_told_when_it_happens_and_another_is_not() {
     let (ours, other) = (place("ours"), place("other"));
     let part = Filesystem::new("tmpfs".into(), ours.clone(), Some("tmpfs".into()), None);
     part.start().unwrap();
-    let (table, is_urgent, holds) = part.watch(true).signs.into_iter().next().unwrap().into_parts();
+    let (table, is_urgent, is_unchanged) = part.watch(true).triggers.into_iter().next().unwrap().into_parts();
     let is_ready = || poll(&mut [PollFd::new(&table, PollFlags::PRI)], Some(&Timespec::default())).unwrap() > 0;
-    assert!(is_urgent && holds(&table) && !is_ready());
+    assert!(is_urgent && is_unchanged(&table) && !is_ready());
     assert!(run("mount", &["-t", "tmpfs", "tmpfs", other.to_str().unwrap()]));
-    assert!(is_ready() && holds(&table) && !is_ready());
+    assert!(is_ready() && is_unchanged(&table) && !is_ready());
     assert!(run("umount", &[ours.to_str().unwrap()]));
-    assert!(is_ready() && !holds(&table));
+    assert!(is_ready() && !is_unchanged(&table));
     assert!(run("umount", &[other.to_str().unwrap()]));
 }
 
@@ -141,17 +141,17 @@ fn it_is_mounted_and_unmounted_and_what_is_done_is_not_done_again() {
     let Some(lab) = Lab::new(test) else { return };
     let part = lab.part();
     assert_eq!(part.check(), Ok(()));
-    assert_eq!(part.status(), State::Stopped);
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.status(), PartState::Stopped);
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     for _ in 0..2 {
         assert_eq!(part.start(), Ok(()));
-        assert_eq!(part.status(), State::Runs);
+        assert_eq!(part.status(), PartState::Running);
     }
     fs::write(lab.path("www/page"), "text").unwrap();
     assert_eq!(part.check(), Ok(()));
     for _ in 0..2 {
-        assert_eq!(part.stop(PLENTY), Ok(()));
-        assert_eq!(part.status(), State::Stopped);
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
+        assert_eq!(part.status(), PartState::Stopped);
     }
     assert!(!lab.path("www/page").exists());
 }
@@ -166,9 +166,9 @@ fn directories_with_blanks_slashes_and_links_in_their_names_are_found_again() {
     for name in ["www/my pages\\", "www//my pages\\/", "above/my pages\\", "itself"] {
         let part = Filesystem::new(lab.text("disk"), lab.path(name), Some("ext4".into()), Some("noatime".into()));
         assert_eq!(part.start(), Ok(()), "{name}");
-        assert_eq!(part.status(), State::Runs, "{name}");
-        assert_eq!(part.stop(PLENTY), Ok(()), "{name}");
-        assert_eq!(part.status(), State::Stopped, "{name}");
+        assert_eq!(part.status(), PartState::Running, "{name}");
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()), "{name}");
+        assert_eq!(part.status(), PartState::Stopped, "{name}");
     }
 }
 
@@ -186,9 +186,9 @@ fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
     assert!(took > Duration::from_secs(1) && took < Duration::from_secs(2), "{took:?}");
     let expected = format!("process {} (sleep) has {}", process.0.id(), lab.text("www/log"));
     assert!(error.contains(&expected), "{error}");
-    assert_eq!(part.status(), State::Runs);
+    assert_eq!(part.status(), PartState::Running);
     drop(process);
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it() {
     let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     let mut child = Command::new("sleep").arg("1").current_dir(lab.path("www")).spawn().unwrap();
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     assert!(child.wait().unwrap().success());
 }
 
@@ -216,7 +216,7 @@ fn a_service_with_mounts_of_its_own_is_named_too() {
     let error = part.stop(Duration::from_secs(1)).unwrap_err();
     assert!(error.contains(&format!("process {} (sleep) has ", process.0.id())), "{error}");
     drop(process);
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_copy_in_a_container_keeps_a_stop_from_succeeding() {
         let place = format!("is still mounted on {} in the mount namespace of process ", lab.text("www"));
         assert!(error.contains(&format!("{place}{} (sleep)", process.0.id())), "{error}");
         drop(process);
-        assert_eq!(part.stop(PLENTY), Ok(()));
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     }
 }
 
@@ -255,7 +255,7 @@ fn what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding() 
             "{error}"
         );
         drop(process);
-        assert_eq!(part.stop(PLENTY), Ok(()));
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     }
 }
 
@@ -270,9 +270,9 @@ fn a_disk_that_is_also_mounted_elsewhere_is_not_called_stopped() {
     assert!(run("mount", &[&disk.0, &lab.text("elsewhere")]));
     let expected = format!("{} is still mounted on {}: unmount it there", disk.0, lab.text("elsewhere"));
     assert_eq!(part.stop(Duration::from_secs(1)), Err(expected.clone()));
-    assert_eq!(part.status(), State::Unclear(expected));
+    assert_eq!(part.status(), PartState::Unclear(expected));
     assert!(run("umount", &[&lab.text("elsewhere")]));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Stopped);
 }
 
 #[test]
@@ -283,14 +283,14 @@ fn what_has_become_read_only_is_unclear_and_cannot_be_started() {
     part.start().unwrap();
     assert!(run("mount", &["-o", "remount,ro", &lab.text("www")]));
     let expected = format!("{} has become read-only: see dmesg, and check the file system", lab.text("www"));
-    assert_eq!(part.status(), State::Unclear(expected.clone()));
+    assert_eq!(part.status(), PartState::Unclear(expected.clone()));
     assert_eq!(part.start(), Err(expected));
     let wanted = Filesystem::new(lab.text("disk"), lab.path("www"), None, Some("noatime,ro".into()));
-    assert_eq!(wanted.status(), State::Runs);
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(wanted.status(), PartState::Running);
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     assert_eq!(wanted.start(), Ok(()));
     assert!(File::create(lab.path("www/page")).is_err());
-    assert_eq!(wanted.stop(PLENTY), Ok(()));
+    assert_eq!(wanted.stop(STOP_TIMEOUT), Ok(()));
 }
 
 #[test]
@@ -299,25 +299,25 @@ fn where_that_is_wanted_each_look_writes_to_the_disk_and_follows_no_link_there()
     let Some(lab) = Lab::new(test) else { return };
     let options = Some("noatime,x-hastmon.write".to_owned());
     let part = Filesystem::new(lab.text("disk"), lab.path("www"), None, options);
-    assert_eq!((part.start(), part.status()), (Ok(()), State::Runs));
+    assert_eq!((part.start(), part.status()), (Ok(()), PartState::Running));
     fs::write(lab.path("other"), "mine").unwrap();
     symlink(lab.path("other"), lab.path("www/.hastmon-writes")).unwrap();
-    assert_eq!(part.status(), State::Runs);
+    assert_eq!(part.status(), PartState::Running);
     assert_eq!(fs::read_to_string(lab.path("other")).unwrap(), "mine");
     assert_eq!(fs::read_dir(lab.path("www")).unwrap().count(), 1, "lost+found alone");
-    part.stop(PLENTY).unwrap();
+    part.stop(STOP_TIMEOUT).unwrap();
     let options = Some("size=64k,x-hastmon.write".to_owned());
     let part = Filesystem::new("scratch".to_owned(), lab.path("www"), Some("tmpfs".to_owned()), options);
     part.start().unwrap();
     fs::write(lab.path("www/filler"), vec![1; 65 << 10]).unwrap_err();
-    assert_eq!(part.status(), State::Troubled(format!("{} is full: make room there", lab.text("www"))));
-    part.stop(PLENTY).unwrap();
+    assert_eq!(part.status(), PartState::Degraded(format!("{} is full: make room there", lab.text("www"))));
+    part.stop(STOP_TIMEOUT).unwrap();
     // Nobody can create a file in procfs.
     let options = Some("x-hastmon.write".to_owned());
     let part = Filesystem::new("proc".to_owned(), lab.path("www"), Some("proc".to_owned()), options);
     part.start().unwrap();
-    assert!(matches!(part.status(), State::Unclear(why) if why.contains("www takes no writes: ")));
-    part.stop(PLENTY).unwrap();
+    assert!(matches!(part.status(), PartState::Unclear(why) if why.contains("www takes no writes: ")));
+    part.stop(STOP_TIMEOUT).unwrap();
 }
 
 #[test]
@@ -333,8 +333,8 @@ fn what_somebody_else_has_mounted_there_is_named_and_left_alone() {
         let part = lab.part();
         let error = part.start().unwrap_err();
         assert!(error.contains(named) && error.contains(&www), "{error}");
-        assert_eq!(part.status(), State::Stopped);
-        assert_eq!(part.stop(PLENTY), Ok(()));
+        assert_eq!(part.status(), PartState::Stopped);
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
         assert!(run("umount", &[&www]), "it has been unmounted");
     }
 }
@@ -349,8 +349,8 @@ fn what_a_host_has_mounted_itself_stays_though_the_device_is_missing() {
         assert!(run("mount", &[&mount[..], &[&www]].concat()));
         for device in ["/dev/vg0/home", "/dev/sdzz9", "/srv/no-such-image"] {
             let part = Filesystem::new(device.into(), lab.path("www"), None, None);
-            assert_eq!(part.status(), State::Stopped, "{device} {mount:?}");
-            assert_eq!(part.stop(PLENTY), Ok(()));
+            assert_eq!(part.status(), PartState::Stopped, "{device} {mount:?}");
+            assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
         }
         assert!(run("umount", &[&www]), "{mount:?} has been unmounted");
     }
@@ -366,15 +366,15 @@ fn a_mounted_device_that_loses_its_name_still_runs_and_is_unmounted() {
     symlink(&disk.0, &name).unwrap();
     let started = part.start();
     fs::remove_file(&name).unwrap();
-    assert_eq!((started, part.status()), (Ok(()), State::Runs));
-    assert_eq!((part.stop(PLENTY), part.status()), (Ok(()), State::Stopped));
+    assert_eq!((started, part.status()), (Ok(()), PartState::Running));
+    assert_eq!((part.stop(STOP_TIMEOUT), part.status()), (Ok(()), PartState::Stopped));
     // A disk that was mounted by hand is identified by its device numbers while it has a name.
     assert!(run("mount", &[&disk.0, &lab.text("www")]));
     symlink(&disk.0, &name).unwrap();
     let seen = part.status();
     fs::remove_file(&name).unwrap();
-    assert_eq!((seen, part.status()), (State::Runs, State::Runs));
-    assert_eq!((part.stop(PLENTY), part.status()), (Ok(()), State::Stopped));
+    assert_eq!((seen, part.status()), (PartState::Running, PartState::Running));
+    assert_eq!((part.stop(STOP_TIMEOUT), part.status()), (Ok(()), PartState::Stopped));
 }
 
 #[test]
@@ -384,13 +384,13 @@ fn what_is_mounted_over_it_goes_with_it_and_what_is_below_stays() {
     let (www, part) = (lab.text("www"), lab.part());
     assert!(run("mount", &["-t", "tmpfs", "below", &www]));
     assert!(run("mount", &["-o", "loop", &lab.text("disk"), &www]));
-    assert_eq!(part.status(), State::Runs);
+    assert_eq!(part.status(), PartState::Running);
     assert!(run("mount", &["-t", "tmpfs", "above", &www]));
     let why = part.start().unwrap_err();
     assert!(why.starts_with("above is mounted over "), "{why}");
-    assert_eq!(part.status(), State::Unclear(why));
-    assert_eq!(part.stop(PLENTY), Ok(()));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Unclear(why));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
+    assert_eq!(part.status(), PartState::Stopped);
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
     let left: Vec<_> = mounts.lines().filter(|line| line.contains(&www)).collect();
     assert!(left.len() == 1 && left[0].starts_with("below "), "{left:?}");
@@ -411,7 +411,7 @@ fn a_mount_inside_it_is_named_as_what_keeps_it_busy() {
 #[test]
 fn a_file_system_that_does_not_answer_hangs_no_look_at_it() {
     let test = "a_file_system_that_does_not_answer_hangs_no_look_at_it";
-    if !is_apart(test, &["--mount"]) {
+    if !is_isolated(test, &["--mount"]) {
         return;
     }
     if File::options().read(true).write(true).open("/dev/fuse").is_err() {
@@ -426,18 +426,18 @@ fn a_file_system_that_does_not_answer_hangs_no_look_at_it() {
     let script = format!("exec 3<>/dev/fuse; {mount} {} && echo ready; exec sleep 60", www.display());
     let server = Process::shell(&script, Path::new("/"));
     let part = Filesystem::new("silent:/www".into(), www.clone(), Some("fuse".into()), None);
-    let (tell, told) = std::sync::mpsc::channel();
-    std::thread::spawn(move || tell.send((part.status(), part.check(), part.start())));
-    let answer = told.recv_timeout(Duration::from_secs(10));
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send((part.status(), part.check(), part.start())));
+    let answer = receiver.recv_timeout(Duration::from_secs(10));
     drop(server);
-    assert_eq!(answer, Ok((State::Runs, Ok(()), Ok(()))));
+    assert_eq!(answer, Ok((PartState::Running, Ok(()), Ok(()))));
     assert!(run("umount", &[www.to_str().unwrap()]));
 }
 
 #[test]
 fn a_directory_can_be_shown_in_a_second_place() {
     let test = "a_directory_can_be_shown_in_a_second_place";
-    if !is_apart(test, &["--mount"]) {
+    if !is_isolated(test, &["--mount"]) {
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -451,10 +451,10 @@ fn a_directory_can_be_shown_in_a_second_place() {
     assert_eq!(part.start(), Ok(()));
     fs::write(data.join("page"), "text").unwrap();
     assert!(www.join("page").exists());
-    assert_eq!(part.status(), State::Runs);
-    assert_eq!(bound(&other).status(), State::Stopped);
-    assert_eq!(part.stop(PLENTY), Ok(()));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Running);
+    assert_eq!(bound(&other).status(), PartState::Stopped);
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
+    assert_eq!(part.status(), PartState::Stopped);
 }
 
 #[test]
@@ -476,15 +476,18 @@ fn subvolumes_of_one_btrfs_come_and_go_one_by_one() {
     let [first, second] = [("www", "subvol=a"), ("mail", "subvol=b")]
         .map(|(directory, options)| Filesystem::new(disk.0.clone(), lab.path(directory), None, Some(options.into())));
     assert_eq!((first.start(), second.start()), (Ok(()), Ok(())));
-    assert_eq!((first.status(), second.status()), (State::Runs, State::Runs));
-    assert_eq!(second.stop(PLENTY), Ok(()));
-    assert_eq!((first.status(), second.status()), (State::Runs, State::Stopped));
+    assert_eq!((first.status(), second.status()), (PartState::Running, PartState::Running));
+    assert_eq!(second.stop(STOP_TIMEOUT), Ok(()));
+    assert_eq!((first.status(), second.status()), (PartState::Running, PartState::Stopped));
     // A btrfs shows no real device number in the mount table, but another disk is still distinguished from it.
     let other = LoopDevice::new(&lab.text("disk"));
     let elsewhere = Filesystem::new(other.0.clone(), lab.path("www"), None, None);
-    assert_eq!((elsewhere.status(), elsewhere.stop(PLENTY), first.status()), (State::Stopped, Ok(()), State::Runs));
-    assert_eq!(first.stop(PLENTY), Ok(()));
-    assert_eq!(first.status(), State::Stopped);
+    assert_eq!(
+        (elsewhere.status(), elsewhere.stop(STOP_TIMEOUT), first.status()),
+        (PartState::Stopped, Ok(()), PartState::Running)
+    );
+    assert_eq!(first.stop(STOP_TIMEOUT), Ok(()));
+    assert_eq!(first.status(), PartState::Stopped);
 }
 
 #[test]
@@ -497,15 +500,15 @@ fn a_disk_is_found_by_its_label() {
     let part = Filesystem::new(format!("LABEL={label}"), lab.path("www"), None, None);
     assert_eq!(part.check(), Ok(()));
     assert_eq!(part.start(), Ok(()));
-    assert_eq!(part.status(), State::Runs);
-    assert_eq!(part.stop(PLENTY), Ok(()));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Running);
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
+    assert_eq!(part.status(), PartState::Stopped);
 }
 
 #[test]
 fn an_nfs_export_is_left_to_the_helper_of_mount() {
     let test = "an_nfs_export_is_left_to_the_helper_of_mount";
-    if !is_apart(test, &["--mount"]) {
+    if !is_isolated(test, &["--mount"]) {
         return;
     }
     // Recreate /sbin with the same programs, plus a mock NFS helper that mounts a tmpfs.
@@ -520,22 +523,22 @@ fn an_nfs_export_is_left_to_the_helper_of_mount() {
         symlink(program.path(), sbin.join(program.file_name())).unwrap();
     }
     let helper = sbin.join("mount.nfs");
-    let note = lab.path().join("options");
-    let script = format!("#!/bin/sh\necho \"$@\" > {}; exec mount -i -t tmpfs \"$1\" \"$2\"\n", note.display());
+    let options_file = lab.path().join("options");
+    let script = format!("#!/bin/sh\necho \"$@\" > {}; exec mount -i -t tmpfs \"$1\" \"$2\"\n", options_file.display());
     fs::write(&helper, script).unwrap();
     fs::set_permissions(&helper, fs::Permissions::from_mode(0o755)).unwrap();
     let part = Filesystem::new("192.0.2.1:/export/www".into(), www, None, Some("soft,timeo=50".into()));
-    assert_eq!((part.start(), part.status()), (Ok(()), State::Runs));
-    let options = fs::read_to_string(&note).unwrap();
+    assert_eq!((part.start(), part.status()), (Ok(()), PartState::Running));
+    let options = fs::read_to_string(&options_file).unwrap();
     assert!(options.contains("soft,timeo=50"), "{options}");
-    assert_eq!((part.stop(PLENTY), part.status()), (Ok(()), State::Stopped));
+    assert_eq!((part.stop(STOP_TIMEOUT), part.status()), (Ok(()), PartState::Stopped));
     for mounted in [&sbin, &programs] {
         assert!(run("umount", &[mounted.to_str().unwrap()]));
     }
 }
 
 #[test]
-fn what_can_never_be_mounted_is_told_before_it_is_tried() {
+fn unmountable_device_or_directory_fails_the_check() {
     let lab = tempfile::tempdir().unwrap();
     let file = lab.path().join("file");
     fs::write(&file, "no directory").unwrap();
@@ -565,7 +568,7 @@ fn what_can_never_be_mounted_is_told_before_it_is_tried() {
 #[test]
 fn what_mount_says_is_in_the_error() {
     let test = "what_mount_says_is_in_the_error";
-    if !is_apart(test, &["--mount"]) {
+    if !is_isolated(test, &["--mount"]) {
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -573,5 +576,5 @@ fn what_mount_says_is_in_the_error() {
     let error = part.start().unwrap_err();
     assert!(error.starts_with("/dev/no-such-disk cannot be mounted on "), "{error}");
     assert!(error.contains("does not exist"), "{error}");
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Stopped);
 }

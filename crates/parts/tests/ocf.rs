@@ -14,22 +14,22 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_parts::ocf::Ocf;
-use hastmon_parts::{Part, State};
+use hastmon_parts::{Part, PartState};
 use rustix::time::{ClockId, clock_gettime};
 
 use self::apart::{not_checked, run};
 
 /// The time limit of a stop that should succeed.
-const PLENTY: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const AGENTS: &str = "/usr/lib/ocf/resource.d";
 
 /// Runs the test again in its own mount and network namespaces. Returns `true` only inside them.
-fn is_apart(test: &str) -> bool {
+fn is_isolated(test: &str) -> bool {
     if !Path::new(AGENTS).join("heartbeat/IPaddr2").exists() {
         not_checked(test, "the agents are missing: apt-get install -y resource-agents");
         return false;
     }
-    apart::is_apart(test, &["--mount", "--net"]) && run("ip", &["link", "set", "lo", "up"])
+    apart::is_isolated(test, &["--mount", "--net"]) && run("ip", &["link", "set", "lo", "up"])
 }
 
 fn now() -> Duration {
@@ -42,16 +42,16 @@ fn part(agent: &str, parameters: &[(&str, &str)]) -> Ocf {
 }
 
 /// Starts and stops the part, twice each, and checks its status after every step.
-fn goes_round(part: &Ocf) {
+fn assert_lifecycle(part: &Ocf) {
     assert_eq!(part.check(), Ok(()));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Stopped);
     for _ in 0..2 {
         assert_eq!(part.start(), Ok(()));
-        assert_eq!(part.status(), State::Runs);
+        assert_eq!(part.status(), PartState::Running);
     }
     for _ in 0..2 {
-        assert_eq!(part.stop(PLENTY), Ok(()));
-        assert_eq!(part.status(), State::Stopped);
+        assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
+        assert_eq!(part.status(), PartState::Stopped);
     }
 }
 
@@ -72,7 +72,7 @@ fn small_agent(script: &str) -> tempfile::TempDir {
 #[test]
 fn an_address_comes_and_goes_with_ipaddr2() {
     let test = "an_address_comes_and_goes_with_ipaddr2";
-    if !is_apart(test) {
+    if !is_isolated(test) {
         return;
     }
     if !run("ip", &["link", "add", "service", "type", "veth", "peer", "name", "client"]) {
@@ -83,7 +83,7 @@ fn an_address_comes_and_goes_with_ipaddr2() {
     let parameters = [("ip", "192.0.2.10"), ("cidr_netmask", "24"), ("nic", "service")];
     let part = part("heartbeat:IPaddr2", &parameters);
     assert_eq!(part.advised_limits(), [("start", Duration::from_secs(20)), ("stop", Duration::from_secs(20))]);
-    goes_round(&part);
+    assert_lifecycle(&part);
     part.start().unwrap();
     let addresses = Command::new("ip").args(["-o", "address", "show", "service"]).output().unwrap();
     let addresses = String::from_utf8(addresses.stdout).unwrap();
@@ -93,7 +93,7 @@ fn an_address_comes_and_goes_with_ipaddr2() {
 #[test]
 fn a_file_system_comes_and_goes_with_filesystem() {
     let test = "a_file_system_comes_and_goes_with_filesystem";
-    if !is_apart(test) {
+    if !is_isolated(test) {
         return;
     }
     if !["/sbin/modprobe", "/usr/sbin/modprobe"].iter().any(|program| Path::new(program).exists()) {
@@ -105,13 +105,13 @@ fn a_file_system_comes_and_goes_with_filesystem() {
     let part =
         part("ocf:heartbeat:Filesystem", &[("device", "scratch"), ("directory", directory), ("fstype", "tmpfs")]);
     assert_eq!(part.advised_limits(), [("start", Duration::from_secs(60)), ("stop", Duration::from_secs(60))]);
-    goes_round(&part);
+    assert_lifecycle(&part);
 }
 
 #[test]
 fn a_web_server_comes_and_goes_with_nginx() {
     let test = "a_web_server_comes_and_goes_with_nginx";
-    if !is_apart(test) {
+    if !is_isolated(test) {
         return;
     }
     if !Path::new("/usr/sbin/nginx").exists() {
@@ -125,22 +125,22 @@ fn a_web_server_comes_and_goes_with_nginx() {
     let text = format!("pid {pid};\nerror_log {log};\nevents {{ }}\nhttp {{\naccess_log off;\n{server}\n}}\n");
     fs::write(&config, text).unwrap();
     let part = part("heartbeat:nginx", &[("configfile", &config), ("httpd", "/usr/sbin/nginx")]);
-    goes_round(&part);
+    assert_lifecycle(&part);
     part.start().unwrap();
     assert!(std::net::TcpStream::connect("127.0.0.1:8080").is_ok());
-    part.stop(PLENTY).unwrap();
+    part.stop(STOP_TIMEOUT).unwrap();
     assert!(std::net::TcpStream::connect("127.0.0.1:8080").is_err());
 }
 
 #[test]
 fn a_database_comes_and_goes_with_pgsql() {
     let test = "a_database_comes_and_goes_with_pgsql";
-    if !is_apart(test) {
+    if !is_isolated(test) {
         return;
     }
     // The agent waits for ever for a server that does not come up.
     std::thread::spawn(|| {
-        std::thread::park_timeout(4 * PLENTY);
+        std::thread::park_timeout(4 * STOP_TIMEOUT);
         eprintln!("the database did not come up");
         std::process::exit(1);
     });
@@ -165,16 +165,16 @@ fn a_database_comes_and_goes_with_pgsql() {
     ];
     let parameters: Vec<(&str, &str)> = parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let part = part("heartbeat:pgsql", &parameters);
-    goes_round(&part);
+    assert_lifecycle(&part);
     part.start().unwrap();
     assert!(std::net::TcpStream::connect("127.0.0.1:5432").is_ok());
-    part.stop(PLENTY).unwrap();
+    part.stop(STOP_TIMEOUT).unwrap();
     assert!(std::net::TcpStream::connect("127.0.0.1:5432").is_err());
 }
 
 #[test]
 fn what_is_not_installed_is_told_and_is_not_running() {
-    if !is_apart("what_is_not_installed_is_told_and_is_not_running") {
+    if !is_isolated("what_is_not_installed_is_told_and_is_not_running") {
         return;
     }
     let part = part("heartbeat:pgsql", &[("pgctl", "/none/pg_ctl"), ("psql", "/none/psql")]);
@@ -182,13 +182,13 @@ fn what_is_not_installed_is_told_and_is_not_running() {
     for error in [part.check().unwrap_err(), part.start().unwrap_err()] {
         assert!(error.contains("pgsql is not installed here") && error.contains("/none/pg_ctl"), "{error}");
     }
-    assert_eq!(part.status(), State::Stopped);
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.status(), PartState::Stopped);
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
 }
 
 #[test]
 fn parameters_that_are_unknown_or_missing_are_named() {
-    if !is_apart("parameters_that_are_unknown_or_missing_are_named") {
+    if !is_isolated("parameters_that_are_unknown_or_missing_are_named") {
         return;
     }
     let error = part("heartbeat:IPaddr2", &[("ip", "192.0.2.10"), ("netmask", "24")]).check().unwrap_err();
@@ -202,13 +202,16 @@ fn parameters_that_are_unknown_or_missing_are_named() {
 
 #[test]
 fn an_agent_has_the_environment_and_the_process_group_that_it_expects() {
-    if !is_apart("an_agent_has_the_environment_and_the_process_group_that_it_expects") {
+    if !is_isolated("an_agent_has_the_environment_and_the_process_group_that_it_expects") {
         return;
     }
     let lab = small_agent("{ env; echo action=$1 group=$(cut -d' ' -f5 /proc/$$/stat); } > $OCF_RESKEY_place/$1");
     let place = lab.path().to_str().unwrap();
     let part = part("test:small", &[("place", place), ("size", "a b'$(c)\"")]);
-    assert_eq!((part.check(), part.start(), part.stop(PLENTY), part.status()), (Ok(()), Ok(()), Ok(()), State::Runs));
+    assert_eq!(
+        (part.check(), part.start(), part.stop(STOP_TIMEOUT), part.status()),
+        (Ok(()), Ok(()), Ok(()), PartState::Running)
+    );
     assert_eq!(part.advised_limits(), [("start", Duration::from_secs(70))]);
     let group = rustix::process::getpgrp().as_raw_nonzero();
     for action in ["validate-all", "start", "stop", "monitor"] {
@@ -232,18 +235,18 @@ fn an_agent_has_the_environment_and_the_process_group_that_it_expects() {
 
 #[test]
 fn exit_codes_become_states_and_errors_with_the_reason_of_the_agent() {
-    if !is_apart("exit_codes_become_states_and_errors_with_the_reason_of_the_agent") {
+    if !is_isolated("exit_codes_become_states_and_errors_with_the_reason_of_the_agent") {
         return;
     }
     let lab = small_agent(
         "echo noise; echo more noise >&2; echo ocf-exit-reason:the disk is full. >&2; exit $(cat $OCF_RESKEY_place/code)",
     );
     let part = part("test:small", &[("place", lab.path().to_str().unwrap())]);
-    let runs = |state| state == State::Runs;
-    let stopped = |state| state == State::Stopped;
-    let unclear = |state| matches!(state, State::Unclear(why) if why.ends_with(": the disk is full"));
+    let runs = |state| state == PartState::Running;
+    let stopped = |state| state == PartState::Stopped;
+    let unclear = |state| matches!(state, PartState::Unclear(why) if why.ends_with(": the disk is full"));
     for (code, is_expected, words) in [
-        (0, &runs as &dyn Fn(State) -> bool, ""),
+        (0, &runs as &dyn Fn(PartState) -> bool, ""),
         (1, &unclear, "it has failed"),
         (2, &unclear, "a parameter is wrong"),
         (4, &unclear, "something is not permitted"),
@@ -257,13 +260,13 @@ fn exit_codes_become_states_and_errors_with_the_reason_of_the_agent() {
         assert!(is_expected(part.status()), "{code}: {:?}", part.status());
         let expected = format!("ocf:test:small start: {words}: the disk is full");
         assert_eq!(part.start().err(), (code != 0).then_some(expected));
-        assert_eq!(part.stop(PLENTY).is_ok(), [0, 5, 7].contains(&code), "{code}");
+        assert_eq!(part.stop(STOP_TIMEOUT).is_ok(), [0, 5, 7].contains(&code), "{code}");
     }
 }
 
 #[test]
 fn a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on() {
-    if !is_apart("a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on") {
+    if !is_isolated("a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on") {
         return;
     }
     // The service keeps writing to its output, and updates a file to show that it survived.
@@ -284,7 +287,7 @@ fn a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on() {
 
 #[test]
 fn a_stop_that_takes_too_long_tells_how_far_it_came() {
-    if !is_apart("a_stop_that_takes_too_long_tells_how_far_it_came") {
+    if !is_isolated("a_stop_that_takes_too_long_tells_how_far_it_came") {
         return;
     }
     let lab = small_agent("echo waiting for clients >&2; exec sleep 60");
@@ -297,7 +300,7 @@ fn a_stop_that_takes_too_long_tells_how_far_it_came() {
 
 #[test]
 fn an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line() {
-    if !is_apart("an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line") {
+    if !is_isolated("an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line") {
         return;
     }
     let lab =
@@ -308,7 +311,7 @@ fn an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line(
 }
 
 #[test]
-fn what_names_no_agent_or_no_parameter_is_refused() {
+fn invalid_agent_and_parameter_names_are_rejected() {
     let new = |agent: &str, names: &[&str]| {
         let parameters = names.iter().map(|name| ((*name).to_owned(), "1".to_owned())).collect();
         Ocf::new(agent.to_owned(), parameters, "www", 1).err()

@@ -10,14 +10,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_parts::process::{Owner, Process, keep_room, launch};
-use hastmon_parts::{Part as _, State};
+use hastmon_parts::process::{Owner, Process, launch, maintain_log};
+use hastmon_parts::{Part as _, PartState};
 use rustix::time::{ClockId, clock_gettime};
 
-use self::apart::{is_apart, run};
+use self::apart::{is_isolated, run};
 
 /// The time limit of a stop.
-const WITHIN: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A script that exits at the first line that it cannot print.
 const PRINTS: &str = "while echo alive; do sleep 0.01; done";
 /// The size of a few lines of output, in bytes.
@@ -26,7 +26,7 @@ const LOGS: &str = "/var/log/hastmon";
 
 /// Inside the test's namespace, mounts a 2 MB /var/log and an empty /run and returns `true`.
 fn has_small_logs(test: &str) -> bool {
-    if !is_apart(test, &["--mount"]) {
+    if !is_isolated(test, &["--mount"]) {
         return false;
     }
     for directory in ["/var/log", "/run"] {
@@ -74,18 +74,18 @@ fn length(name: &str) -> u64 {
 
 /// Waits until a few more lines have been printed.
 #[track_caller]
-fn prints_on(before: u64) {
+fn wait_for_more_output(before: u64) {
     let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap();
     let began = now();
     while length("web.log") < before + SOME_LINES {
-        assert!(now() - began < WITHIN, "it does not print on");
+        assert!(now() - began < STOP_TIMEOUT, "it does not print on");
         std::thread::yield_now();
     }
 }
 
 #[track_caller]
-fn trouble(state: State) -> String {
-    let State::Troubled(why) = state else { panic!("{state:?}") };
+fn degraded_reason(state: PartState) -> String {
+    let PartState::Degraded(why) = state else { panic!("{state:?}") };
     why
 }
 
@@ -98,22 +98,22 @@ fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
     web.start().unwrap();
     fill();
     let before = length("web.log");
-    prints_on(before);
-    let why = trouble(web.status());
+    wait_for_more_output(before);
+    let why = degraded_reason(web.status());
     assert!(why.starts_with("the file system of /var/log/hastmon is full") && why.contains("make room"), "{why}");
     // Use up the reserved space several times.
     for _ in 0..4 {
         let mut log = File::options().append(true).open(Path::new(LOGS).join("web.log")).unwrap();
         while length("web.log") < 300 << 10 && log.write_all(&[b'y'; 1024]).is_ok() {}
-        keep_room(owner("web")).unwrap_err();
+        maintain_log(owner("web")).unwrap_err();
         fill();
-        prints_on(length("web.log"));
+        wait_for_more_output(length("web.log"));
         assert!(web.status().is_up());
     }
     assert!(length("web.log") < 128 << 10);
     fs::remove_file("/var/log/others").unwrap();
-    assert_eq!(web.status(), State::Runs);
-    web.stop(WITHIN).unwrap();
+    assert_eq!(web.status(), PartState::Running);
+    web.stop(STOP_TIMEOUT).unwrap();
 }
 
 #[test]
@@ -125,8 +125,8 @@ fn older_output_makes_room_for_what_comes_next() {
     fill();
     let db = program("db");
     db.start().unwrap();
-    assert_eq!((db.status(), length("db.log.1")), (State::Runs, 0));
-    db.stop(WITHIN).unwrap();
+    assert_eq!((db.status(), length("db.log.1")), (PartState::Running, 0));
+    db.stop(STOP_TIMEOUT).unwrap();
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_program_starts_where_it_cannot_print_and_says_so() {
     fill();
     let mail = program("mail");
     mail.start().unwrap();
-    let why = trouble(mail.status());
+    let why = degraded_reason(mail.status());
     assert!(why.starts_with("what it prints is lost until it is started anew"), "{why}");
-    mail.stop(WITHIN).unwrap();
+    mail.stop(STOP_TIMEOUT).unwrap();
 }

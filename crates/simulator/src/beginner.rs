@@ -3,86 +3,86 @@
 
 use std::time::Duration;
 
-use hastmon_core::guardian::{Charge, Input, Parting};
-use hastmon_core::orphan::{Treatment, treatment};
+use hastmon_core::guardian::{Input, OrderlyExit, WorkerSetup};
+use hastmon_core::orphan::{OrphanAction, orphan_action};
 
 use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
-use crate::kernel::{Happening, Kernel};
+use crate::kernel::{Kernel, ProcessEvent};
 
 /// How often a starting worker checks whether it may begin.
-const LOOKS_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub(crate) struct Beginner {
+pub(crate) struct StartingWorker {
     pub(crate) pid: Pid,
     pub(crate) host: HostId,
-    pub(crate) charge: Charge,
+    pub(crate) setup: WorkerSetup,
     /// When the worker began to terminate orphaned scripts. It reads no requests during that time.
-    ends_since: Option<Time>,
+    cleanup_since: Option<Time>,
 }
 
 /// The next step of a starting worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    Waits,
-    Begins,
+pub(crate) enum StartupStep {
+    Wait,
+    Begin,
     /// The worker is no longer needed and exits.
-    Ends(Parting),
+    Exit(OrderlyExit),
 }
 
-impl Beginner {
-    pub(crate) const fn new(pid: Pid, host: HostId, charge: Charge) -> Self {
-        Self { pid, host, charge, ends_since: None }
+impl StartingWorker {
+    pub(crate) const fn new(pid: Pid, host: HostId, setup: WorkerSetup) -> Self {
+        Self { pid, host, setup, cleanup_since: None }
     }
 
-    pub(crate) fn handle(&mut self, kernel: &mut Kernel, what: &Happening) -> Next {
-        match what {
-            Happening::Wake(_) => self.look(kernel),
-            Happening::ToWorker if self.ends_since.is_some() => Next::Waits,
-            Happening::ToWorker => self.listen(kernel),
+    pub(crate) fn handle(&mut self, kernel: &mut Kernel, event: &ProcessEvent) -> StartupStep {
+        match event {
+            ProcessEvent::Wake(_) => self.try_begin(kernel),
+            ProcessEvent::ToWorker if self.cleanup_since.is_some() => StartupStep::Wait,
+            ProcessEvent::ToWorker => self.read_requests(kernel),
             other => unreachable!("{other:?} is not for a beginner"),
         }
     }
 
-    fn listen(&mut self, kernel: &mut Kernel) -> Next {
+    fn read_requests(&mut self, kernel: &mut Kernel) -> StartupStep {
         let is_needed = kernel.channel(self.pid).unread.drain(..).all(|input| match input {
-            Input::Brief(brief) => self.charge.hear(brief),
+            Input::Request(request) => self.setup.merge_request(request),
             _ => false,
         });
-        if is_needed { Next::Waits } else { Next::Ends(Parting::Done) }
+        if is_needed { StartupStep::Wait } else { StartupStep::Exit(OrderlyExit::Done) }
     }
 
-    fn look(&mut self, kernel: &mut Kernel) -> Next {
-        let (now, site) = (kernel.now, (self.host, ResourceId::of(&self.charge.resource.name)));
+    fn try_begin(&mut self, kernel: &mut Kernel) -> StartupStep {
+        let (now, site) = (kernel.now, (self.host, ResourceId::of(&self.setup.resource.name)));
         if !kernel.lock(site, self.pid) {
-            kernel.after(LOOKS_EVERY, self.pid, Happening::Wake(0));
-            return self.listen(kernel);
+            kernel.deliver_after(POLL_INTERVAL, self.pid, ProcessEvent::Wake(0));
+            return self.read_requests(kernel);
         }
-        let share = kernel.share_mut(site);
-        if std::mem::take(&mut share.is_note_read)
-            && let Some(parting) = self.charge.why_not_begin(share.noted.clone())
+        let state = kernel.site_state_mut(site);
+        if std::mem::take(&mut state.must_read_state_file)
+            && let Some(exit) = self.setup.early_exit(state.state_file.clone())
         {
-            return Next::Ends(parting);
+            return StartupStep::Exit(exit);
         }
         let orphans = kernel.scripts_of_others(site, self.pid);
-        let since = *self.ends_since.get_or_insert(now);
-        let in_haste = self.charge.in_haste;
+        let since = *self.cleanup_since.get_or_insert(now);
+        let is_urgent = self.setup.uses_lease;
         let mut waits = false;
         for (worker, call, hook) in orphans {
-            kernel.tell(self.host, "beginner", || format!("finds {hook}, call {call} of a worker that was killed"));
-            let treatment = treatment(hook.name(), in_haste, &self.charge.resource, now - since);
+            kernel.log(self.host, "beginner", || format!("finds {hook}, call {call} of a worker that was killed"));
+            let treatment = orphan_action(hook.name(), is_urgent, &self.setup.resource, now - since);
             match treatment {
-                Treatment::LetEnd => {}
-                Treatment::Terminate => kernel.terminate_script(worker, call),
-                Treatment::Kill | Treatment::KillAndGoOn => kernel.kill_script(worker, call),
+                OrphanAction::Wait => {}
+                OrphanAction::Terminate => kernel.terminate_script(worker, call),
+                OrphanAction::Kill | OrphanAction::KillAndContinue => kernel.kill_script(worker, call),
             }
-            waits |= treatment != Treatment::KillAndGoOn;
+            waits |= treatment != OrphanAction::KillAndContinue;
         }
         if !waits {
-            return Next::Begins;
+            return StartupStep::Begin;
         }
-        kernel.after(LOOKS_EVERY, self.pid, Happening::Wake(0));
-        Next::Waits
+        kernel.deliver_after(POLL_INTERVAL, self.pid, ProcessEvent::Wake(0));
+        StartupStep::Wait
     }
 }

@@ -15,26 +15,26 @@ use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
 use crate::kernel::ids::HostId;
-use crate::plans::{self, Kind, Places};
+use crate::plans::{self, HostRoles, PlanKind};
 use crate::rng::Rng;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 /// How long faults are injected in one run.
-const FAULTY: Duration = Duration::from_secs(90);
+const FAULT_DURATION: Duration = Duration::from_secs(90);
 /// Time for the last effects of the faults to show. After it, an operator repairs everything.
-const SETTLES: Duration = Duration::from_secs(15);
+const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// The resource must run within this time after the repair.
-const LIVE_WITHIN: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The resource counts as recovered once it has run on one node for this long without interruption.
-const STEADY: Duration = Duration::from_secs(10);
+const MIN_UPTIME: Duration = Duration::from_secs(10);
 /// Limit on open connection endpoints per pair of nodes after recovery: the two connections of a primary, a poll, a
 /// complaint, and one that is being established.
-const ENDS_FOR_A_PAIR: usize = 2 * 5;
+const MAX_ENDPOINTS_PER_PAIR: usize = 2 * 5;
 
 /// The result of one run.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct LegacyOutcome {
     /// How often the resource ran on two hosts at once.
     pub(crate) overlaps: usize,
     pub(crate) longest_overlap: Duration,
@@ -46,7 +46,7 @@ pub(crate) struct Outcome {
 
 /// The combined results of all runs.
 #[derive(Debug, Default)]
-pub(crate) struct Summary {
+pub(crate) struct LegacySummary {
     pub(crate) runs: usize,
     pub(crate) runs_with_overlaps: usize,
     /// The longest overlap, and the seed of its run.
@@ -57,8 +57,8 @@ pub(crate) struct Summary {
     faults: BTreeMap<&'static str, usize>,
 }
 
-impl Summary {
-    fn add(&mut self, seed: u64, outcome: &Outcome) {
+impl LegacySummary {
+    fn add(&mut self, seed: u64, outcome: &LegacyOutcome) {
         self.runs += 1;
         self.runs_with_overlaps += usize::from(outcome.overlaps > 0);
         self.longest_overlap = self.longest_overlap.max((outcome.longest_overlap, seed));
@@ -69,27 +69,27 @@ impl Summary {
         }
     }
 
-    pub(crate) fn print(&mut self, what: &str) {
+    pub(crate) fn print(&mut self, label: &str) {
         self.recoveries.sort();
         let (median, _) = self.recoveries.get(self.recoveries.len() / 2).copied().unwrap_or_default();
         let (worst, worst_seed) = self.recoveries.last().copied().unwrap_or_default();
         let (longest, longest_seed) = self.longest_overlap;
         println!(
-            "{what}: {:.1} cluster hours in {} runs; the resource on two hosts at once in {} of them, for at most {longest:.3?} (seed \
+            "{label}: {:.1} cluster hours in {} runs; the resource on two hosts at once in {} of them, for at most {longest:.3?} (seed \
              {longest_seed}); runs again after the faults: median {median:.1?}, worst {worst:.1?} (seed {worst_seed})",
             self.simulated.as_secs_f64() / 3600.0,
             self.runs,
             self.runs_with_overlaps,
         );
         let faults: Vec<_> = self.faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
-        println!("{what}: {}", faults.join(", "));
+        println!("{label}: {}", faults.join(", "));
     }
 }
 
 /// Chooses the seed of the next run and collects the results so far.
 #[derive(Debug)]
 struct Schedule {
-    summary: Summary,
+    summary: LegacySummary,
     wanted: Duration,
     begun: usize,
     fixed: Range<u64>,
@@ -115,13 +115,13 @@ impl Schedule {
 ///
 /// `HASTMON_SIM_HOURS` overrides the hours and uses all processors. `HASTMON_SEED` replays one run and prints its
 /// trace.
-pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Summary {
+pub(crate) fn run(kind: PlanKind, hours: f64, check: impl Fn(&LegacyOutcome) + Sync) -> LegacySummary {
     if let Ok(seed) = std::env::var("HASTMON_SEED") {
         let seed = seed.parse().expect("HASTMON_SEED is a number");
-        let (world, outcome) = one(seed, kind, Detail::Story);
+        let (world, outcome) = run_one(seed, kind, TraceLevel::Normal);
         println!("{}{outcome:?}", world.kernel.trace.show());
         check(&outcome);
-        let mut summary = Summary::default();
+        let mut summary = LegacySummary::default();
         summary.add(seed, &outcome);
         return summary;
     }
@@ -129,7 +129,7 @@ pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Su
         std::env::var("HASTMON_SIM_HOURS").ok().map(|hours| hours.parse().expect("HASTMON_SIM_HOURS is a number"));
     let threads = if asked.is_some() { available_parallelism().map_or(1, NonZero::get) } else { 1 };
     let schedule = Mutex::new(Schedule {
-        summary: Summary::default(),
+        summary: LegacySummary::default(),
         wanted: Duration::from_secs_f64(asked.unwrap_or(hours) * 3600.0),
         begun: 0,
         fixed: 0..u64::MAX,
@@ -138,23 +138,23 @@ pub(crate) fn run(kind: Kind, hours: f64, check: impl Fn(&Outcome) + Sync) -> Su
     });
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(|| work_off(&schedule, kind, &check));
+            scope.spawn(|| run_scheduled(&schedule, kind, &check));
         }
     });
     let schedule = schedule.into_inner().unwrap();
     let Some(seed) = schedule.failed else { return schedule.summary };
     println!("the run with HASTMON_SEED={seed} fails; once more, to be shown:");
-    let (_world, outcome) = one(seed, kind, Detail::Story);
+    let (_world, outcome) = run_one(seed, kind, TraceLevel::Normal);
     check(&outcome);
     panic!("the run with HASTMON_SEED={seed} failed, but not again: something is not deterministic");
 }
 
 /// Executes runs until the schedule has no more seeds.
-fn work_off(schedule: &Mutex<Schedule>, kind: Kind, check: &(impl Fn(&Outcome) + Sync)) {
+fn run_scheduled(schedule: &Mutex<Schedule>, kind: PlanKind, check: &(impl Fn(&LegacyOutcome) + Sync)) {
     loop {
         let Some(seed) = schedule.lock().unwrap().next() else { return };
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            let (_, outcome) = one(seed, kind, Detail::Off);
+            let (_, outcome) = run_one(seed, kind, TraceLevel::Off);
             check(&outcome);
             outcome
         }));
@@ -167,24 +167,28 @@ fn work_off(schedule: &Mutex<Schedule>, kind: Kind, check: &(impl Fn(&Outcome) +
 }
 
 /// Executes one run: a random cluster with random faults, followed by recovery.
-pub(crate) fn one(seed: u64, kind: Kind, detail: Detail) -> (World, Outcome) {
+pub(crate) fn run_one(seed: u64, kind: PlanKind, detail: TraceLevel) -> (World, LegacyOutcome) {
     let mut rng = Rng::new(seed ^ 0x5eed);
-    let (cluster, places) = random_cluster(&mut rng, kind);
+    let (cluster, hosts) = random_cluster(&mut rng, kind);
     let mut world = cluster.build(seed, detail);
-    world.gentle = kind != Kind::All;
-    for (when, fault) in plans::plan(&mut rng, kind, &places, FAULTY) {
+    world.skips_abandoning_faults = kind != PlanKind::All;
+    for (when, fault) in plans::plan(&mut rng, kind, &hosts, FAULT_DURATION) {
         world.at(when, fault);
     }
-    world.run_for(FAULTY + SETTLES);
-    let ready = |node: &Node| if node.role == Role::Watchdog { Role::Watchdog } else { Role::Secondary };
+    world.run_for(FAULT_DURATION + SETTLE_TIME);
+    let ready = |node: &Node| if node.role == Role::Witness { Role::Witness } else { Role::Secondary };
     world.recover(&cluster.nodes.iter().map(ready).collect::<Vec<_>>(), &[], cluster.heartbeat);
     let since = world.now();
-    world.until(LIVE_WITHIN + STEADY, "the resource runs on one node", |world| world.has_run_for(STEADY));
+    world.until(RECOVERY_TIMEOUT + MIN_UPTIME, "the resource runs on one node", |world| world.has_run_for(MIN_UPTIME));
     let recovered_in = world.kernel.exclusion.since().saturating_sub(since);
     let pairs = cluster.nodes.len() * (cluster.nodes.len() - 1);
-    assert!(world.open_ends() <= pairs * ENDS_FOR_A_PAIR, "{} ends of connections are open", world.open_ends());
+    assert!(
+        world.open_endpoints() <= pairs * MAX_ENDPOINTS_PER_PAIR,
+        "{} ends of connections are open",
+        world.open_endpoints()
+    );
     let exclusion = &world.kernel.exclusion;
-    let outcome = Outcome {
+    let outcome = LegacyOutcome {
         overlaps: exclusion.overlaps.len(),
         longest_overlap: exclusion.longest_overlap(world.now()),
         recovered_in,
@@ -196,16 +200,15 @@ pub(crate) fn one(seed: u64, kind: Kind, detail: Detail) -> (World, Outcome) {
 
 /// Builds a cluster with two or three nodes that can run the resource and one or two witnesses. Priorities, key and
 /// initial roles are random.
-fn random_cluster(rng: &mut Rng, kind: Kind) -> (Cluster, Places) {
-    let mut nodes =
-        vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
+fn random_cluster(rng: &mut Rng, kind: PlanKind) -> (Cluster, HostRoles) {
+    let mut nodes = vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
     if rng.percent(30) {
         nodes.push(Node::new("c", Role::Secondary));
     }
     // Two witnesses complain twice as fast, so the second needed to replace a dead worker is enough to cause a
     // failover.
-    if kind == Kind::All && rng.percent(10) {
-        nodes.push(Node::new("v", Role::Watchdog));
+    if kind == PlanKind::All && rng.percent(10) {
+        nodes.push(Node::new("v", Role::Witness));
     }
     if rng.percent(70) {
         nodes.iter_mut().zip(1..).for_each(|(node, priority)| node.priority = priority);
@@ -213,14 +216,14 @@ fn random_cluster(rng: &mut Rng, kind: Kind) -> (Cluster, Places) {
     if rng.percent(50) {
         nodes[0].role = Role::Secondary;
     }
-    let place = |watches: bool| {
-        let chosen = nodes.iter().enumerate().filter(move |(_, node)| (node.role == Role::Watchdog) == watches);
+    let place = |is_witness: bool| {
+        let chosen = nodes.iter().enumerate().filter(move |(_, node)| (node.role == Role::Witness) == is_witness);
         chosen.map(|(at, _)| HostId(at)).collect()
     };
-    let places = Places { runners: place(false), watchdogs: place(true) };
+    let hosts = HostRoles { runners: place(false), witnesses: place(true) };
     let mut cluster = Cluster::new(&nodes);
     cluster.complaint_interval = Duration::from_secs(10);
     cluster.key = rng.percent(30);
     cluster.drift_ppm = 10_000;
-    (cluster, places)
+    (cluster, hosts)
 }

@@ -10,9 +10,9 @@ use hastmon_core::types::Role;
 use crate::kernel::Kernel;
 use crate::kernel::host::{Clock, Host, RESOURCE};
 use crate::kernel::ids::{HostId, ResourceId};
-use crate::kernel::scripts::Mood;
+use crate::kernel::scripts::ScriptProfile;
 use crate::rng::Rng;
-use crate::trace::{Detail, Trace};
+use crate::trace::{Trace, TraceLevel};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) status_timeout: Duration,
     pub(crate) hook_timeout: Duration,
     pub(crate) key: bool,
-    pub(crate) mood: Mood,
+    pub(crate) script_profile: ScriptProfile,
     /// Whether the nodes use protocol 1 with the lease. Every node is then a remote of every other.
     pub(crate) lease: bool,
     /// Indexes of the nodes that are initially powered off and do not vote. They may join later.
@@ -45,8 +45,8 @@ pub(crate) struct Cluster {
     pub(crate) fence_shared: bool,
     /// Whether the configuration uses `node` lines and their defaults. The times, roles and priorities above are then
     /// ignored.
-    pub(crate) lines: bool,
-    /// The number of identical resources. More than one requires the lease and does not work with `lines`.
+    pub(crate) uses_node_lines: bool,
+    /// The number of identical resources. More than one requires the lease and does not work with `uses_node_lines`.
     pub(crate) resources: usize,
 }
 
@@ -79,21 +79,21 @@ impl Cluster {
             status_timeout: Duration::from_secs(3),
             hook_timeout: Duration::from_secs(3),
             key: false,
-            mood: Mood::good(),
+            script_profile: ScriptProfile::healthy(),
             lease: false,
             spare: Vec::new(),
             delay: (Duration::from_micros(50), Duration::from_millis(2)),
             drift_ppm: 0,
             fence: None,
             fence_shared: false,
-            lines: false,
+            uses_node_lines: false,
             resources: 1,
         }
     }
 
     /// A cluster with a primary `a`, a secondary `b` and a witness `w`.
     pub(crate) fn three() -> Self {
-        Self::new(&[Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)])
+        Self::new(&[Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)])
     }
 
     /// Enables the lease and limits `stop` to one heartbeat.
@@ -103,23 +103,23 @@ impl Cluster {
     }
 
     /// The configuration text with `node` lines, shared by all nodes.
-    fn text_in_lines(&self, in_it: impl Fn(usize) -> bool) -> String {
+    fn node_lines_text(&self, is_voter: impl Fn(usize) -> bool) -> String {
         let line = |(at, node): (usize, &Node)| {
-            let word = if node.role == Role::Watchdog { "witness" } else { "node" };
-            format!("{word} {} {}\n", node.name, HostId(at).address())
+            let keyword = if node.role == Role::Witness { "witness" } else { "node" };
+            format!("{keyword} {} {}\n", node.name, HostId(at).address())
         };
-        let lines: String = self.nodes.iter().enumerate().filter(|(at, _)| in_it(*at)).map(line).collect();
+        let lines: String = self.nodes.iter().enumerate().filter(|(at, _)| is_voter(*at)).map(line).collect();
         format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{}}}\n", self.fence.unwrap_or_default())
     }
 
-    /// The configuration text shared by all nodes. `in_it` selects the voters by index.
-    pub(crate) fn text(&self, in_it: impl Fn(usize) -> bool) -> String {
-        if self.lines {
-            return self.text_in_lines(in_it);
+    /// The configuration text shared by all nodes. `is_voter` selects the voters by index.
+    pub(crate) fn text(&self, is_voter: impl Fn(usize) -> bool) -> String {
+        if self.uses_node_lines {
+            return self.node_lines_text(is_voter);
         }
         let mut text = String::new();
         let ms = |duration: Duration| format!("{}ms", duration.as_millis());
-        let is_watchdog = |node: &Node| node.role == Role::Watchdog;
+        let is_witness = |node: &Node| node.role == Role::Witness;
         if self.key {
             text += "key { algorithm SHA256 secret \"a secret of the simulation\" }\n";
         }
@@ -146,13 +146,13 @@ impl Cluster {
             // Protocol 0 ignores the lease. It is set only so that `stop_timeout` is not longer than the lease.
             let _ = writeln!(text, " lease {}", ms(self.stop_timeout.max(self.heartbeat * self.complaint_count)));
         }
-        for (at, node) in self.nodes.iter().enumerate().filter(|(at, _)| in_it(*at)) {
+        for (at, node) in self.nodes.iter().enumerate().filter(|(at, _)| is_voter(*at)) {
             let _ = write!(text, " on {} {{ role_on_start {} priority {}", node.name, node.role, node.priority);
-            let others = || self.nodes.iter().enumerate().filter(|(other, _)| *other != at && in_it(*other));
+            let others = || self.nodes.iter().enumerate().filter(|(other, _)| *other != at && is_voter(*other));
             // A witness polls all nodes. The others connect to the nodes that can run the resource and accept
             // connections from witnesses.
-            let remotes = others().filter(|(_, other)| self.lease || is_watchdog(node) || !is_watchdog(other));
-            let friends = others().filter(|(_, other)| !self.lease && !is_watchdog(node) && is_watchdog(other));
+            let remotes = others().filter(|(_, other)| self.lease || is_witness(node) || !is_witness(other));
+            let friends = others().filter(|(_, other)| !self.lease && !is_witness(node) && is_witness(other));
             let list = |nodes: Vec<usize>| {
                 nodes.iter().map(|at| format!(" tcp4://{}", HostId(*at).address())).collect::<String>()
             };
@@ -171,8 +171,9 @@ impl Cluster {
 
     fn config(&self, text: &str, name: &str) -> Config {
         let outcome = config::load(text, &NodeName::new(name).unwrap());
-        let told: String = outcome.diagnostics.iter().map(|diagnostic| diagnostic.render("cluster", text)).collect();
-        outcome.config.unwrap_or_else(|| panic!("{told}"))
+        let diagnostics: String =
+            outcome.diagnostics.iter().map(|diagnostic| diagnostic.render("cluster", text)).collect();
+        outcome.config.unwrap_or_else(|| panic!("{diagnostics}"))
     }
 
     /// The configuration of each node, in node order.
@@ -184,13 +185,13 @@ impl Cluster {
         self.nodes.iter().enumerate().map(of_node).collect()
     }
 
-    /// The configuration of one node. `in_it` selects the voters by index.
-    pub(crate) fn config_with(&self, node: usize, in_it: impl Fn(usize) -> bool) -> Config {
-        self.config(&self.text(in_it), self.nodes[node].name)
+    /// The configuration of one node. `is_voter` selects the voters by index.
+    pub(crate) fn config_with(&self, node: usize, is_voter: impl Fn(usize) -> bool) -> Config {
+        self.config(&self.text(is_voter), self.nodes[node].name)
     }
 
     /// Builds the simulation. All hosts are powered on within the first 100 ms.
-    pub(crate) fn build(&self, seed: u64, detail: Detail) -> World {
+    pub(crate) fn build(&self, seed: u64, detail: TraceLevel) -> World {
         let mut rng = Rng::new(seed);
         let hosts = self.nodes.iter().zip(self.configs()).map(|(node, config)| {
             let origin = Duration::from_nanos(rng.below(1 << 45));
@@ -201,7 +202,7 @@ impl Cluster {
                 1 if self.lease => -self.drift_ppm,
                 _ => i64::try_from(rng.below(span)).unwrap() - self.drift_ppm,
             };
-            Host::new(node.name.to_string(), config, Clock::new(origin, drift_ppm), self.mood.clone())
+            Host::new(node.name.to_string(), config, Clock::new(origin, drift_ppm), self.script_profile.clone())
         });
         let hosts: Vec<_> = hosts.collect();
         let trace = Trace::new(detail);

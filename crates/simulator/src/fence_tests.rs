@@ -8,8 +8,8 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::{Behaviour, Mood};
-use crate::trace::Detail;
+use crate::kernel::scripts::{Behaviour, ScriptProfile};
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 mod ends;
@@ -28,15 +28,15 @@ const REQUIRED: &str = " fence /bin/fence\n fence_required on\n";
 fn running_on(nodes: &[Node], fence: &'static str, seed: u64) -> World {
     let mut cluster = Cluster::new(nodes).with_lease();
     cluster.fence = Some(fence);
-    let mut world = cluster.build(seed, Detail::Story);
+    let mut world = cluster.build(seed, TraceLevel::Normal);
     world.until(BEAT * 6, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     world
 }
 
 const THREE: [Node; 3] =
-    [Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
+    [Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
 
 fn running(seed: u64) -> World {
     running_on(&THREE, FENCE, seed)
@@ -53,53 +53,53 @@ fn fenced(world: &World) -> Vec<(HostId, HostId)> {
     world.kernel.fences.done.iter().map(|(_, by, whom)| (*by, *whom)).collect()
 }
 
-fn never_twice(world: &World) {
+fn assert_no_overlap(world: &World) {
     assert_eq!(world.kernel.exclusion.overlaps, [], "it ran on two hosts at once");
 }
 
 fn set_fence(world: &mut World, host: HostId, fence: Behaviour, takes: Duration) {
-    let mood = Mood { fence, fence_takes: (takes, takes), ..Mood::good() };
-    world.apply(Fault::SetMood(host, Box::new(mood)));
+    let profile = ScriptProfile { fence, fence_takes: (takes, takes), ..ScriptProfile::healthy() };
+    world.apply(Fault::SetScriptProfile(host, Box::new(profile)));
 }
 
 /// The worker has stopped the resource, but cannot report that to other nodes.
 #[test]
-fn a_holder_whose_daemon_stays_dead_is_fenced() {
+fn holder_is_fenced_if_its_daemon_stays_dead() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.apply(Fault::KillDaemon(A));
         world.run_for(BEAT * 20);
         assert_eq!((fenced(&world), world.runs_on(B)), (vec![(B, A)], true), "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn nobody_is_fenced_whatever_operators_do_among_healthy_nodes() {
-    let orders: [&[Fault]; 7] = [
-        &[Fault::Operator(B, Role::Primary)],
-        &[Fault::Operator(A, Role::Secondary), Fault::Operator(B, Role::Primary)],
+fn operator_commands_on_healthy_nodes_cause_no_fencing() {
+    let commands: [&[Fault]; 7] = [
+        &[Fault::SetRole(B, Role::Primary)],
+        &[Fault::SetRole(A, Role::Secondary), Fault::SetRole(B, Role::Primary)],
         &[Fault::Switchover(A, Some(B))],
         &[Fault::StopDaemon(A)],
         &[Fault::KillDaemon(A), Fault::StartDaemon(A)],
         &[Fault::Leave(A, BEAT)],
         &[Fault::KillWorker(A)],
     ];
-    for (orders, seed) in orders.iter().flat_map(|orders| (0..SEEDS).map(move |seed| (orders, seed))) {
+    for (commands, seed) in commands.iter().flat_map(|commands| (0..SEEDS).map(move |seed| (commands, seed))) {
         let mut world = running(seed);
-        for order in *orders {
-            world.apply(order.clone());
+        for command in *commands {
+            world.apply(command.clone());
             let soon = world.kernel.rng.between((Duration::ZERO, BEAT));
             world.run_for(soon);
         }
         world.run_for(BEAT * 20);
-        assert_eq!(fenced(&world), [], "{orders:?}, seed {seed}");
-        never_twice(&world);
+        assert_eq!(fenced(&world), [], "{commands:?}, seed {seed}");
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_daemon_with_role_on_start_primary_that_starts_again_fences_nobody() {
+fn restarted_daemon_with_role_on_start_primary_fences_no_node() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         let down = world.kernel.rng.between((BEAT / 10, BEAT * 12));
@@ -108,13 +108,13 @@ fn a_daemon_with_role_on_start_primary_that_starts_again_fences_nobody() {
         world.apply(Fault::StartDaemon(A));
         world.run_for(BEAT * 20);
         assert_eq!(fenced(&world), [], "seed {seed}, down for {down:?}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn of_two_that_want_to_take_over_none_fences_the_other() {
-    let nodes = [THREE[0], THREE[1], THREE[2], Node::new("c", Role::Secondary), Node::new("v", Role::Watchdog)];
+fn competing_standbys_do_not_fence_each_other() {
+    let nodes = [THREE[0], THREE[1], THREE[2], Node::new("c", Role::Secondary), Node::new("v", Role::Witness)];
     for seed in 0..SEEDS {
         let mut world = running_on(&nodes, FENCE, seed);
         world.apply(Fault::PowerLoss(A));
@@ -127,13 +127,13 @@ fn of_two_that_want_to_take_over_none_fences_the_other() {
 }
 
 #[test]
-fn a_primary_that_has_lost_its_power_is_fenced_while_its_votes_are_waited_for() {
+fn fencing_a_dead_primary_frees_its_votes_early() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::three().with_lease();
         // The votes stay bound for the lease plus the longer stop budget.
         cluster.stop_timeout = BEAT * 3;
         cluster.fence = Some(FENCE);
-        let mut world = cluster.build(seed, Detail::Story);
+        let mut world = cluster.build(seed, TraceLevel::Normal);
         world.until(BEAT * 6, "it runs on a", |world| world.runs_on(A));
         world.run_for(BEAT * 12);
         world.apply(Fault::PowerLoss(A));
@@ -147,7 +147,7 @@ fn a_primary_that_has_lost_its_power_is_fenced_while_its_votes_are_waited_for() 
 }
 
 #[test]
-fn a_host_that_was_frozen_is_off_before_it_wakes() {
+fn frozen_host_is_fenced_before_it_wakes() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.apply(Fault::Pause(A));
@@ -156,12 +156,12 @@ fn a_host_that_was_frozen_is_off_before_it_wakes() {
         world.apply(Fault::Resume(A));
         world.run_for(BEAT * 5);
         assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_call_that_is_under_way_goes_on_when_its_node_has_taken_over() {
+fn running_fence_script_continues_after_takeover() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         set_fence(&mut world, B, Behaviour::Works, BEAT * 20);
@@ -174,7 +174,7 @@ fn a_call_that_is_under_way_goes_on_when_its_node_has_taken_over() {
 }
 
 #[test]
-fn a_script_that_fails_is_called_again_with_pauses_until_the_node_is_back() {
+fn failing_fence_script_is_retried_with_backoff_until_node_returns() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         set_fence(&mut world, B, Behaviour::Fails(1), BEAT / 10);
@@ -194,7 +194,7 @@ fn a_script_that_fails_is_called_again_with_pauses_until_the_node_is_back() {
 }
 
 #[test]
-fn where_fencing_is_required_nothing_starts_before_it() {
+fn fence_required_blocks_start_until_fencing_succeeds() {
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE, REQUIRED, seed);
         set_fence(&mut world, B, Behaviour::Fails(1), BEAT / 10);
@@ -208,7 +208,7 @@ fn where_fencing_is_required_nothing_starts_before_it() {
 }
 
 #[test]
-fn where_fencing_is_required_who_says_goodbye_or_is_back_need_not_be_fenced() {
+fn fence_required_needs_no_fencing_after_clean_shutdown_or_return() {
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE, REQUIRED, seed);
         set_fence(&mut world, B, Behaviour::Fails(1), BEAT / 10);
@@ -228,20 +228,20 @@ fn where_fencing_is_required_who_says_goodbye_or_is_back_need_not_be_fenced() {
 }
 
 #[test]
-fn after_an_outage_of_the_whole_network_nobody_is_fenced() {
+fn total_network_outage_causes_no_fencing() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
-        let ways = [(A, B), (A, W), (B, W)];
-        ways.iter().for_each(|(one, other)| cut(&mut world, *one, *other));
+        let paths = [(A, B), (A, W), (B, W)];
+        paths.iter().for_each(|(one, other)| cut(&mut world, *one, *other));
         let lasts = world.kernel.rng.between((BEAT * 5, BEAT * 30));
         world.run_for(lasts);
-        for (one, other) in ways {
+        for (one, other) in paths {
             world.apply(Fault::Heal(one, other));
             world.apply(Fault::Heal(other, one));
         }
         world.until(BEAT * 15, "it runs again", |world| !world.kernel.exclusion.running().is_empty());
         world.run_for(BEAT * 10);
         assert_eq!(fenced(&world), [], "seed {seed}, {lasts:?}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }

@@ -8,7 +8,7 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const BEAT: Duration = Duration::from_secs(1);
@@ -19,11 +19,11 @@ const SEEDS: u64 = 12;
 
 /// A cluster in which the resource runs on `a`.
 fn running(seed: u64) -> World {
-    let nodes = [Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
-    let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
+    let nodes = [Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
+    let mut world = Cluster::new(&nodes).with_lease().build(seed, TraceLevel::Normal);
     world.until(BEAT * 6, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 5, BEAT * 30));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 5, BEAT * 30));
+    world.run_for(delay);
     world
 }
 
@@ -38,7 +38,7 @@ fn runs_only_on(world: &World, host: HostId) -> bool {
 }
 
 #[test]
-fn a_node_for_which_votes_were_kept_starts_nothing_that_was_forced_elsewhere_meanwhile() {
+fn node_with_pinned_votes_does_not_start_what_was_forced_elsewhere() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.apply(Fault::PauseResource(A, None));
@@ -65,7 +65,7 @@ fn a_node_for_which_votes_were_kept_starts_nothing_that_was_forced_elsewhere_mea
 }
 
 #[test]
-fn of_a_holder_and_one_that_was_forced_the_latter_goes_on_when_they_meet() {
+fn forced_primary_wins_over_the_holder_when_they_reconnect() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         [A, W].into_iter().for_each(|other| set_cut(&mut world, true, B, other));
@@ -81,7 +81,7 @@ fn of_a_holder_and_one_that_was_forced_the_latter_goes_on_when_they_meet() {
 }
 
 #[test]
-fn of_two_that_were_forced_one_goes_on() {
+fn only_one_of_two_forced_primaries_continues() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         [(A, B), (A, W), (B, W)].into_iter().for_each(|(one, other)| set_cut(&mut world, true, one, other));

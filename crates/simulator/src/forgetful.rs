@@ -8,8 +8,8 @@ use hastmon_core::types::Role;
 
 use crate::agenda::Time;
 use crate::cluster::Cluster;
-use crate::kernel::faults::{Fault, Weather};
-use crate::kernel::host::MOST_SLEWED_PPM;
+use crate::kernel::faults::{Fault, FaultMode};
+use crate::kernel::host::MAX_SLEW_PPM;
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
 
@@ -17,7 +17,7 @@ use crate::rng::Rng;
 const PERCENT: u64 = 40;
 
 /// The next faults to inject, if any.
-pub(crate) fn next(rng: &mut Rng, weather: Weather, cluster: &Cluster, voters: &[HostId]) -> Vec<(Time, Fault)> {
+pub(crate) fn next_faults(rng: &mut Rng, mode: FaultMode, cluster: &Cluster, voters: &[HostId]) -> Vec<(Time, Fault)> {
     if !rng.percent(PERCENT) {
         return Vec::new();
     }
@@ -26,16 +26,18 @@ pub(crate) fn next(rng: &mut Rng, weather: Weather, cluster: &Cluster, voters: &
     let host = rng.pick(voters);
     // While a node's clock is stopped, the votes bound to it expire on all other nodes. That is safe only for a node
     // that runs nothing.
-    let watches = cluster.nodes[host.0].role == Role::Watchdog;
-    match rng.below(if weather == Weather::Beyond { 5 } else { 4 }) {
+    let is_witness = cluster.nodes[host.0].role == Role::Witness;
+    match rng.below(if mode == FaultMode::Beyond { 5 } else { 4 }) {
         0 => {
-            let ppm = rng.pick(&[-MOST_SLEWED_PPM, MOST_SLEWED_PPM]);
+            let ppm = rng.pick(&[-MAX_SLEW_PPM, MAX_SLEW_PPM]);
             vec![(now, Fault::Slew(host, ppm)), (lasts * 4, Fault::Slew(host, 0))]
         }
-        1 if watches || weather == Weather::Beyond => vec![(now, Fault::Stun(host)), (lasts, Fault::Resume(host))],
+        1 if is_witness || mode == FaultMode::Beyond => {
+            vec![(now, Fault::PauseWithClock(host)), (lasts, Fault::Resume(host))]
+        }
         1 => Vec::new(),
         2 => vec![(now, Fault::KillDaemon(host)), (now, Fault::LoseRecords(host)), (lasts, Fault::StartDaemon(host))],
         3 => vec![(now, Fault::PowerLoss(host)), (now, Fault::LoseRecords(host)), (lasts, Fault::Boot(host))],
-        _ => vec![(now, Fault::PowerLoss(host)), (now, Fault::OldRecords(host)), (lasts, Fault::Boot(host))],
+        _ => vec![(now, Fault::PowerLoss(host)), (now, Fault::RestoreOldRecords(host)), (lasts, Fault::Boot(host))],
     }
 }

@@ -7,9 +7,9 @@ use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
-use crate::kernel::host::MOST_SLEWED_PPM;
+use crate::kernel::host::MAX_SLEW_PPM;
 use crate::kernel::ids::HostId;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const A: HostId = HostId(0);
@@ -23,10 +23,10 @@ fn node(name: &'static str, role: Role, priority: i32) -> Node {
 
 /// A cluster in which the resource runs on `a` and has become steady.
 fn running(seed: u64, nodes: &[Node]) -> World {
-    let mut world = Cluster::new(nodes).with_lease().build(seed, Detail::Story);
+    let mut world = Cluster::new(nodes).with_lease().build(seed, TraceLevel::Normal);
     world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     world
 }
 
@@ -44,20 +44,20 @@ fn overlap(world: &World) -> Duration {
 /// A virtual machine is paused together with its clock. When it resumes, the lease it believes to hold has long
 /// expired.
 #[test]
-fn a_guest_whose_clock_stood_still_stops_as_soon_as_it_hears_of_the_later_lease() {
+fn vm_paused_with_its_clock_stops_when_it_learns_of_the_newer_lease() {
     for (priorities, alone) in [((10, 20), false), ((20, 10), false), ((100, 100), false), ((10, 20), true)] {
         for seed in 0..20 {
             let nodes = [
                 node("a", Role::Primary, priorities.0),
                 node("b", Role::Secondary, priorities.1),
-                node("w", Role::Watchdog, 100),
+                node("w", Role::Witness, 100),
             ];
             let mut world = running(seed, &nodes);
             if alone {
                 cut_off(&mut world, A, &[B]);
                 world.run_for(BEAT * 3);
             }
-            world.apply(Fault::Stun(A));
+            world.apply(Fault::PauseWithClock(A));
             world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
             world.run_for(BEAT * 5);
             world.apply(Fault::Resume(A));
@@ -73,17 +73,17 @@ fn a_guest_whose_clock_stood_still_stops_as_soon_as_it_hears_of_the_later_lease(
 /// chronyd slews the clock of the holder or of the other hosts by up to 8.3 %, and `stop` takes nearly its whole
 /// budget.
 #[test]
-fn slewed_clocks_never_let_it_run_twice() {
-    for (who, ppm) in [(&[A][..], -MOST_SLEWED_PPM), (&[B, W], MOST_SLEWED_PPM)] {
+fn slewed_clocks_cause_no_overlap() {
+    for (who, ppm) in [(&[A][..], -MAX_SLEW_PPM), (&[B, W], MAX_SLEW_PPM)] {
         for seed in 0..40 {
-            let mut world = Cluster::three().with_lease().build(seed, Detail::Story);
+            let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Normal);
             who.iter().for_each(|host| world.apply(Fault::Slew(*host, ppm)));
-            let mood = &mut world.kernel.host_mut(A).mood;
-            mood.stop_takes = (Duration::from_millis(940), Duration::from_millis(960));
-            mood.stops_last = true;
+            let profile = &mut world.kernel.host_mut(A).script_profile;
+            profile.stop_takes = (Duration::from_millis(940), Duration::from_millis(960));
+            profile.stops_at_exit = true;
             world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
-            let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-            world.run_for(anywhere);
+            let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+            world.run_for(delay);
             cut_off(&mut world, A, &[B, W]);
             world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
             assert_eq!(world.kernel.exclusion.overlaps, [], "{who:?} {ppm} {seed}");
@@ -94,16 +94,16 @@ fn slewed_clocks_never_let_it_run_twice() {
 /// `a` and `b` are both configured as primary and cannot reach each other. `w`, which has voted for `a`, restarts with
 /// an empty or outdated state directory.
 #[test]
-fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
+fn voter_that_lost_its_records_grants_no_second_lease() {
     for is_old in [false, true] {
         for seed in 0..40 {
-            let nodes = [node("a", Role::Primary, 10), node("b", Role::Primary, 20), node("w", Role::Watchdog, 100)];
+            let nodes = [node("a", Role::Primary, 10), node("b", Role::Primary, 20), node("w", Role::Witness, 100)];
             let mut world = running(seed, &nodes);
             if is_old {
                 // A new lease begins after the snapshot is taken.
                 world.apply(Fault::KillDaemon(W));
-                world.apply(Fault::OldRecords(W));
-                world.apply(Fault::OldRecords(W));
+                world.apply(Fault::RestoreOldRecords(W));
+                world.apply(Fault::RestoreOldRecords(W));
                 world.apply(Fault::StartDaemon(W));
                 world.run_for(BEAT * 8);
                 world.apply(Fault::Switchover(A, Some(B)));
@@ -114,12 +114,12 @@ fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
             }
             cut_off(&mut world, A, &[B]);
             world.run_for(BEAT * 10);
-            world.apply(Fault::Operator(B, Role::Primary));
+            world.apply(Fault::SetRole(B, Role::Primary));
             world.run_for(BEAT * 10);
             world.apply(Fault::KillDaemon(W));
-            world.apply(if is_old { Fault::OldRecords(W) } else { Fault::LoseRecords(W) });
-            let anywhere = world.kernel.rng.between((BEAT / 2, BEAT * 2));
-            world.run_for(anywhere);
+            world.apply(if is_old { Fault::RestoreOldRecords(W) } else { Fault::LoseRecords(W) });
+            let delay = world.kernel.rng.between((BEAT / 2, BEAT * 2));
+            world.run_for(delay);
             world.apply(Fault::StartDaemon(W));
             world.run_for(BEAT * 12);
             assert_eq!(world.kernel.exclusion.overlaps, [], "old: {is_old}, seed {seed}");
@@ -130,7 +130,7 @@ fn a_voter_that_has_lost_its_records_helps_nobody_to_a_second_lease() {
 
 /// This models containers without volumes that are restarted one after the other.
 #[test]
-fn voters_that_lose_their_records_one_after_the_other_cost_the_resource_nothing() {
+fn voters_losing_their_records_in_turn_cause_no_interruption() {
     for seed in 0..20 {
         let mut world = running(seed, &Cluster::three().nodes);
         for host in [B, W, B, W] {
@@ -145,14 +145,14 @@ fn voters_that_lose_their_records_one_after_the_other_cost_the_resource_nothing(
 }
 
 #[test]
-fn a_new_cluster_begins_at_once_when_all_are_there_and_after_a_hold_when_one_is_missing() {
+fn new_cluster_starts_at_once_if_complete_and_otherwise_after_a_hold() {
     for seed in 0..40 {
-        let mut world = Cluster::three().with_lease().build(seed, Detail::Story);
+        let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Normal);
         let took = world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
         assert!(took <= BEAT * 3 / 2, "{seed}: {took:?}");
         let mut cluster = Cluster::three().with_lease();
         cluster.spare = vec![];
-        let mut world = cluster.build(seed, Detail::Story);
+        let mut world = cluster.build(seed, TraceLevel::Normal);
         world.run_for(Duration::from_millis(100));
         world.apply(Fault::PowerLoss(W));
         // Both nodes request the votes at the moment they become free, so b may win.
@@ -162,7 +162,7 @@ fn a_new_cluster_begins_at_once_when_all_are_there_and_after_a_hold_when_one_is_
 }
 
 #[test]
-fn a_primary_that_dies_during_a_pause_with_an_end_is_replaced_after_it() {
+fn primary_that_dies_during_a_timed_pause_is_replaced_afterwards() {
     for seed in 0..20 {
         let mut world = running(seed, &Cluster::three().nodes);
         world.apply(Fault::PauseResource(B, Some(BEAT * 8)));
@@ -177,7 +177,7 @@ fn a_primary_that_dies_during_a_pause_with_an_end_is_replaced_after_it() {
 
 /// The use case of `--for`: a daemon is upgraded and may not return in time.
 #[test]
-fn what_is_left_running_in_a_pause_with_an_end_is_not_started_elsewhere_after_it() {
+fn resource_left_running_in_a_timed_pause_is_not_started_twice() {
     for seed in 0..20 {
         let mut world = running(seed, &Cluster::three().nodes);
         world.apply(Fault::PauseResource(B, Some(BEAT * 8)));
@@ -196,7 +196,7 @@ fn what_is_left_running_in_a_pause_with_an_end_is_not_started_elsewhere_after_it
 
 /// An operator finishes the maintenance early and resumes the resource.
 #[test]
-fn votes_are_free_in_time_when_a_long_pause_is_ended_early() {
+fn votes_expire_normally_after_a_long_pause_is_ended_early() {
     for seed in 0..10 {
         let mut world = running(seed, &Cluster::three().nodes);
         world.apply(Fault::PauseResource(B, Some(BEAT * 7200)));

@@ -16,36 +16,36 @@ use std::time::Duration;
 
 use hastmon_core::config::Config;
 use hastmon_core::daemon::{ConnId, WorkerId};
-use hastmon_core::guardian::{Account, Charge};
+use hastmon_core::guardian::{WorkerReport, WorkerSetup};
 use hastmon_core::hooks::Exit;
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::request::Request;
 
-use crate::agenda::{Agenda, Time};
+use crate::agenda::{EventQueue, Time};
 use crate::kernel::channels::Channel;
-use crate::kernel::exclusion::Exclusion;
+use crate::kernel::exclusion::ExclusionChecker;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{FenceId, Fences};
-use crate::kernel::host::{Host, LATENESS, Share};
+use crate::kernel::host::{Host, LATENESS, SiteState};
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
-use crate::kernel::network::{End, EndId, Packet};
-use crate::kernel::scripts::{Script, ScriptId, Step};
+use crate::kernel::network::{Endpoint, EndpointId, Packet};
+use crate::kernel::scripts::{Script, ScriptId, ScriptStep};
 use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// A scheduled event.
 #[derive(Debug)]
-pub(crate) enum What {
-    Process(Pid, Happening),
+pub(crate) enum SimEvent {
+    Process(Pid, ProcessEvent),
     Packet {
-        from: EndId,
-        to: EndId,
+        from: EndpointId,
+        to: EndpointId,
         host: HostId,
         packet: Packet,
     },
-    Script(ScriptId, Step),
-    Fence(FenceId, fences::Step),
+    Script(ScriptId, ScriptStep),
+    Fence(FenceId, fences::FenceStep),
     /// A write to the disk of a host completes.
     Disk {
         host: HostId,
@@ -55,26 +55,26 @@ pub(crate) enum What {
     Spawn {
         pid: Pid,
         host: HostId,
-        charge: Box<Charge>,
+        setup: Box<WorkerSetup>,
     },
     Fault(Fault),
 }
 
 /// An event delivered to a process.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum ProcessEvent {
     /// A timer fires. It counts only if its generation is still the current one.
     Wake(u64),
     /// A daemon has been started.
-    Begins,
-    Accepted(EndId),
-    Established(EndId),
-    Readable(EndId),
-    Closed(EndId),
+    Started,
+    Accepted(EndpointId),
+    Established(EndpointId),
+    Readable(EndpointId),
+    Closed(EndpointId),
     /// The timeout for a reply on an outbound connection has expired.
-    CallDeadline(EndId),
+    ConnectTimeout(EndpointId),
     /// The timeout for a client's request has expired.
-    TalkDeadline(ConnId),
+    RequestTimeout(ConnId),
     HookExited(u64, Exit),
     /// The fence script starts for a node.
     FenceBegins(ResourceId, String),
@@ -84,7 +84,7 @@ pub(crate) enum Happening {
     /// A message is waiting in the worker's channel.
     ToWorker,
     /// A worker without a daemon notifies a legacy node over this connection that it is stopping.
-    Beat(EndId),
+    Beat(EndpointId),
     Control(Request),
     Terminate,
     Hangup,
@@ -102,10 +102,10 @@ pub(crate) enum Happening {
 #[derive(Debug)]
 pub(crate) enum FromWorker {
     Started(Pid),
-    Said(Account),
+    Report(WorkerReport),
     /// All pending messages of the worker have been read. The kernel sends this, not the worker.
-    HeardOut,
-    Gone(WorkerExit),
+    Drained,
+    Exited(WorkerExit),
 }
 
 #[derive(Debug)]
@@ -114,8 +114,8 @@ pub(crate) struct Kernel {
     pub(crate) rng: Rng,
     pub(crate) trace: Trace,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) agenda: Agenda<What>,
-    pub(super) ends: BTreeMap<EndId, End>,
+    pub(crate) events: EventQueue<SimEvent>,
+    pub(super) endpoints: BTreeMap<EndpointId, Endpoint>,
     /// The network paths (from, to) on which nothing is delivered.
     pub(super) cuts: BTreeSet<(HostId, HostId)>,
     pub(super) delay: (Duration, Duration),
@@ -124,15 +124,15 @@ pub(crate) struct Kernel {
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
     /// Tracks where the first resource runs.
-    pub(crate) exclusion: Exclusion,
+    pub(crate) exclusion: ExclusionChecker,
     /// Tracks where the other resources run.
-    neighbours: Vec<Exclusion>,
+    other_exclusions: Vec<ExclusionChecker>,
     /// Whether the nodes use protocol 1 with the lease. Otherwise they use protocol 0.
     pub(crate) lease: bool,
     /// The channel of each worker.
     pub(crate) channels: BTreeMap<Pid, Channel>,
     /// Processes that were spawned but are not running yet.
-    pub(super) beginning: BTreeMap<Pid, HostId>,
+    pub(super) spawning: BTreeMap<Pid, HostId>,
     /// Workers that their daemon has asked to kill.
     pub(super) to_kill: Vec<Pid>,
     /// How often a daemon has run `status` for a steady resource.
@@ -148,19 +148,19 @@ impl Kernel {
             now: Time::ZERO,
             rng,
             trace,
-            neighbours: hosts[0].shares.iter().skip(1).map(|_| Exclusion::default()).collect(),
+            other_exclusions: hosts[0].sites.iter().skip(1).map(|_| ExclusionChecker::default()).collect(),
             hosts,
-            agenda: Agenda::new(),
-            ends: BTreeMap::new(),
+            events: EventQueue::new(),
+            endpoints: BTreeMap::new(),
             cuts: BTreeSet::new(),
             delay,
             slow: BTreeMap::new(),
             scripts: BTreeMap::new(),
             fences: Fences::default(),
-            exclusion: Exclusion::default(),
+            exclusion: ExclusionChecker::default(),
             lease: false,
             channels: BTreeMap::new(),
-            beginning: BTreeMap::new(),
+            spawning: BTreeMap::new(),
             to_kill: Vec::new(),
             checks: 0,
             adoptions: 0,
@@ -182,29 +182,30 @@ impl Kernel {
     }
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = ResourceId> + use<> {
-        (0..=self.neighbours.len()).map(ResourceId)
+        (0..=self.other_exclusions.len()).map(ResourceId)
     }
 
-    pub(crate) fn share(&self, (host, resource): Site) -> &Share {
-        &self.host(host).shares[resource.0]
+    pub(crate) fn site_state(&self, (host, resource): Site) -> &SiteState {
+        &self.host(host).sites[resource.0]
     }
 
-    pub(crate) fn share_mut(&mut self, (host, resource): Site) -> &mut Share {
-        &mut self.host_mut(host).shares[resource.0]
+    pub(crate) fn site_state_mut(&mut self, (host, resource): Site) -> &mut SiteState {
+        &mut self.host_mut(host).sites[resource.0]
     }
 
-    pub(crate) fn exclusions(&self) -> impl Iterator<Item = &Exclusion> {
-        std::iter::once(&self.exclusion).chain(&self.neighbours)
+    pub(crate) fn exclusions(&self) -> impl Iterator<Item = &ExclusionChecker> {
+        std::iter::once(&self.exclusion).chain(&self.other_exclusions)
     }
 
-    pub(crate) fn exclusion_of(&mut self, resource: ResourceId) -> &mut Exclusion {
-        resource.0.checked_sub(1).map_or(&mut self.exclusion, |at| &mut self.neighbours[at])
+    pub(crate) fn exclusion_of(&mut self, resource: ResourceId) -> &mut ExclusionChecker {
+        resource.0.checked_sub(1).map_or(&mut self.exclusion, |at| &mut self.other_exclusions[at])
     }
 
     /// Describes every violated guarantee, for all resources.
-    pub(crate) fn broken(&self) -> Vec<String> {
+    pub(crate) fn violations(&self) -> Vec<String> {
         let all = self.resources().zip(self.exclusions());
-        all.flat_map(|(resource, of)| of.broken().into_iter().map(move |what| resource.prefix() + &what)).collect()
+        all.flat_map(|(resource, of)| of.describe_violations().into_iter().map(move |what| resource.prefix() + &what))
+            .collect()
     }
 
     pub(crate) fn clock(&self, host: HostId) -> Instant {
@@ -212,42 +213,42 @@ impl Kernel {
     }
 
     /// Adds a trace line about a host or one of its processes.
-    pub(crate) fn tell(&mut self, host: HostId, who: &str, what: impl FnOnce() -> String) {
+    pub(crate) fn log(&mut self, host: HostId, who: &str, message: impl FnOnce() -> String) {
         if self.trace.is_off() {
             return;
         }
         let name = &self.hosts[host.0].name;
         let who = if who.is_empty() { name.clone() } else { format!("{name} {who}") };
-        self.trace.tell(self.now, &who, what);
+        self.trace.log(self.now, &who, message);
     }
 
-    pub(crate) fn whisper(&mut self, host: HostId, who: &str, what: impl FnOnce() -> String) {
+    pub(crate) fn log_verbose(&mut self, host: HostId, who: &str, message: impl FnOnce() -> String) {
         if self.trace.is_off() {
             return;
         }
         let who = format!("{} {who}", self.hosts[host.0].name);
-        self.trace.whisper(self.now, &who, what);
+        self.trace.log_verbose(self.now, &who, message);
     }
 
-    pub(crate) fn soon(&mut self, pid: Pid, what: Happening) {
-        self.agenda.add(self.now, What::Process(pid, what));
+    pub(crate) fn deliver_now(&mut self, pid: Pid, event: ProcessEvent) {
+        self.events.add(self.now, SimEvent::Process(pid, event));
     }
 
-    pub(crate) fn after(&mut self, span: Duration, pid: Pid, what: Happening) {
+    pub(crate) fn deliver_after(&mut self, span: Duration, pid: Pid, event: ProcessEvent) {
         let late = self.rng.between((Duration::ZERO, LATENESS));
-        self.agenda.add(self.now + span + late, What::Process(pid, what));
+        self.events.add(self.now + span + late, SimEvent::Process(pid, event));
     }
 
     /// Wakes a process when its host's clock shows `deadline`.
     pub(crate) fn wake(&mut self, host: HostId, pid: Pid, deadline: Instant, generation: u64) {
         let late = self.rng.between((Duration::ZERO, self.host(host).lateness));
-        if let Some(when) = self.host(host).clock.rings(self.now, deadline) {
-            self.agenda.add(when.max(self.now) + late, What::Process(pid, Happening::Wake(generation)));
+        if let Some(when) = self.host(host).clock.fires_at(self.now, deadline) {
+            self.events.add(when.max(self.now) + late, SimEvent::Process(pid, ProcessEvent::Wake(generation)));
         }
     }
 
     /// Takes the lock of a resource on a host, unless another process holds it. Returns whether `pid` holds it now.
     pub(crate) fn lock(&mut self, site: Site, pid: Pid) -> bool {
-        *self.share_mut(site).lock.get_or_insert(pid) == pid
+        *self.site_state_mut(site).lock.get_or_insert(pid) == pid
     }
 }

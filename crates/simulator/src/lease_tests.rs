@@ -6,11 +6,11 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::cluster::Cluster;
-use crate::kernel::faults::{Fault, Weather, Whom};
+use crate::kernel::faults::{Fault, FaultMode, FreezeTarget};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
-use crate::kernel::scripts::Mood;
-use crate::proof::{self, Plan, takeover};
-use crate::trace::Detail;
+use crate::kernel::scripts::ScriptProfile;
+use crate::proof::{self, Options, measure_takeover};
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const A: HostId = HostId(0);
@@ -20,14 +20,14 @@ const BEAT: Duration = Duration::from_secs(1);
 
 /// Three nodes, heartbeat 1 s, lease 3 s, 1 s for `stop`; the resource runs on `a`.
 fn running(seed: u64) -> World {
-    let mut world = Cluster::three().with_lease().build(seed, Detail::Story);
+    let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Normal);
     world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 5, BEAT * 6));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 5, BEAT * 6));
+    world.run_for(delay);
     world
 }
 
-fn never_twice(world: &World) {
+fn assert_no_overlap(world: &World) {
     assert_eq!(world.kernel.exclusion.overlaps, [], "it ran on two hosts at once");
     assert_eq!(world.kernel.exclusion.violations, []);
 }
@@ -38,20 +38,20 @@ fn worst(seeds: u64, once: impl Fn(u64) -> Duration) -> Duration {
 }
 
 #[test]
-fn loss_of_power_is_made_good_when_the_votes_are_free() {
+fn failover_after_power_loss_happens_when_the_votes_expire() {
     // The hold of 4 s plus 1 %, counted from the last renewal, plus the time for the scripts.
-    let worst = worst(50, |seed| takeover(seed, BEAT));
+    let worst = worst(50, |seed| measure_takeover(seed, BEAT));
     assert!(worst <= Duration::from_millis(4_300), "{worst:?}");
 }
 
 #[test]
-fn at_short_heartbeats_it_is_made_good_in_less_than_half_a_second() {
-    let worst = worst(50, |seed| takeover(seed, BEAT / 10));
+fn failover_takes_under_half_a_second_with_short_heartbeats() {
+    let worst = worst(50, |seed| measure_takeover(seed, BEAT / 10));
     assert!(worst <= Duration::from_millis(500), "{worst:?}");
 }
 
 #[test]
-fn an_isolated_primary_stops_before_another_node_starts() {
+fn isolated_primary_stops_before_another_node_starts() {
     for seed in 0..20 {
         let mut world = running(seed);
         for other in [B, W] {
@@ -59,35 +59,36 @@ fn an_isolated_primary_stops_before_another_node_starts() {
             world.apply(Fault::Cut(other, A));
         }
         world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn with_a_main_daemon_that_stays_dead_or_frozen_the_resource_ends_with_its_lease_and_is_taken_over() {
+fn dead_or_frozen_daemon_causes_stop_at_lease_expiry_and_failover() {
     let worst = worst(40, |seed| {
         let mut world = running(seed);
-        world.apply(if seed % 2 == 0 { Fault::KillDaemon(A) } else { Fault::Freeze(A, Whom::Daemon) });
+        world.apply(if seed % 2 == 0 { Fault::KillDaemon(A) } else { Fault::Freeze(A, FreezeTarget::Daemon) });
         let ran = world.until(BEAT * 31 / 10, "it is stopped on a", |world| !world.runs_on(A));
         assert!(ran > BEAT * 19 / 10, "{ran:?}, seed {seed}");
         let took = world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
         ran + took
     });
     assert!(worst <= Duration::from_millis(4_300), "{worst:?}");
 }
 
 #[test]
-fn a_daemon_that_is_killed_and_started_again_costs_the_resource_nothing() {
+fn killing_and_restarting_the_daemon_causes_no_interruption() {
     for beat in [BEAT, BEAT / 10] {
         for seed in 0..10 {
-            let mut world = Cluster { heartbeat: beat, ..Cluster::three() }.with_lease().build(seed, Detail::Story);
+            let mut world =
+                Cluster { heartbeat: beat, ..Cluster::three() }.with_lease().build(seed, TraceLevel::Normal);
             world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
             let before = world.kernel.exclusion.changes.len();
-            for away in [Duration::from_micros(50), beat / 10, beat] {
+            for downtime in [Duration::from_micros(50), beat / 10, beat] {
                 world.run_for(BEAT * 3);
                 world.apply(Fault::KillDaemon(A));
-                world.run_for(away);
+                world.run_for(downtime);
                 world.apply(Fault::StartDaemon(A));
             }
             // `leave` extends the lease, so the next daemon has enough time however short the lease is.
@@ -96,13 +97,13 @@ fn a_daemon_that_is_killed_and_started_again_costs_the_resource_nothing() {
             world.run_for(BEAT * 9);
             assert_eq!(world.kernel.exclusion.changes.len(), before, "it ran all the time, seed {seed}");
             assert_eq!(world.role(A), Some(Role::Primary));
-            never_twice(&world);
+            assert_no_overlap(&world);
         }
     }
 }
 
 #[test]
-fn a_worker_that_is_killed_costs_the_resource_nothing() {
+fn killing_the_worker_causes_no_interruption() {
     for seed in 0..10 {
         let mut world = running(seed);
         for _ in 0..5 {
@@ -110,44 +111,44 @@ fn a_worker_that_is_killed_costs_the_resource_nothing() {
             world.run_for(BEAT * 3);
         }
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_worker_that_is_killed_while_the_node_is_alone_is_followed_by_one_that_stops_in_time() {
+fn replacement_worker_on_an_isolated_node_stops_in_time() {
     for seed in 0..20 {
         let mut world = running(seed);
         for other in [B, W] {
             world.apply(Fault::Cut(A, other));
             world.apply(Fault::Cut(other, A));
         }
-        let anywhere = world.kernel.rng.between((Duration::ZERO, BEAT * 2));
-        world.run_for(anywhere);
+        let delay = world.kernel.rng.between((Duration::ZERO, BEAT * 2));
+        world.run_for(delay);
         world.apply(Fault::KillWorker(A));
         world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_worker_that_stands_still_is_replaced_before_its_lease_is_over() {
+fn frozen_worker_is_replaced_before_its_lease_expires() {
     for seed in 0..10 {
         let mut world = running(seed);
-        world.apply(Fault::Freeze(A, Whom::Workers));
+        world.apply(Fault::Freeze(A, FreezeTarget::Workers));
         world.run_for(BEAT * 10);
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert!(world.has_run_for(BEAT));
     }
 }
 
 #[test]
-fn a_switchover_takes_no_longer_than_the_scripts() {
+fn switchover_takes_no_longer_than_the_scripts() {
     let worst = worst(20, |seed| {
         let mut world = running(seed);
         world.apply(Fault::Switchover(A, Some(B)));
         let took = world.until(BEAT * 3, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert_eq!((world.role(A), world.role(B)), (Some(Role::Secondary), Some(Role::Primary)));
         took
     });
@@ -155,7 +156,7 @@ fn a_switchover_takes_no_longer_than_the_scripts() {
 }
 
 #[test]
-fn a_node_that_wants_it_for_itself_gets_it_whatever_its_priority_and_back_again() {
+fn node_can_request_a_switchover_to_itself_regardless_of_priority() {
     let worst = worst(20, |seed| {
         let mut world = running(seed);
         // Request the switchover on the secondary itself: first from the preferred node to the other, then back.
@@ -164,7 +165,7 @@ fn a_node_that_wants_it_for_itself_gets_it_whatever_its_priority_and_back_again(
         world.run_for(BEAT * 3);
         world.apply(Fault::Switchover(A, Some(A)));
         let back = world.until(BEAT * 3, "it runs on a", |world| world.runs_on(A));
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert_eq!((world.role(A), world.role(B)), (Some(Role::Primary), Some(Role::Secondary)));
         there.max(back)
     });
@@ -177,7 +178,7 @@ fn runs_again_within(world: &mut World, span: Duration) {
 }
 
 #[test]
-fn a_standby_that_can_start_no_process_does_not_keep_the_primary_from_starting() {
+fn standby_that_cannot_spawn_processes_does_not_block_the_primary() {
     for seed in 0..5 {
         let mut world = running(seed);
         world.apply(Fault::NoProcesses(B, true));
@@ -185,12 +186,12 @@ fn a_standby_that_can_start_no_process_does_not_keep_the_primary_from_starting()
         world.run_for(BEAT * 10);
         world.apply(Fault::ResourceDies(A));
         runs_again_within(&mut world, BEAT * 20);
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_primary_that_can_start_no_process_leaves_a_dead_resource_to_another_node() {
+fn primary_that_cannot_spawn_processes_hands_over_a_dead_resource() {
     for seed in 0..5 {
         let mut world = running(seed);
         world.apply(Fault::NoProcesses(A, true));
@@ -198,97 +199,97 @@ fn a_primary_that_can_start_no_process_leaves_a_dead_resource_to_another_node() 
         world.apply(Fault::ResourceDies(A));
         runs_again_within(&mut world, BEAT * 40);
         assert!(world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn whatever_goes_wrong_within_the_rule_it_never_runs_twice() {
-    let plan = Plan {
+fn supported_faults_never_cause_an_overlap() {
+    let options = Options {
         hours: 12.0,
         seed: 0,
         threads: 2,
-        weather: Weather::Rule,
+        mode: FaultMode::Covered,
         only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
     };
-    let summary = proof::many(&plan);
-    assert_eq!(summary.broken, None);
+    let summary = proof::run_many(&options);
+    assert_eq!(summary.first_failure, None);
 }
 
 #[test]
-fn whatever_goes_wrong_one_node_runs_it_when_that_is_over() {
-    let plan = Plan {
+fn cluster_recovers_after_any_faults() {
+    let options = Options {
         hours: 4.0,
         seed: 0,
         threads: 2,
-        weather: Weather::Beyond,
+        mode: FaultMode::Beyond,
         only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
     };
-    let summary = proof::many(&plan);
-    assert_eq!(summary.broken, None);
+    let summary = proof::run_many(&options);
+    assert_eq!(summary.first_failure, None);
 }
 
 #[test]
-fn on_ordinary_days_nothing_is_interrupted_without_need() {
-    let plan = Plan {
+fn everyday_operations_cause_no_unnecessary_interruption() {
+    let options = Options {
         hours: 1.0,
         seed: 0,
         threads: 2,
-        weather: Weather::Fair,
+        mode: FaultMode::Fair,
         only_mixed: false,
         trace: false,
         mutation: None,
         resources: None,
     };
-    assert_eq!(proof::many(&plan).broken, None);
+    assert_eq!(proof::run_many(&options).first_failure, None);
 }
 
 /// A `status` that takes longer than a heartbeat keeps the resource from becoming steady, so the worker reports between
 /// two renewals.
 #[test]
-fn a_frozen_worker_is_replaced_in_time_though_it_has_spoken_since_its_last_renewal() {
+fn frozen_worker_is_replaced_in_time_even_if_it_reported_since_the_renewal() {
     for seed in 0..8 {
         let takes = BEAT * 17 / 10;
-        let mood = Mood { status_takes: (takes, takes), ..Mood::good() };
-        let mut world = Cluster { mood, ..Cluster::three().with_lease() }.build(seed, Detail::Story);
+        let script_profile = ScriptProfile { status_takes: (takes, takes), ..ScriptProfile::healthy() };
+        let mut world = Cluster { script_profile, ..Cluster::three().with_lease() }.build(seed, TraceLevel::Normal);
         world.run_for(BEAT * 15);
         let calls = |world: &World| !world.kernel.scripts_of_others((A, ResourceId::FIRST), Pid(0)).is_empty();
         world.until(BEAT * 40, "status is called", calls);
         world.until(BEAT * 2, "it has ended", |world| !calls(world));
         world.run_for(BEAT / 100);
-        world.apply(Fault::Freeze(A, Whom::Workers));
+        world.apply(Fault::Freeze(A, FreezeTarget::Workers));
         world.run_for(BEAT * 10);
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
     }
 }
 
 #[test]
-fn resources_that_share_links_are_adopted_and_taken_over_each_by_itself() {
-    let mut world = Cluster { resources: 3, ..Cluster::three().with_lease() }.build(0, Detail::Story);
-    let places = |world: &World| world.kernel.exclusions().flat_map(|of| of.running().to_vec()).collect::<Vec<_>>();
+fn resources_sharing_links_are_adopted_and_taken_over_independently() {
+    let mut world = Cluster { resources: 3, ..Cluster::three().with_lease() }.build(0, TraceLevel::Normal);
+    let locations = |world: &World| world.kernel.exclusions().flat_map(|of| of.running().to_vec()).collect::<Vec<_>>();
     world.run_for(BEAT * 15);
     world.apply(Fault::Switchover(A, Some(B)));
     world.run_for(BEAT * 15);
-    assert_eq!((places(&world), world.open_ends()), (vec![B, A, A], 12));
+    assert_eq!((locations(&world), world.open_endpoints()), (vec![B, A, A], 12));
     world.apply(Fault::Leave(A, BEAT / 10));
     world.run_for(BEAT * 15);
     assert!(world.has_run_for(BEAT * 20) && world.kernel.adoptions == 2);
     world.isolate(A);
     world.run_for(BEAT * 10);
-    assert_eq!((places(&world), world.kernel.broken()), (vec![B; 3], vec![]));
+    assert_eq!((locations(&world), world.kernel.violations()), (vec![B; 3], vec![]));
     world.kernel.set_runs((A, ResourceId(2)), true, "by hand");
-    assert!(world.kernel.broken()[0].starts_with("web2: "), "the last one is watched like the first");
+    assert!(world.kernel.violations()[0].starts_with("web2: "), "the last one is watched like the first");
 }
 
 #[test]
-fn a_disk_that_was_slow_for_many_resources_is_not_slow_for_minutes_after() {
-    let mut world = Cluster { resources: 34, ..Cluster::three().with_lease() }.build(0, Detail::Off);
+fn many_resources_start_soon_after_a_slow_disk_recovers() {
+    let mut world = Cluster { resources: 34, ..Cluster::three().with_lease() }.build(0, TraceLevel::Off);
     for host in [A, B, W] {
         world.apply(Fault::DiskSlow(host, BEAT * 3));
         world.at(BEAT * 8, Fault::DiskSlow(host, Duration::ZERO));
@@ -297,15 +298,15 @@ fn a_disk_that_was_slow_for_many_resources_is_not_slow_for_minutes_after() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
-    let (first, _) = proof::one(5, Weather::Beyond, None, Detail::All);
-    let (second, _) = proof::one(5, Weather::Beyond, None, Detail::All);
+fn same_seed_gives_same_trace() {
+    let (first, _) = proof::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
+    let (second, _) = proof::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
     assert!(first.kernel.trace.lines().len() > 1_000);
     assert!(first.kernel.trace.lines() == second.kernel.trace.lines());
 }
 
 #[test]
-fn who_takes_the_primary_over_from_a_dead_daemon_stops_it_when_its_role_changes_at_once() {
+fn adopted_primary_stops_the_resource_if_its_role_changes_at_once() {
     for at in 0..20 {
         let mut world = running(at);
         world.apply(Fault::KillDaemon(A));
@@ -314,8 +315,8 @@ fn who_takes_the_primary_over_from_a_dead_daemon_stops_it_when_its_role_changes_
         // By then the worker has reported that the resource keeps running. The new role has not begun yet, or has only
         // just begun.
         world.run_for(Duration::from_millis(5 * at));
-        world.apply(Fault::Operator(A, Role::Init));
+        world.apply(Fault::SetRole(A, Role::Init));
         world.until(BEAT * 7, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }

@@ -1,7 +1,7 @@
 //! A deterministic simulator that runs whole clusters on one virtual clock.
 //!
 //! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and real
-//! [`Guardian`](hastmon_core::guardian::Guardian)s. The TCP-like network, the disks, the scripts and the faults are
+//! [`Worker`](hastmon_core::guardian::Worker)s. The TCP-like network, the disks, the scripts and the faults are
 //! simulated. All randomness comes from one seed, so a run can be replayed.
 //!
 //! - [`cluster`]: describes a cluster and builds a [`world::World`] from it.
@@ -68,8 +68,8 @@ use std::num::NonZero;
 use std::process::ExitCode;
 use std::thread::available_parallelism;
 
-use kernel::faults::Weather;
-use proof::Plan;
+use kernel::faults::FaultMode;
+use proof::Options;
 
 const USAGE: &str = "\
 usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--mixed] [--resources N] [--trace]
@@ -85,8 +85,8 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
                all: each in turn (needs --features mutations)";
 
 fn main() -> ExitCode {
-    match plan(std::env::args().skip(1)) {
-        Ok(plan) => proof::run(&plan),
+    match parse_args(std::env::args().skip(1)) {
+        Ok(options) => proof::run(&options),
         Err(why) => {
             eprintln!("{why}\n{USAGE}");
             ExitCode::from(64)
@@ -94,12 +94,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
-    let mut plan = Plan {
+fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
+    let mut options = Options {
         hours: 10.0,
         seed: RandomState::new().hash_one("seed") >> 32,
         threads: available_parallelism().map_or(1, NonZero::get),
-        weather: Weather::Rule,
+        mode: FaultMode::Covered,
         only_mixed: false,
         trace: false,
         mutation: None,
@@ -109,17 +109,17 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
         let mut number = || -> Result<String, String> { args.next().ok_or(format!("{arg} needs a value")) };
         let wrong = |value: String| format!("{arg} {value}: not a number");
         match arg.as_str() {
-            "--hours" => plan.hours = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
-            "--seed" => plan.seed = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
-            "--threads" => plan.threads = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
-            "--resources" => plan.resources = Some(number().and_then(|n| n.parse().map_err(|_| wrong(n)))?),
-            "--mutation" => plan.mutation = Some(number()?),
-            "--fair" => plan.weather = Weather::Fair,
-            "--beyond" => plan.weather = Weather::Beyond,
-            "--mixed" => plan.only_mixed = true,
-            "--trace" => plan.trace = true,
+            "--hours" => options.hours = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
+            "--seed" => options.seed = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
+            "--threads" => options.threads = number().and_then(|n| n.parse().map_err(|_| wrong(n)))?,
+            "--resources" => options.resources = Some(number().and_then(|n| n.parse().map_err(|_| wrong(n)))?),
+            "--mutation" => options.mutation = Some(number()?),
+            "--fair" => options.mode = FaultMode::Fair,
+            "--beyond" => options.mode = FaultMode::Beyond,
+            "--mixed" => options.only_mixed = true,
+            "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: not known")),
         }
     }
-    Ok(plan)
+    Ok(options)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hastmon_core::timing;
 
-use crate::chores::{Admin, Price, RESTART};
+use crate::chores::{Admin, AllowedDisruption, MAX_RESTART_TIME};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::world::World;
@@ -16,54 +16,59 @@ const WITHIN_BEATS: u32 = 8;
 const OFF_BEATS: u32 = 20;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Mishap {
+pub(crate) enum SecondFault {
     /// A worker or a daemon is killed and replaced.
     Process,
     /// A host loses power and boots again.
     Host(HostId),
 }
 
-impl Mishap {
+impl SecondFault {
     /// Schedules a random second fault. Returns it and the time at which it ends.
-    pub(crate) fn plan(world: &mut World, admin: &mut Admin, runner: HostId) -> (Self, Duration) {
+    pub(crate) fn schedule(world: &mut World, admin: &mut Admin, runner: HostId) -> (Self, Duration) {
         let host = if admin.rng.percent(50) { runner } else { admin.rng.pick(&admin.voters) };
-        let (at, off) = (world.now() + admin.beats(WITHIN_BEATS), admin.beats(OFF_BEATS));
-        let (mishap, fault, lasts, end) = match admin.rng.below(3) {
+        let (at, off) = (world.now() + admin.random_beats(WITHIN_BEATS), admin.random_beats(OFF_BEATS));
+        let (second_fault, fault, lasts, end) = match admin.rng.below(3) {
             0 => (Self::Process, Fault::KillWorker(host), Duration::ZERO, None),
-            1 => (Self::Process, Fault::KillDaemon(host), RESTART, Some(Fault::StartDaemon(host))),
+            1 => (Self::Process, Fault::KillDaemon(host), MAX_RESTART_TIME, Some(Fault::StartDaemon(host))),
             _ => (Self::Host(host), Fault::PowerLoss(host), off, Some(Fault::Boot(host))),
         };
         world.at(at, fault);
         end.into_iter().for_each(|end| world.at(at + lasts, end));
-        (mishap, at + lasts)
+        (second_fault, at + lasts)
     }
 
     /// The disruption allowed for an operation combined with this fault. `runner` ran the resource when the operation
     /// began. `was_pair` is set if the cluster has ever had only two voters.
-    pub(crate) fn raise(
+    pub(crate) fn extend_allowance(
         self,
         world: &World,
         admin: &Admin,
-        mut price: Price,
+        mut allowed: AllowedDisruption,
         (runner, was_pair): (HostId, bool),
-    ) -> Price {
+    ) -> AllowedDisruption {
         let all = admin.voters.iter().map(|host| &world.kernel.host(*host).config.resources[0]);
-        let takeover =
-            all.map(timing::takeover).max().unwrap_or_default() + admin.cluster.heartbeat + admin.hand_over();
+        let takeover = all.map(timing::takeover_time).max().unwrap_or_default()
+            + admin.cluster.heartbeat
+            + admin.max_handover_time();
         let is_pair = was_pair || admin.voters.len() == 2;
-        if matches!(self, Self::Process) && !is_pair && price.interruptions == 0 {
-            return price;
+        if matches!(self, Self::Process) && !is_pair && allowed.interruptions == 0 {
+            return allowed;
         }
         // The holder may be unable to release its lease.
-        price.fenced.push(runner);
+        allowed.fenced.push(runner);
         match self {
-            Self::Process if !is_pair => Price { interruptions: 2, lasting: price.lasting + takeover, ..price },
+            Self::Process if !is_pair => {
+                AllowedDisruption { interruptions: 2, downtime: allowed.downtime + takeover, ..allowed }
+            }
             // Together with the operation's host, a majority may be down for as long as both are away. The cluster must
             // recover afterwards.
-            Self::Process => Price { interruptions: 3, lasting: Duration::MAX, fenced: admin.voters.clone() },
+            Self::Process => {
+                AllowedDisruption { interruptions: 3, downtime: Duration::MAX, fenced: admin.voters.clone() }
+            }
             Self::Host(host) => {
-                price.fenced.extend(if is_pair { admin.voters.clone() } else { vec![host] });
-                Price { interruptions: 3, lasting: Duration::MAX, ..price }
+                allowed.fenced.extend(if is_pair { admin.voters.clone() } else { vec![host] });
+                AllowedDisruption { interruptions: 3, downtime: Duration::MAX, ..allowed }
             }
         }
     }

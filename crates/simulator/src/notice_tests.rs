@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::Behaviour;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const BEAT: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ fn cluster(roles: &[Role]) -> Cluster {
     Cluster::new(&nodes).with_lease()
 }
 
-fn never_twice(world: &World) {
+fn assert_no_overlap(world: &World) {
     assert_eq!(world.kernel.exclusion.overlaps, [], "it ran on two hosts at once");
     assert_eq!(world.kernel.exclusion.violations, []);
 }
@@ -52,30 +52,30 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
 
 /// The standby could not take over from a lost primary, but this primary is alive and votes.
 #[test]
-fn what_does_not_start_is_left_to_a_standby_that_needs_the_vote_of_the_primary() {
-    let roles = [Role::Primary, Role::Secondary, Role::Watchdog];
+fn failing_resource_moves_to_a_standby_that_needs_the_primarys_vote() {
+    let roles = [Role::Primary, Role::Secondary, Role::Witness];
     let (manual, required) = (Some(" auto_takeover off\n"), Some(" fence /off\n fence_required on\n"));
     for (seed, (hosts, more)) in (0..).zip([(2, None), (3, None), (3, required), (2, manual)]) {
         let is_manual = more == manual;
-        let mut world = Cluster { fence: more, ..cluster(&roles[..hosts]) }.build(seed, Detail::Story);
+        let mut world = Cluster { fence: more, ..cluster(&roles[..hosts]) }.build(seed, TraceLevel::Normal);
         world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
         (hosts == 3).then(|| world.apply(Fault::PowerLoss(C)));
         world.run_for(BEAT * 20);
-        world.kernel.host_mut(A).mood.start = Behaviour::Fails(1);
+        world.kernel.host_mut(A).script_profile.start = Behaviour::Fails(1);
         world.apply(Fault::ResourceDies(A));
         world.run_for(BEAT * 20);
         assert_eq!((world.runs_on(B), world.role(A) == Some(Role::Primary)), (!is_manual, is_manual), "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn without_a_watchdog_any_node_may_fail() {
+fn any_node_may_fail_in_a_cluster_without_witness() {
     for seed in 0..12 {
-        let mut world = cluster(&[Role::Primary, Role::Secondary, Role::Secondary]).build(seed, Detail::Story);
+        let mut world = cluster(&[Role::Primary, Role::Secondary, Role::Secondary]).build(seed, TraceLevel::Normal);
         world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
-        let anywhere = world.kernel.rng.between((BEAT * 5, BEAT * 20));
-        world.run_for(anywhere);
+        let delay = world.kernel.rng.between((BEAT * 5, BEAT * 20));
+        world.run_for(delay);
         if seed % 3 > 0 {
             // Losing another node does not affect the primary.
             world.apply(Fault::PowerLoss(HostId(seed as usize % 3)));
@@ -85,32 +85,32 @@ fn without_a_watchdog_any_node_may_fail() {
         world.apply(Fault::PowerLoss(A));
         let took = world.until(BEAT * 9, "it runs on b", |world| world.runs_on(B));
         assert!(took <= TAKEOVER, "seed {seed}: {took:?}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn nobody_depends_on_the_only_watchdog() {
+fn failover_does_not_depend_on_the_only_witness() {
     for seed in 0..10 {
-        let roles = [Role::Primary, Role::Secondary, Role::Secondary, Role::Secondary, Role::Watchdog];
-        let mut world = cluster(&roles).build(seed, Detail::Story);
+        let roles = [Role::Primary, Role::Secondary, Role::Secondary, Role::Secondary, Role::Witness];
+        let mut world = cluster(&roles).build(seed, TraceLevel::Normal);
         world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
         world.run_for(BEAT * 9);
         world.apply(Fault::PowerLoss(HostId(4)));
-        let anywhere = world.kernel.rng.between((BEAT, BEAT * 20));
-        world.run_for(anywhere);
+        let delay = world.kernel.rng.between((BEAT, BEAT * 20));
+        world.run_for(delay);
         world.apply(Fault::PowerLoss(A));
         let took = world.until(BEAT * 9, "it runs on b", |world| world.runs_on(B));
         assert!(took <= TAKEOVER, "seed {seed}: {took:?}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn after_a_power_cut_of_all_any_majority_starts_it() {
+fn any_quorum_starts_the_resource_after_total_power_loss() {
     for (seed, missing) in (0..12).map(|seed| (seed, HostId(seed as usize % 3))) {
-        let roles = [Role::Primary, Role::Secondary, if seed < 6 { Role::Watchdog } else { Role::Secondary }];
-        let mut world = cluster(&roles).build(seed, Detail::Story);
+        let roles = [Role::Primary, Role::Secondary, if seed < 6 { Role::Witness } else { Role::Secondary }];
+        let mut world = cluster(&roles).build(seed, TraceLevel::Normal);
         world.until(BEAT * 5, "it runs on a", |world| world.runs_on(A));
         world.run_for(BEAT * 9);
         [A, B, C].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
@@ -119,15 +119,15 @@ fn after_a_power_cut_of_all_any_majority_starts_it() {
         let runs = |world: &World| !world.kernel.exclusion.running().is_empty();
         let took = world.until(BEAT * 12, "it runs", runs);
         assert!(took <= TAKEOVER + BEAT, "{missing:?} is missing: {took:?}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 /// This models an administrator who starts or powers on the nodes one by one.
 #[test]
-fn of_nodes_that_are_started_within_some_seconds_the_best_one_runs_it() {
+fn best_node_wins_when_nodes_start_within_a_few_seconds() {
     for (seed, first) in (0..12).map(|seed| (seed, HostId(seed as usize % 3))) {
-        let mut world = cluster(&[Role::Secondary, Role::Secondary, Role::Secondary]).build(seed, Detail::Story);
+        let mut world = cluster(&[Role::Secondary, Role::Secondary, Role::Secondary]).build(seed, TraceLevel::Normal);
         let mut hosts = [A, B, C];
         hosts.into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
         hosts.sort_by_key(|host| *host != first);
@@ -143,10 +143,10 @@ fn of_nodes_that_are_started_within_some_seconds_the_best_one_runs_it() {
 
 /// Boots `b` again after `changed` has altered its network or configuration. Returns the resource's uptime fraction
 /// afterwards.
-fn b_comes_back(nodes: &[Node], seed: u64, changed: impl FnOnce(&mut World, &Cluster)) -> f64 {
+fn uptime_after_b_returns(nodes: &[Node], seed: u64, changed: impl FnOnce(&mut World, &Cluster)) -> f64 {
     let mut cluster = Cluster::new(nodes).with_lease();
     cluster.spare = nodes.iter().position(|node| node.name == "s").into_iter().collect();
-    let mut world = cluster.build(seed, Detail::Story);
+    let mut world = cluster.build(seed, TraceLevel::Normal);
     world.until(BEAT * 9, "it runs on b", |world| world.runs_on(B));
     world.run_for(BEAT * 5);
     world.apply(Fault::PowerLoss(B));
@@ -154,24 +154,24 @@ fn b_comes_back(nodes: &[Node], seed: u64, changed: impl FnOnce(&mut World, &Clu
     world.run_for(BEAT * 20);
     changed(&mut world, &cluster);
     // A slow start makes each interruption visible in the uptime.
-    world.kernel.host_mut(A).mood.start_takes = (BEAT * 2, BEAT * 3);
+    world.kernel.host_mut(A).script_profile.start_takes = (BEAT * 2, BEAT * 3);
     world.apply(Fault::Boot(B));
     let up = uptime(&mut world, BEAT * 600);
-    never_twice(&world);
+    assert_no_overlap(&world);
     up
 }
 
 #[test]
-fn a_holder_does_not_yield_to_a_better_node_that_reaches_no_majority() {
+fn holder_does_not_yield_to_a_better_node_without_quorum() {
     for seed in 0..3 {
         let nodes = [
             node("a", Role::Secondary, 20),
             node("b", Role::Primary, 10),
-            node("c", Role::Watchdog, 100),
-            node("w", Role::Watchdog, 100),
-            node("v", Role::Watchdog, 100),
+            node("c", Role::Witness, 100),
+            node("w", Role::Witness, 100),
+            node("v", Role::Witness, 100),
         ];
-        let up = b_comes_back(&nodes, seed, |world, _| {
+        let up = uptime_after_b_returns(&nodes, seed, |world, _| {
             for other in [2, 3, 4].map(HostId) {
                 world.apply(Fault::Cut(B, other));
                 world.apply(Fault::Cut(other, B));
@@ -182,15 +182,15 @@ fn a_holder_does_not_yield_to_a_better_node_that_reaches_no_majority() {
 }
 
 #[test]
-fn a_holder_does_not_yield_to_a_better_node_whose_file_has_other_nodes() {
+fn holder_does_not_yield_to_a_better_node_with_a_different_voter_set() {
     for seed in 0..3 {
         let nodes = [
             node("a", Role::Secondary, 20),
             node("b", Role::Primary, 10),
-            node("w", Role::Watchdog, 100),
-            node("s", Role::Watchdog, 100),
+            node("w", Role::Witness, 100),
+            node("s", Role::Witness, 100),
         ];
-        let up = b_comes_back(&nodes, seed, |world, cluster| {
+        let up = uptime_after_b_returns(&nodes, seed, |world, cluster| {
             world.kernel.host_mut(B).change_voters(1, &cluster.config_with(1, |_| true));
         });
         assert!(up > 0.999, "seed {seed}: it ran {up:.3} of the time");
@@ -198,10 +198,10 @@ fn a_holder_does_not_yield_to_a_better_node_whose_file_has_other_nodes() {
 }
 
 #[test]
-fn a_better_node_that_can_have_it_gets_it_back_at_once() {
+fn eligible_better_node_gets_the_resource_back_at_once() {
     for seed in 0..10 {
-        let nodes = [node("a", Role::Secondary, 20), node("b", Role::Primary, 10), node("w", Role::Watchdog, 100)];
-        let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
+        let nodes = [node("a", Role::Secondary, 20), node("b", Role::Primary, 10), node("w", Role::Witness, 100)];
+        let mut world = Cluster::new(&nodes).with_lease().build(seed, TraceLevel::Normal);
         world.until(BEAT * 9, "it runs on b", |world| world.runs_on(B));
         world.run_for(BEAT * 5);
         world.apply(Fault::PowerLoss(B));
@@ -212,17 +212,17 @@ fn a_better_node_that_can_have_it_gets_it_back_at_once() {
         assert!(took < BEAT, "seed {seed}: {took:?}");
         world.run_for(BEAT * 20);
         assert!(world.runs_on(B) && world.role(A) == Some(Role::Secondary), "it stays, and a stands by");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 /// The downtime when the primary's daemon is stopped. With `restarted`, the witness's daemon is restarted a few
 /// heartbeats earlier.
-fn handed_over(seed: u64, restarted: bool) -> Duration {
-    let mut world = Cluster::three().with_lease().build(seed, Detail::Off);
+fn handover_downtime(seed: u64, restarted: bool) -> Duration {
+    let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Off);
     world.until(BEAT * 15, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     if restarted {
         world.apply(Fault::StopDaemon(C));
         world.run_for(BEAT / 4);
@@ -235,9 +235,9 @@ fn handed_over(seed: u64, restarted: bool) -> Duration {
 }
 
 #[test]
-fn who_stops_hands_over_at_once_also_when_the_witness_was_just_started_again() {
+fn stopping_primary_hands_over_at_once_even_after_a_witness_restart() {
     for restarted in [false, true] {
-        let took: Vec<Duration> = (0..150).map(|seed| handed_over(seed, restarted)).collect();
+        let took: Vec<Duration> = (0..150).map(|seed| handover_downtime(seed, restarted)).collect();
         // A restarted witness that the successor has not reached yet may lack information, so a few handovers may be
         // slow.
         let late = took.iter().filter(|took| **took > BEAT / 4).count();
@@ -246,11 +246,11 @@ fn who_stops_hands_over_at_once_also_when_the_witness_was_just_started_again() {
 }
 
 /// Whether the resource keeps running while all daemons are restarted in quick succession.
-fn runs_on_through_restarts(seed: u64) -> bool {
-    let mut world = Cluster::three().with_lease().build(seed, Detail::Off);
+fn survives_restarts(seed: u64) -> bool {
+    let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Off);
     world.until(BEAT * 15, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     for host in [A, B, C] {
         world.apply(Fault::KillDaemon(host));
         let down = world.kernel.rng.between((BEAT / 20, BEAT / 5));
@@ -268,7 +268,7 @@ fn runs_on_through_restarts(seed: u64) -> bool {
 }
 
 #[test]
-fn restarting_all_daemons_interrupts_nothing() {
-    let broken: Vec<u64> = (0..300).filter(|seed| !runs_on_through_restarts(*seed)).collect();
+fn restarting_all_daemons_causes_no_interruption() {
+    let broken: Vec<u64> = (0..300).filter(|seed| !survives_restarts(*seed)).collect();
     assert_eq!(broken, []);
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::agenda::Time;
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::{Behaviour, Mood};
+use crate::kernel::scripts::{Behaviour, ScriptProfile};
 use crate::rng::Rng;
 
 /// Selects which faults a random plan may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum PlanKind {
     /// Slow hooks, a resource that dies, and operator commands.
-    Calm,
+    Mild,
     /// Also crashes of processes and hosts. The network works, nothing freezes, and `stop` succeeds.
     Crashes,
     /// All faults.
@@ -23,14 +23,14 @@ pub(crate) enum Kind {
 
 /// The nodes that may run the resource, and the witnesses.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct HostRoles {
     pub(crate) runners: Vec<HostId>,
-    pub(crate) watchdogs: Vec<HostId>,
+    pub(crate) witnesses: Vec<HostId>,
 }
 
-impl Places {
+impl HostRoles {
     fn others(&self, host: HostId) -> Vec<HostId> {
-        self.runners.iter().chain(&self.watchdogs).copied().filter(|other| *other != host).collect()
+        self.runners.iter().chain(&self.witnesses).copied().filter(|other| *other != host).collect()
     }
 }
 
@@ -39,24 +39,24 @@ const DELAYS: (Duration, Duration) = ms(10, 3_000);
 
 /// Returns random faults with their times. They are over at `until`, except for those that
 /// [`World::recover`](crate::world::World::recover) repairs.
-pub(crate) fn plan(rng: &mut Rng, kind: Kind, places: &Places, until: Time) -> Vec<(Time, Fault)> {
+pub(crate) fn plan(rng: &mut Rng, kind: PlanKind, hosts: &HostRoles, until: Time) -> Vec<(Time, Fault)> {
     let mut plan = Vec::new();
     let mut now = Duration::from_secs(10);
     while now < until {
         let fault = match kind {
-            Kind::Calm => rng.below(4),
-            Kind::Crashes => rng.below(8),
-            Kind::All => rng.below(15),
+            PlanKind::Mild => rng.below(4),
+            PlanKind::Crashes => rng.below(8),
+            PlanKind::All => rng.below(15),
         };
-        let host = rng.pick(&places.runners);
-        let any = if rng.percent(20) { rng.pick(&places.watchdogs) } else { host };
+        let host = rng.pick(&hosts.runners);
+        let any = if rng.percent(20) { rng.pick(&hosts.witnesses) } else { host };
         let lasts = rng.between((Duration::from_millis(50), Duration::from_secs(12)));
         match fault {
             0 => plan.push((now, Fault::ResourceDies(host))),
-            1 => plan.push((now, Fault::Operator(host, rng.pick(&[Role::Primary, Role::Secondary, Role::Init])))),
+            1 => plan.push((now, Fault::SetRole(host, rng.pick(&[Role::Primary, Role::Secondary, Role::Init])))),
             2 => {
-                plan.push((now, Fault::SetMood(host, Box::new(mood(rng, kind)))));
-                plan.push((now + lasts, Fault::SetMood(host, Box::new(Mood::good()))));
+                plan.push((now, Fault::SetScriptProfile(host, Box::new(random_profile(rng, kind)))));
+                plan.push((now + lasts, Fault::SetScriptProfile(host, Box::new(ScriptProfile::healthy()))));
             }
             3 => plan.push((now, Fault::Reload(host))),
             4 => plan.extend([(now, Fault::PowerLoss(any)), (now + lasts, Fault::Boot(any))]),
@@ -64,15 +64,15 @@ pub(crate) fn plan(rng: &mut Rng, kind: Kind, places: &Places, until: Time) -> V
             6 => plan.push((now, Fault::KillWorker(any))),
             7 => plan.extend([(now, Fault::StopDaemon(any)), (now + lasts, Fault::StartDaemon(any))]),
             8 => {
-                let whom = rng.pick(&[Whom::Daemon, Whom::Workers, Whom::All]);
-                plan.extend([(now, Fault::Freeze(any, whom)), (now + lasts, Fault::Thaw(any))]);
+                let target = rng.pick(&[FreezeTarget::Daemon, FreezeTarget::Workers, FreezeTarget::All]);
+                plan.extend([(now, Fault::Freeze(any, target)), (now + lasts, Fault::Thaw(any))]);
             }
             9 => plan.extend([(now, Fault::Pause(any)), (now + lasts, Fault::Resume(any))]),
             10 => plan.extend([(now, Fault::NoProcesses(any, true)), (now + lasts, Fault::NoProcesses(any, false))]),
-            11 => plan.extend(slow(rng, places, any, now, lasts)),
+            11 => plan.extend(slow(rng, hosts, any, now, lasts)),
             12 => plan
                 .extend([(now, Fault::Lag(any, rng.between(DELAYS))), (now + lasts, Fault::Lag(any, Duration::ZERO))]),
-            _ => plan.extend(cuts(rng, places, any, now, lasts)),
+            _ => plan.extend(cuts(rng, hosts, any, now, lasts)),
         }
         now += rng.between((Duration::from_millis(1), Duration::from_secs(15)));
     }
@@ -80,8 +80,8 @@ pub(crate) fn plan(rng: &mut Rng, kind: Kind, places: &Places, until: Time) -> V
 }
 
 /// Cuts one host off from one other host or from all, in one direction or both.
-fn cuts(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
-    let all = places.others(host);
+fn cuts(rng: &mut Rng, hosts: &HostRoles, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
+    let all = hosts.others(host);
     let others = if rng.percent(50) { vec![rng.pick(&all)] } else { all };
     let (out, back) = rng.pick(&[(true, true), (true, true), (true, false), (false, true)]);
     let mut plan = Vec::new();
@@ -96,8 +96,8 @@ fn cuts(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration
 }
 
 /// Delays the messages from one host to one other host or to all.
-fn slow(rng: &mut Rng, places: &Places, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
-    let all = places.others(host);
+fn slow(rng: &mut Rng, hosts: &HostRoles, host: HostId, now: Time, lasts: Duration) -> Vec<(Time, Fault)> {
+    let all = hosts.others(host);
     let others = if rng.percent(50) { vec![rng.pick(&all)] } else { all };
     let extra = rng.between(DELAYS);
     let spans =
@@ -112,27 +112,28 @@ const fn ms(least: u64, most: u64) -> (Duration, Duration) {
 /// The range of durations for a slow `stop`. Except with all faults enabled, it stays within what protocol 0 tolerates:
 /// a secondary takes over more than three heartbeats after the primary fell silent, and replacing a killed worker takes
 /// one. A secondary waits longer for a primary that reports that it is stopping.
-const fn stop_takes(kind: Kind) -> (Duration, Duration) {
+const fn stop_takes(kind: PlanKind) -> (Duration, Duration) {
     match kind {
-        Kind::Calm => ms(100, 4_800),
-        Kind::Crashes => ms(100, 1_700),
-        Kind::All => ms(500, 9_000),
+        PlanKind::Mild => ms(100, 4_800),
+        PlanKind::Crashes => ms(100, 1_700),
+        PlanKind::All => ms(500, 9_000),
     }
 }
 
-fn mood(rng: &mut Rng, kind: Kind) -> Mood {
-    let mut mood = Mood::good();
+fn random_profile(rng: &mut Rng, kind: PlanKind) -> ScriptProfile {
+    let mut profile = ScriptProfile::healthy();
     match rng.below(6) {
-        0 => mood.start_takes = ms(500, 9_000),
-        1 => mood.stop_takes = stop_takes(kind),
-        2 => mood.status_takes = ms(200, 3_000),
-        3 => mood.notices_take = ms(200, 5_000),
-        4 => mood.start = rng.pick(&[Behaviour::Fails(1), Behaviour::Hangs, Behaviour::IgnoresTerm]),
-        _ if kind == Kind::All => {
-            mood.stop = rng.pick(&[Behaviour::Works, Behaviour::Fails(1), Behaviour::Hangs, Behaviour::Unkillable]);
-            mood.status = rng.pick(&[Behaviour::Works, Behaviour::Fails(3), Behaviour::Hangs, Behaviour::Unkillable]);
+        0 => profile.start_takes = ms(500, 9_000),
+        1 => profile.stop_takes = stop_takes(kind),
+        2 => profile.status_takes = ms(200, 3_000),
+        3 => profile.notification_takes = ms(200, 5_000),
+        4 => profile.start = rng.pick(&[Behaviour::Fails(1), Behaviour::Hangs, Behaviour::IgnoresTerm]),
+        _ if kind == PlanKind::All => {
+            profile.stop = rng.pick(&[Behaviour::Works, Behaviour::Fails(1), Behaviour::Hangs, Behaviour::Unkillable]);
+            profile.status =
+                rng.pick(&[Behaviour::Works, Behaviour::Fails(3), Behaviour::Hangs, Behaviour::Unkillable]);
         }
-        _ => mood.notices = rng.pick(&[Behaviour::Fails(1), Behaviour::Hangs, Behaviour::IgnoresTerm]),
+        _ => profile.notifications = rng.pick(&[Behaviour::Fails(1), Behaviour::Hangs, Behaviour::IgnoresTerm]),
     }
-    mood
+    profile
 }

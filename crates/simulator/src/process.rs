@@ -7,19 +7,19 @@ use crate::kernel::ids::{HostId, Pid};
 
 /// Whether a process keeps running after it has handled an event.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Life {
-    GoesOn,
-    Ends,
+pub(crate) enum ProcessStatus {
+    Running,
+    Exited,
 }
 
 /// The timer of a process: only the deadline that was set last counts.
 #[derive(Debug, Default)]
-pub(crate) struct Waker {
+pub(crate) struct ProcessTimer {
     generation: u64,
     deadline: Option<Instant>,
 }
 
-impl Waker {
+impl ProcessTimer {
     pub(crate) fn set(&mut self, kernel: &mut Kernel, host: HostId, pid: Pid, deadline: Option<Instant>) {
         if self.deadline == deadline {
             return;

@@ -12,71 +12,71 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
-use crate::kernel::faults::{Fault, Weather};
+use crate::kernel::faults::{Fault, FaultMode};
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
 use crate::routine;
-use crate::storm::{Slack, Storm};
-use crate::trace::Detail;
+use crate::storm::{BudgetSplit, FaultGenerator};
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 /// How long faults are injected in one run, in heartbeats.
-const FAULTY: u32 = 120;
+const FAULT_BEATS: u32 = 120;
 /// Heartbeats for the last effects of the faults to show.
-const SETTLES: u32 = 20;
-/// The resource must run within this many heartbeats after all faults have ended, plus `LIVE_MORE` for scripts with
+const SETTLE_BEATS: u32 = 20;
+/// The resource must run within this many heartbeats after all faults have ended, plus `RECOVERY_EXTRA` for scripts with
 /// fixed timeouts.
-const LIVE_WITHIN: u32 = 60;
-const LIVE_MORE: Duration = Duration::from_secs(20);
+const RECOVERY_BEATS: u32 = 60;
+const RECOVERY_EXTRA: Duration = Duration::from_secs(20);
 /// The resource counts as recovered once it has run on one node for this many heartbeats without interruption.
-const STEADY: u32 = 8;
+const MIN_UPTIME_BEATS: u32 = 8;
 
 /// Interval of progress messages, in cluster hours. This is every few minutes on one processor.
-const TOLD_EVERY_HOURS: f64 = 1000.0;
+const PROGRESS_INTERVAL_HOURS: f64 = 1000.0;
 /// Percentage of runs in which operators pause the resource.
-const PAUSED_STORMS: u64 = 30;
+const PAUSE_PERCENT: u64 = 30;
 /// Percentage of runs in which other resources occupy the start slots.
-const CROWDED_STORMS: u64 = 30;
+const FULL_SLOTS_PERCENT: u64 = 30;
 /// Percentage of runs with stopped or slewed clocks and lost records.
-const FORGETFUL_STORMS: u64 = 40;
+const STATE_LOSS_PERCENT: u64 = 40;
 /// Percentage of runs without witnesses.
-const UNWATCHED_STORMS: u64 = 30;
+const NO_WITNESS_PERCENT: u64 = 30;
 /// Percentage of runs in which a node starts with a different configuration than the others.
-const STORMS_OF_FILES: u64 = 30;
+const WRONG_CONFIG_PERCENT: u64 = 30;
 /// Percentage of runs in which daemons are restarted frequently.
-const STORMS_OF_RESTARTS: u64 = 20;
+const RESTART_PERCENT: u64 = 20;
 /// Percentage of runs in which two or three resources share daemons and links.
-const SHARED_STORMS: u64 = 10;
+const MULTI_RESOURCE_PERCENT: u64 = 10;
 /// Percentage of runs with a fence script.
-const FENCED_STORMS: u64 = 30;
+const FENCE_PERCENT: u64 = 30;
 /// Percentage of the runs with fencing that set `fence_required`.
-const REQUIRED_FENCES: u64 = 30;
+const FENCE_REQUIRED_PERCENT: u64 = 30;
 /// Percentage of the runs with fencing that set `fence_shared`.
-const SHARED_FENCES: u64 = 70;
+const FENCE_SHARED_PERCENT: u64 = 70;
 /// Percentage of the runs with fencing that have only two hosts.
-const PAIRS: u64 = 30;
+const TWO_NODE_PERCENT: u64 = 30;
 /// Percentage of runs in which the membership changes even though votes may be pinned.
-const MIXED_STORMS: u64 = 40;
+const MIXED_PERCENT: u64 = 40;
 /// Percentage of the mixed runs that also begin with two hosts and may add a third.
-const GROWING_PAIRS: u64 = 30;
+const GROWING_PAIR_PERCENT: u64 = 30;
 /// The configuration lines for the fence script.
-const FENCE: &str = " fence /bin/fence\n fence_timeout 10\n";
-const REQUIRED: &str = " fence /bin/fence\n fence_timeout 10\n fence_required on\n";
+const FENCE_CONFIG: &str = " fence /bin/fence\n fence_timeout 10\n";
+const FENCE_REQUIRED_CONFIG: &str = " fence /bin/fence\n fence_timeout 10\n fence_required on\n";
 /// Heartbeats until the daemons restarted by [`World::recover`] are running. Before that they cannot learn that a pause
 /// has ended.
-const STARTED_WITHIN: u32 = 12;
+const STARTUP_BEATS: u32 = 12;
 /// Heartbeats until all nodes know that a pause has ended.
-const RESUMED_WITHIN: u32 = 6;
+const RESUME_BEATS: u32 = 6;
 
 /// The result of one run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct RunOutcome {
     /// The violated guarantees.
-    pub(crate) broken: Vec<String>,
+    pub(crate) violations: Vec<String>,
     /// No node ran the resource without interruption after the faults had ended.
     pub(crate) is_stuck: bool,
     /// An administrator had to remove the vote records for the cluster to recover.
-    pub(crate) starts_over: bool,
+    pub(crate) needed_reset: bool,
     /// How often the resource ran on two hosts at once.
     pub(crate) overlaps: usize,
     pub(crate) longest_overlap: Duration,
@@ -89,7 +89,7 @@ pub(crate) struct Outcome {
     adoptions: usize,
 }
 
-impl Outcome {
+impl RunOutcome {
     /// Collects the statistics of a run, without checking them.
     fn of(world: &World) -> Self {
         Self {
@@ -110,19 +110,18 @@ impl Outcome {
 }
 
 /// Percentage of runs in which the script supports `kill`.
-const STORMS_WITH_KILL: u64 = 25;
+const KILL_PERCENT: u64 = 25;
 /// With `kill`, `stop` may take up to this many heartbeats.
-const SLOW_STOP: u32 = 6;
+const SLOW_STOP_BEATS: u32 = 6;
 
 /// The nodes of a random cluster, and the indexes of those that join later.
 fn random_nodes(seed: u64, rng: &mut Rng) -> (Vec<Node>, Vec<usize>) {
-    let mut nodes =
-        vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Watchdog)];
+    let mut nodes = vec![Node::new("a", Role::Primary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
     if rng.percent(30) {
         nodes.push(Node::new("c", Role::Secondary));
     }
     if rng.percent(30) {
-        nodes.push(Node::new("v", Role::Watchdog));
+        nodes.push(Node::new("v", Role::Witness));
     }
     if rng.percent(70) {
         nodes.iter_mut().zip(1..).for_each(|(node, priority)| node.priority = priority);
@@ -134,38 +133,38 @@ fn random_nodes(seed: u64, rng: &mut Rng) -> (Vec<Node>, Vec<usize>) {
     if rng.percent(30) {
         for name in if rng.percent(50) { &["s", "t"][..] } else { &["s"] } {
             spare.push(nodes.len());
-            nodes.push(Node::new(name, rng.pick(&[Role::Secondary, Role::Watchdog])));
+            nodes.push(Node::new(name, rng.pick(&[Role::Secondary, Role::Witness])));
         }
     }
-    if Rng::new(seed ^ 0x0a10_2e00).percent(UNWATCHED_STORMS) {
-        nodes.iter_mut().filter(|node| node.role == Role::Watchdog).for_each(|node| node.role = Role::Secondary);
+    if Rng::new(seed ^ 0x0a10_2e00).percent(NO_WITNESS_PERCENT) {
+        nodes.iter_mut().filter(|node| node.role == Role::Witness).for_each(|node| node.role = Role::Secondary);
     }
     (nodes, spare)
 }
 
 /// Returns a separate generator for one kind of fault, in `percent` of all runs. Using a separate generator leaves the
 /// other faults of a seed unchanged.
-fn apart(seed: u64, percent: u64) -> Option<Rng> {
+fn optional_rng(seed: u64, percent: u64) -> Option<Rng> {
     let mut rng = Rng::new(seed);
     rng.percent(percent).then_some(rng)
 }
 
 /// Builds a random cluster and its fault generator: typically two or three nodes that can run the resource, one or two
 /// witnesses, and possibly nodes that join later.
-fn random_storm(seed: u64, weather: Weather) -> Storm {
+fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
     let mut rng = Rng::new(seed ^ 0x5eed_1ea5e);
     let (mut nodes, mut spare) = random_nodes(seed, &mut rng);
-    let mut fences = apart(seed ^ 0x0ff5_0ff5, FENCED_STORMS);
-    let mut mixed = apart(seed ^ 0x3172_ed00, MIXED_STORMS);
-    let is_fenced_pair = fences.as_mut().is_some_and(|rng| rng.percent(PAIRS));
-    if mixed.as_mut().is_some_and(|rng| is_fenced_pair || rng.percent(GROWING_PAIRS)) {
+    let mut fences = optional_rng(seed ^ 0x0ff5_0ff5, FENCE_PERCENT);
+    let mut mixed = optional_rng(seed ^ 0x3172_ed00, MIXED_PERCENT);
+    let is_fenced_pair = fences.as_mut().is_some_and(|rng| rng.percent(TWO_NODE_PERCENT));
+    if mixed.as_mut().is_some_and(|rng| is_fenced_pair || rng.percent(GROWING_PAIR_PERCENT)) {
         nodes.truncate(3);
         spare = vec![2];
     } else if is_fenced_pair {
         nodes.truncate(2);
         spare.clear();
     }
-    let runs = |at: &usize| !spare.contains(at) && nodes.get(*at).is_some_and(|node| node.role != Role::Watchdog);
+    let runs = |at: &usize| !spare.contains(at) && nodes.get(*at).is_some_and(|node| node.role != Role::Witness);
     let runners = (0..nodes.len()).filter(runs).map(HostId).collect();
     let mut cluster = Cluster::new(&nodes);
     // Most runs have long heartbeats, which simulate more time for the same work.
@@ -181,9 +180,9 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     cluster = cluster.with_lease();
     cluster.stop_timeout = cluster.heartbeat * rng.pick(&[1, 1, 2]);
     let last_budget = cluster.stop_timeout;
-    if Rng::new(seed ^ 0x5100_51ee).percent(STORMS_WITH_KILL) {
+    if Rng::new(seed ^ 0x5100_51ee).percent(KILL_PERCENT) {
         // A clean stop may take longer than the lease.
-        (cluster.kill_timeout, cluster.stop_timeout) = (Some(last_budget), cluster.heartbeat * SLOW_STOP);
+        (cluster.kill_timeout, cluster.stop_timeout) = (Some(last_budget), cluster.heartbeat * SLOW_STOP_BEATS);
     }
     cluster.start_timeout = cluster.heartbeat * 10;
     cluster.status_timeout = cluster.heartbeat * 3;
@@ -191,94 +190,106 @@ fn random_storm(seed: u64, weather: Weather) -> Storm {
     // The clocks of two nodes differ by 1 % at most.
     cluster.drift_ppm = 4_970;
     cluster.spare = spare.clone();
-    cluster.fence = fences.as_mut().map(|rng| if rng.percent(REQUIRED_FENCES) { REQUIRED } else { FENCE });
-    cluster.fence_shared = apart(seed ^ 0x05a2_ef00, SHARED_FENCES).is_some();
-    let shared = apart(seed ^ 0x5aa2_ed00, SHARED_STORMS);
+    cluster.fence = fences
+        .as_mut()
+        .map(|rng| if rng.percent(FENCE_REQUIRED_PERCENT) { FENCE_REQUIRED_CONFIG } else { FENCE_CONFIG });
+    cluster.fence_shared = optional_rng(seed ^ 0x05a2_ef00, FENCE_SHARED_PERCENT).is_some();
+    let shared = optional_rng(seed ^ 0x5aa2_ed00, MULTI_RESOURCE_PERCENT);
     cluster.resources = shared.map_or(1, |mut rng| rng.pick(&[2, 2, 3]));
     // If the times are changed during the run, `stop` must also fit into the shorter ones.
-    let retimes = rng.percent(50);
-    let slack = Slack::new(&mut rng, if retimes { last_budget * 3 / 4 } else { last_budget });
+    let changes_times = rng.percent(50);
+    let budget = BudgetSplit::new(&mut rng, if changes_times { last_budget * 3 / 4 } else { last_budget });
     let voters = (0..cluster.nodes.len()).filter(|at| !spare.contains(at)).map(HostId).collect();
-    let mut storm = Storm {
+    let mut generator = FaultGenerator {
         rng,
-        weather,
+        mode,
         cluster,
         runners,
-        slack,
-        retimes,
-        edition: 0,
+        budget,
+        changes_times,
+        config_version: 0,
         voters,
-        pauses: apart(seed ^ 0x9a05_e5ee, PAUSED_STORMS),
-        crowds: apart(seed ^ 0x7a59_c07d, CROWDED_STORMS),
-        forgets: apart(seed ^ 0xf039_e77e, FORGETFUL_STORMS),
-        files: apart(seed ^ 0xf11e_5000, STORMS_OF_FILES),
+        pauses: optional_rng(seed ^ 0x9a05_e5ee, PAUSE_PERCENT),
+        full_slots: optional_rng(seed ^ 0x7a59_c07d, FULL_SLOTS_PERCENT),
+        state_loss: optional_rng(seed ^ 0xf039_e77e, STATE_LOSS_PERCENT),
+        wrong_configs: optional_rng(seed ^ 0xf11e_5000, WRONG_CONFIG_PERCENT),
         fences,
-        restarts: apart(seed ^ 0x2e57_a275, STORMS_OF_RESTARTS),
+        restarts: optional_rng(seed ^ 0x2e57_a275, RESTART_PERCENT),
         is_mixed: mixed.is_some(),
     };
-    storm.cluster.mood = storm.usual();
-    storm
+    generator.cluster.script_profile = generator.normal_profile();
+    generator
 }
 
 /// Executes one run.
-pub(crate) fn one(seed: u64, weather: Weather, resources: Option<NonZero<usize>>, detail: Detail) -> (World, Outcome) {
-    if weather == Weather::Fair {
-        let (world, broken) = routine::one(seed, detail);
-        let outcome = Outcome { broken, ..Outcome::of(&world) };
+pub(crate) fn run_one(
+    seed: u64,
+    mode: FaultMode,
+    resources: Option<NonZero<usize>>,
+    detail: TraceLevel,
+) -> (World, RunOutcome) {
+    if mode == FaultMode::Fair {
+        let (world, violations) = routine::run_one(seed, detail);
+        let outcome = RunOutcome { violations, ..RunOutcome::of(&world) };
         return (world, outcome);
     }
-    let mut storm = random_storm(seed, weather);
-    storm.cluster.resources = resources.map_or(storm.cluster.resources, NonZero::get);
-    let mut world = storm.cluster.build(seed, detail);
-    let beat = storm.cluster.heartbeat;
+    let mut generator = random_generator(seed, mode);
+    generator.cluster.resources = resources.map_or(generator.cluster.resources, NonZero::get);
+    let mut world = generator.cluster.build(seed, detail);
+    let beat = generator.cluster.heartbeat;
     // A fenced host is powered on again, automatically or by an administrator.
-    world.kernel.fences.on_again = storm.fences.as_mut().map(|rng| rng.between((beat, beat * 40)));
-    world.strict = weather == Weather::Rule;
+    world.kernel.fences.reboot_after = generator.fences.as_mut().map(|rng| rng.between((beat, beat * 40)));
+    world.skips_unsupported_faults = mode == FaultMode::Covered;
     world.run_for(beat * 8);
-    storm.blow(&mut world, beat * FAULTY);
-    world.run_for(beat * SETTLES);
-    storm.settle_voters(&mut world);
-    let ready = |node: &Node| if node.role == Role::Watchdog { Role::Watchdog } else { Role::Secondary };
+    generator.inject_until(&mut world, beat * FAULT_BEATS);
+    world.run_for(beat * SETTLE_BEATS);
+    generator.settle_voters(&mut world);
+    let ready = |node: &Node| if node.role == Role::Witness { Role::Witness } else { Role::Secondary };
     let off: Vec<HostId> =
-        (0..storm.cluster.nodes.len()).map(HostId).filter(|host| !storm.voters.contains(host)).collect();
-    let roles: Vec<Role> = storm.cluster.nodes.iter().map(ready).collect();
+        (0..generator.cluster.nodes.len()).map(HostId).filter(|host| !generator.voters.contains(host)).collect();
+    let roles: Vec<Role> = generator.cluster.nodes.iter().map(ready).collect();
     world.recover(&roles, &off, beat);
-    if storm.pauses.is_some() {
-        world.run_for(beat * STARTED_WITHIN);
-        storm.voters.iter().for_each(|host| world.apply(Fault::ResumeResource(*host)));
-        world.run_for(beat * RESUMED_WITHIN);
+    if generator.pauses.is_some() {
+        world.run_for(beat * STARTUP_BEATS);
+        generator.voters.iter().for_each(|host| world.apply(Fault::ResumeResource(*host)));
+        world.run_for(beat * RESUME_BEATS);
         // Role changes are refused during a pause, so set the roles again.
         world.recover(&roles, &off, beat);
     }
     let since = world.now();
-    let steady = beat * STEADY;
+    let steady = beat * MIN_UPTIME_BEATS;
     let live = |world: &mut World| {
-        world.until_or(beat * LIVE_WITHIN + LIVE_MORE + steady, |world| world.has_run_for(steady)).is_some()
+        world.try_until(beat * RECOVERY_BEATS + RECOVERY_EXTRA + steady, |world| world.has_run_for(steady)).is_some()
     };
     let mut lives = live(&mut world);
-    let starts_over = !lives && !storm.is_agreed(&world);
-    if starts_over {
-        world.start_over(&roles, &off, beat);
+    let needed_reset = !lives && !generator.is_agreed(&world);
+    if needed_reset {
+        world.reset_cluster(&roles, &off, beat);
         lives = live(&mut world);
     }
-    let mut broken = world.kernel.broken();
+    let mut violations = world.kernel.violations();
     if !lives {
-        broken.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
+        violations.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
     }
     let last_start = world.kernel.exclusions().map(|of| of.since()).max().unwrap_or_default();
     let recovered_in = last_start.saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
-    let outcome =
-        Outcome { broken, is_stuck: !lives, starts_over, recovered_in: Some(recovered_in), ..Outcome::of(&world) };
+    let outcome = RunOutcome {
+        violations,
+        is_stuck: !lives,
+        needed_reset,
+        recovered_in: Some(recovered_in),
+        ..RunOutcome::of(&world)
+    };
     (world, outcome)
 }
 
 /// The command-line options.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct Options {
     pub(crate) hours: f64,
     pub(crate) seed: u64,
     pub(crate) threads: usize,
-    pub(crate) weather: Weather,
+    pub(crate) mode: FaultMode,
     pub(crate) resources: Option<NonZero<usize>>,
     /// Run only the seeds that combine a fence script with membership changes. These are rare and the hardest.
     pub(crate) only_mixed: bool,
@@ -299,25 +310,25 @@ pub(crate) struct Summary {
     /// The recovery time in heartbeats and the seed of each run.
     recoveries: Vec<(f64, u64)>,
     /// Runs in which an administrator had to remove the vote records.
-    started_over: usize,
+    resets: usize,
     /// The first run that violated a guarantee: its seed, the violations, and the hours simulated until then.
-    pub(crate) broken: Option<(u64, Vec<String>, f64)>,
+    pub(crate) first_failure: Option<(u64, Vec<String>, f64)>,
 }
 
 impl Summary {
-    fn add(&mut self, seed: u64, outcome: Outcome, plan: &Plan) {
+    fn add(&mut self, seed: u64, outcome: RunOutcome, options: &Options) {
         let before = self.hours();
         self.runs += 1;
         self.simulated += outcome.simulated;
         self.checks += outcome.checks;
         self.adoptions += outcome.adoptions;
-        if (before / TOLD_EVERY_HOURS).floor() < (self.hours() / TOLD_EVERY_HOURS).floor() {
-            eprintln!("so far {:.0} cluster hours in {} runs, seeds from {}", self.hours(), self.runs, plan.seed);
+        if (before / PROGRESS_INTERVAL_HOURS).floor() < (self.hours() / PROGRESS_INTERVAL_HOURS).floor() {
+            eprintln!("so far {:.0} cluster hours in {} runs, seeds from {}", self.hours(), self.runs, options.seed);
         }
         self.overlaps += usize::from(outcome.overlaps > 0);
         self.longest_overlap = self.longest_overlap.max((outcome.longest_overlap, seed));
-        if outcome.starts_over {
-            self.started_over += 1;
+        if outcome.needed_reset {
+            self.resets += 1;
         } else {
             self.recoveries.extend(outcome.recovered_in.map(|beats| (beats, seed)));
         }
@@ -325,16 +336,16 @@ impl Summary {
             *self.faults.entry(name).or_default() += count;
         }
         // Under faults outside the lease's guarantee, only a failure to recover counts as a violation.
-        let is_broken = match plan.weather {
+        let is_broken = match options.mode {
             // Epochs alone do not prevent two primaries. Their guarantee is that they never decrease.
-            _ if plan.mutation.as_deref() == Some("[Epochs]") => !outcome.broken.is_empty(),
-            _ if plan.mutation.is_some() => outcome.overlaps > 0,
-            Weather::Fair | Weather::Rule => !outcome.broken.is_empty(),
-            Weather::Beyond => outcome.is_stuck,
+            _ if options.mutation.as_deref() == Some("[Epochs]") => !outcome.violations.is_empty(),
+            _ if options.mutation.is_some() => outcome.overlaps > 0,
+            FaultMode::Fair | FaultMode::Covered => !outcome.violations.is_empty(),
+            FaultMode::Beyond => outcome.is_stuck,
         };
         if is_broken {
             let hours = self.hours();
-            self.broken.get_or_insert((seed, outcome.broken, hours));
+            self.first_failure.get_or_insert((seed, outcome.violations, hours));
         }
     }
 
@@ -355,10 +366,10 @@ impl Summary {
                 "runs again after all faults: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
             );
         }
-        if self.started_over > 0 {
+        if self.resets > 0 {
             println!(
                 "{} more after the records of all nodes were removed, which had split over changes of voters",
-                self.started_over
+                self.resets
             );
         }
         let (longest, seed) = self.longest_overlap;
@@ -370,47 +381,47 @@ impl Summary {
 }
 
 /// Runs the simulation that the options select.
-pub(crate) fn run(plan: &Plan) -> ExitCode {
-    let told = std::panic::take_hook();
+pub(crate) fn run(options: &Options) -> ExitCode {
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         eprintln!("the run with --seed {} ends with a panic:", SEED.get());
-        told(info);
+        default_hook(info);
     }));
-    if plan.trace {
-        SEED.set(plan.seed);
-        let (world, outcome) = one(plan.seed, plan.weather, plan.resources, Detail::Story);
+    if options.trace {
+        SEED.set(options.seed);
+        let (world, outcome) = run_one(options.seed, options.mode, options.resources, TraceLevel::Normal);
         println!("{}", world.kernel.trace.lines().join("\n"));
-        return tell_broken(plan.seed, plan, &outcome.broken);
+        return report_violations(options.seed, options, &outcome.violations);
     }
-    if let Some(name) = &plan.mutation {
-        return mutate(plan, name);
+    if let Some(name) = &options.mutation {
+        return mutate(options, name);
     }
-    println!("seeds from {}", plan.seed);
-    let mut summary = many(plan);
+    println!("seeds from {}", options.seed);
+    let mut summary = run_many(options);
     summary.print();
-    takeovers();
-    match &summary.broken {
+    print_takeover_times();
+    match &summary.first_failure {
         None => ExitCode::SUCCESS,
-        Some((seed, broken, _)) => {
-            let (world, _) = one(*seed, plan.weather, plan.resources, Detail::Story);
+        Some((seed, violations, _)) => {
+            let (world, _) = run_one(*seed, options.mode, options.resources, TraceLevel::Normal);
             println!("{}", world.kernel.trace.show());
-            tell_broken(*seed, plan, broken)
+            report_violations(*seed, options, violations)
         }
     }
 }
 
-fn tell_broken(seed: u64, plan: &Plan, broken: &[String]) -> ExitCode {
-    for what in broken {
+fn report_violations(seed: u64, options: &Options, violations: &[String]) -> ExitCode {
+    for what in violations {
         println!("BROKEN {what}");
     }
-    if broken.is_empty() {
+    if violations.is_empty() {
         return ExitCode::SUCCESS;
     }
-    let resources = plan.resources.map_or(String::new(), |count| format!(" --resources {count}"));
-    let weather = match plan.weather {
-        Weather::Fair => " --fair",
-        Weather::Rule => "",
-        Weather::Beyond => " --beyond",
+    let resources = options.resources.map_or(String::new(), |count| format!(" --resources {count}"));
+    let weather = match options.mode {
+        FaultMode::Fair => " --fair",
+        FaultMode::Covered => "",
+        FaultMode::Beyond => " --beyond",
     };
     println!(
         "to see it again: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{weather}{resources} --trace"
@@ -419,27 +430,27 @@ fn tell_broken(seed: u64, plan: &Plan, broken: &[String]) -> ExitCode {
 }
 
 /// Executes runs until enough time has been simulated or one violates a guarantee.
-pub(crate) fn many(plan: &Plan) -> Summary {
-    let next = AtomicU64::new(plan.seed);
+pub(crate) fn run_many(options: &Options) -> Summary {
+    let next = AtomicU64::new(options.seed);
     let summary = Mutex::new(Summary::default());
     let work = || {
         loop {
             {
                 let summary = summary.lock().unwrap();
-                if summary.hours() >= plan.hours || summary.broken.is_some() {
+                if summary.hours() >= options.hours || summary.first_failure.is_some() {
                     return;
                 }
             }
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if plan.only_mixed && !random_storm(seed, plan.weather).mixes_fences_and_files() {
+            if options.only_mixed && !random_generator(seed, options.mode).has_fencing_and_wrong_configs() {
                 continue;
             }
             SEED.set(seed);
-            let (_, outcome) = one(seed, plan.weather, plan.resources, Detail::Off);
-            summary.lock().unwrap().add(seed, outcome, plan);
+            let (_, outcome) = run_one(seed, options.mode, options.resources, TraceLevel::Off);
+            summary.lock().unwrap().add(seed, outcome, options);
         }
     };
-    std::thread::scope(|scope| (0..plan.threads).for_each(|_| _ = scope.spawn(work)));
+    std::thread::scope(|scope| (0..options.threads).for_each(|_| _ = scope.spawn(work)));
     summary.into_inner().unwrap()
 }
 
@@ -448,9 +459,10 @@ thread_local! {
 }
 
 /// Prints the downtime after the primary's host loses power, in otherwise healthy clusters.
-fn takeovers() {
+fn print_takeover_times() {
     for (beat, seeds) in [(1000, 200), (100, 200), (25, 200)] {
-        let mut took: Vec<Duration> = (0..seeds).map(|seed| takeover(seed, Duration::from_millis(beat))).collect();
+        let mut took: Vec<Duration> =
+            (0..seeds).map(|seed| measure_takeover(seed, Duration::from_millis(beat))).collect();
         took.sort();
         let (median, worst) = (took[took.len() / 2], took[took.len() - 1]);
         println!(
@@ -460,12 +472,12 @@ fn takeovers() {
 }
 
 /// Measures the downtime of one such failover.
-pub(crate) fn takeover(seed: u64, beat: Duration) -> Duration {
+pub(crate) fn measure_takeover(seed: u64, beat: Duration) -> Duration {
     let mut cluster = Cluster::three();
     cluster.heartbeat = beat;
     cluster.timeout = beat * 2;
     cluster = cluster.with_lease();
-    let mut world = cluster.build(seed, Detail::Off);
+    let mut world = cluster.build(seed, TraceLevel::Off);
     world.until(Duration::from_secs(5) + beat * 10, "it runs on a", |world| world.runs_on(HostId(0)));
     // The resource is steady by then.
     let anywhere = world.kernel.rng.between((beat * 12, beat * 13));
@@ -476,8 +488,8 @@ pub(crate) fn takeover(seed: u64, beat: Duration) -> Duration {
 
 /// Disables rules one after the other. Each time, the simulator must find a violation.
 #[cfg(feature = "mutations")]
-fn mutate(plan: &Plan, name: &str) -> ExitCode {
-    use hastmon_core::lease::rules::{Rule, switch_off};
+fn mutate(options: &Options, name: &str) -> ExitCode {
+    use hastmon_core::lease::rules::{Rule, disable};
     let mut missed = 0;
     // Rules separated by commas are disabled one after the other; rules joined by plus signs are disabled together.
     let of_name = |name: &str| Rule::ALL.iter().copied().find(|rule| format!("{rule:?}") == name);
@@ -496,29 +508,29 @@ fn mutate(plan: &Plan, name: &str) -> ExitCode {
         return ExitCode::from(64);
     };
     for rules in chosen {
-        switch_off(&rules);
-        if let Some(off) = crate::traps::spring(rules[0]) {
-            switch_off(&[]);
-            let on = crate::traps::spring(rules[0]).unwrap_or_default();
+        disable(&rules);
+        if let Some(off) = crate::traps::run_scenario(rules[0]) {
+            disable(&[]);
+            let on = crate::traps::run_scenario(rules[0]).unwrap_or_default();
             println!("{rules:?} off: in its story: {}", off.first().map_or("NOT FOUND", String::as_str));
             println!("{rules:?} on: {}", on.first().map_or("nothing", String::as_str));
             missed += usize::from(off.is_empty() || !on.is_empty());
             continue;
         }
-        let summary = many(&Plan { mutation: Some(format!("{rules:?}")), ..plan.clone() });
-        switch_off(&[]);
-        let Some((seed, broken, hours)) = &summary.broken else {
+        let summary = run_many(&Options { mutation: Some(format!("{rules:?}")), ..options.clone() });
+        disable(&[]);
+        let Some((seed, violations, hours)) = &summary.first_failure else {
             missed += 1;
             println!("{rules:?} off: NOT FOUND in {:.0} h", summary.hours());
             continue;
         };
-        println!("{rules:?} off: seed {seed}, {hours:.2} h: {}", broken[0]);
-        let control = many(&Plan { hours: *hours, mutation: None, ..plan.clone() });
-        match &control.broken {
+        println!("{rules:?} off: seed {seed}, {hours:.2} h: {}", violations[0]);
+        let control = run_many(&Options { hours: *hours, mutation: None, ..options.clone() });
+        match &control.first_failure {
             None => println!("{rules:?} on: nothing in {:.2} h with the same seeds", control.hours()),
-            Some((seed, broken, _)) => {
+            Some((seed, violations, _)) => {
                 missed += 1;
-                println!("{rules:?} on: BROKEN, seed {seed}: {}", broken[0]);
+                println!("{rules:?} on: BROKEN, seed {seed}: {}", violations[0]);
             }
         }
     }
@@ -526,7 +538,7 @@ fn mutate(plan: &Plan, name: &str) -> ExitCode {
 }
 
 #[cfg(not(feature = "mutations"))]
-fn mutate(_: &Plan, _: &str) -> ExitCode {
+fn mutate(_: &Options, _: &str) -> ExitCode {
     eprintln!("this build has all rules in force for good: cargo run --features mutations");
     ExitCode::from(64)
 }

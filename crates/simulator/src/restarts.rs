@@ -5,17 +5,17 @@
 use std::time::Duration;
 
 use crate::agenda::Time;
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;
 
 /// The percentage of steps of a random run that add these restarts.
 const PERCENT: u64 = 30;
 /// A daemon crashes within one of these numbers of actions: during its startup, or within a few steps.
-const ACTIONS: [usize; 2] = [8, 60];
+const MAX_ACTIONS_BEFORE_CRASH: [usize; 2] = [8, 60];
 
 /// The next faults to inject, if any.
-pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Time, Fault)> {
+pub(crate) fn next_faults(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Time, Fault)> {
     let mut plan = Vec::new();
     if !rng.percent(PERCENT) {
         return plan;
@@ -27,9 +27,9 @@ pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Tim
             at += rng.between((Duration::ZERO, beat / 2));
             // The daemon returns at once, or at about the time when its worker's permit expires.
             let longest = rng.pick(&[beat / 10, beat, beat * 4]);
-            let away = rng.between((beat / 100, longest));
-            plan.extend(restart(rng, *host, away).into_iter().map(|(after, fault)| (at + after, fault)));
-            at += away;
+            let downtime = rng.between((beat / 100, longest));
+            plan.extend(restart(rng, *host, downtime).into_iter().map(|(after, fault)| (at + after, fault)));
+            at += downtime;
         }
         if rng.percent(20) {
             plan.extend([(begins, Fault::DiskFull(*host, true)), (at + beat * 4, Fault::DiskFull(*host, false))]);
@@ -38,17 +38,17 @@ pub(crate) fn next(rng: &mut Rng, beat: Duration, voters: &[HostId]) -> Vec<(Tim
     plan
 }
 
-/// Terminates a daemon in a random way. The next daemon runs after `away`, unless it crashes.
-fn restart(rng: &mut Rng, host: HostId, away: Duration) -> Vec<(Time, Fault)> {
-    let actions = rng.pick(&ACTIONS);
-    let crash = (Time::ZERO, Fault::CrashDaemon(host, rng.index(actions), away));
-    let (kill, start) = ((Time::ZERO, Fault::KillDaemon(host)), (away, Fault::StartDaemon(host)));
+/// Terminates a daemon in a random way. The next daemon runs after `downtime`, unless it crashes.
+fn restart(rng: &mut Rng, host: HostId, downtime: Duration) -> Vec<(Time, Fault)> {
+    let actions = rng.pick(&MAX_ACTIONS_BEFORE_CRASH);
+    let crash = (Time::ZERO, Fault::CrashDaemon(host, rng.index(actions), downtime));
+    let (kill, start) = ((Time::ZERO, Fault::KillDaemon(host)), (downtime, Fault::StartDaemon(host)));
     match rng.below(7) {
-        0 => vec![(Time::ZERO, Fault::Leave(host, away))],
+        0 => vec![(Time::ZERO, Fault::Leave(host, downtime))],
         1 => vec![crash],
         2 => vec![kill, crash, start],
-        3 => vec![kill, (rng.between((Time::ZERO, away)), Fault::HangInStart(host)), start],
-        4 => vec![(Time::ZERO, Fault::Freeze(host, Whom::Daemon)), (away, Fault::KillDaemon(host)), start],
+        3 => vec![kill, (rng.between((Time::ZERO, downtime)), Fault::HangInStart(host)), start],
+        4 => vec![(Time::ZERO, Fault::Freeze(host, FreezeTarget::Daemon)), (downtime, Fault::KillDaemon(host)), start],
         _ => vec![kill, start],
     }
 }

@@ -8,75 +8,76 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const BEAT: Duration = Duration::from_secs(1);
 const HOSTS: [HostId; 3] = [HostId(0), HostId(1), HostId(2)];
 
 /// The number of nodes that each node reaches, including itself.
-fn reach(world: &World) -> Vec<u32> {
-    let lease = |host: &HostId| world.daemon(*host)?.core.resources().first()?.members();
-    HOSTS.iter().map(|host| lease(host).map_or(0, |lease| lease.in_reach())).collect()
+fn reachable_counts(world: &World) -> Vec<u32> {
+    let lease = |host: &HostId| world.daemon(*host)?.core.resources().first()?.quorum();
+    HOSTS.iter().map(|host| lease(host).map_or(0, |lease| lease.reachable_voters())).collect()
 }
 
 #[test]
-fn a_host_whose_cable_was_out_is_back_for_all_within_some_heartbeats() {
+fn unplugged_host_reconnects_to_all_within_a_few_heartbeats() {
     for (seed, span) in (0..16).flat_map(|seed| [7000, 7300, 7600, 8100, 12400].map(|span| (seed * 3, span))) {
-        let roles = [Role::Primary, Role::Secondary, if seed % 2 == 0 { Role::Watchdog } else { Role::Secondary }];
+        let roles = [Role::Primary, Role::Secondary, if seed % 2 == 0 { Role::Witness } else { Role::Secondary }];
         let nodes = ["a", "b", "w"].into_iter().zip(roles).map(|(name, role)| Node::new(name, role));
         let nodes: Vec<Node> = nodes.collect();
-        let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
+        let mut world = Cluster::new(&nodes).with_lease().build(seed, TraceLevel::Normal);
         world.until(BEAT * 6, "it runs on a", |world| world.runs_on(HOSTS[0]));
-        let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 100));
-        world.run_for(anywhere);
+        let delay = world.kernel.rng.between((BEAT * 12, BEAT * 100));
+        world.run_for(delay);
         let lost = HOSTS[usize::try_from(seed).unwrap() % 3];
-        let ways = HOSTS.into_iter().filter(|host| *host != lost).flat_map(|host| [(lost, host), (host, lost)]);
-        let ways: Vec<_> = ways.collect();
-        ways.iter().for_each(|(from, to)| world.apply(Fault::Cut(*from, *to)));
+        let paths = HOSTS.into_iter().filter(|host| *host != lost).flat_map(|host| [(lost, host), (host, lost)]);
+        let paths: Vec<_> = paths.collect();
+        paths.iter().for_each(|(from, to)| world.apply(Fault::Cut(*from, *to)));
         world.run_for(Duration::from_millis(span));
-        ways.iter().for_each(|(from, to)| world.apply(Fault::Heal(*from, *to)));
-        world
-            .until(BEAT * 12, &format!("{lost:?} is back after {span} s, seed {seed}"), |world| reach(world) == [3; 3]);
+        paths.iter().for_each(|(from, to)| world.apply(Fault::Heal(*from, *to)));
+        world.until(BEAT * 12, &format!("{lost:?} is back after {span} s, seed {seed}"), |world| {
+            reachable_counts(world) == [3; 3]
+        });
     }
 }
 
 #[test]
-fn connections_that_die_without_a_word_are_made_anew_in_time_though_a_handshake_is_slow() {
+fn silently_dropped_connections_are_reopened_in_time_despite_slow_handshake() {
     for seed in 0..48 {
-        let nodes = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Watchdog)];
+        let nodes = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Witness)];
         let mut world =
-            Cluster::new(&nodes.map(|(name, role)| Node::new(name, role))).with_lease().build(seed, Detail::Story);
+            Cluster::new(&nodes.map(|(name, role)| Node::new(name, role))).with_lease().build(seed, TraceLevel::Normal);
         world.until(BEAT * 6, "it runs on a", |world| world.runs_on(HOSTS[0]));
         // Five packets and a renewal take up to 0.84 s.
         for (from, to) in HOSTS.into_iter().flat_map(|from| HOSTS.map(|to| (from, to))) {
             world.apply(Fault::Slow(from, to, Duration::from_millis(120)));
         }
-        let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 30));
-        world.run_for(anywhere);
-        world.apply(Fault::Forget(HOSTS[0]));
+        let delay = world.kernel.rng.between((BEAT * 12, BEAT * 30));
+        world.run_for(delay);
+        world.apply(Fault::DropConnections(HOSTS[0]));
         world.run_for(BEAT * 20);
-        assert!(world.has_run_for(anywhere + BEAT * 20) && reach(&world) == [3; 3], "seed {seed}");
+        assert!(world.has_run_for(delay + BEAT * 20) && reachable_counts(&world) == [3; 3], "seed {seed}");
     }
 }
 
 #[test]
-fn what_was_held_by_a_cut_arrives_before_what_was_sent_later() {
-    use crate::kernel::network::EndId;
-    use crate::kernel::{What, ids::Pid};
+fn packets_held_by_a_cut_arrive_before_later_ones() {
+    use crate::kernel::network::EndpointId;
+    use crate::kernel::{SimEvent, ids::Pid};
     use hastmon_core::wire::nv::List;
 
     for seed in 0..50 {
         let nodes = [("a", Role::Init), ("b", Role::Init)].map(|(name, role)| Node::new(name, role));
-        let mut world = Cluster::new(&nodes).with_lease().build(seed, Detail::Story);
+        let mut world = Cluster::new(&nodes).with_lease().build(seed, TraceLevel::Normal);
         world.run_for(BEAT * 3);
         let kernel = &mut world.kernel;
         // Deliver only packets, so that no process reads or replies.
         let carry = |kernel: &mut crate::kernel::Kernel, span: Duration| {
             let until = kernel.now + span;
-            while let Some((at, what)) = kernel.agenda.next(until) {
+            while let Some((at, event)) = kernel.events.next(until) {
                 kernel.now = at;
-                if let What::Packet { from, to, host, packet } = what {
+                if let SimEvent::Packet { from, to, host, packet } = event {
                     kernel.packet_arrives(from, to, host, packet);
                 }
             }
@@ -91,7 +92,7 @@ fn what_was_held_by_a_cut_arrives_before_what_was_sent_later() {
         kernel.send_v1(near, List::new());
         kernel.heal(HOSTS[0], HOSTS[1]);
         carry(kernel, BEAT * 30);
-        let first = kernel.take_message(EndId(near.0 + 1)).map(|(version, _)| version);
+        let first = kernel.take_message(EndpointId(near.0 + 1)).map(|(version, _)| version);
         assert_eq!(first, Some(hastmon_core::wire::frame::Version::V0), "seed {seed}");
     }
 }

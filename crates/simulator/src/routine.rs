@@ -7,119 +7,124 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::agenda::Time;
-use crate::chores::{Admin, Chore, Price};
+use crate::chores::{Admin, AllowedDisruption, Operation};
 use crate::cluster::{Cluster, Node};
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::Mood;
-use crate::mishaps::Mishap;
+use crate::kernel::scripts::ScriptProfile;
+use crate::mishaps::SecondFault;
 use crate::rng::Rng;
-use crate::trace::Detail;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 /// The number of operations in one run.
-const CHORES: usize = 24;
+const OPERATIONS_PER_RUN: usize = 24;
 /// Percentage of operations during which a second fault occurs.
-const MISHAPS: u64 = 30;
+const SECOND_FAULT_PERCENT: u64 = 30;
 /// After an operation, `status` must stop reporting problems within this many heartbeats.
-const WELL_WITHIN: u32 = 100;
+const HEALTHY_WITHIN_BEATS: u32 = 100;
 /// `status` shows the effect of an operation within this many heartbeats. A node that receives from the primary sends
 /// only every third heartbeat.
-const TOLD_WITHIN: u32 = 4;
+const REPORTED_WITHIN_BEATS: u32 = 4;
 /// The maximum idle time before the next operation, in heartbeats.
 const IDLE_BEATS: u32 = 16;
 
 /// A cluster of two to five hosts, some of which may join and leave.
 fn random_cluster(rng: &mut Rng) -> Cluster {
-    let more = ["c", "d", "e"].map(|name| Node::new(name, rng.pick(&[Role::Secondary, Role::Watchdog])));
+    let more = ["c", "d", "e"].map(|name| Node::new(name, rng.pick(&[Role::Secondary, Role::Witness])));
     let mut nodes = vec![Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)];
     nodes.extend(&more[..rng.pick(&[0, 1, 1, 1, 2, 3])]);
     let stay = 2 + rng.index(nodes.len() - 1);
     let fence = rng.percent(if stay == 2 { 70 } else { 30 }).then_some(" fence /bin/fence\n");
     let spare = (stay..nodes.len()).collect();
     let takes = |most_ms| (Duration::from_millis(5), Duration::from_millis(most_ms));
-    let slow = Mood {
+    let slow = ScriptProfile {
         start_takes: takes(4_000),
         stop_takes: takes(400),
         status_takes: takes(200),
-        notices_take: takes(100),
-        ..Mood::good()
+        notification_takes: takes(100),
+        ..ScriptProfile::healthy()
     };
-    let mood = if rng.percent(40) { slow } else { Mood::good() };
-    Cluster { lines: true, mood, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
+    let script_profile = if rng.percent(40) { slow } else { ScriptProfile::healthy() };
+    Cluster { uses_node_lines: true, script_profile, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
 }
 
 /// Executes one run and returns the violated guarantees. The run ends at the first operation that violates one.
-pub(crate) fn one(seed: u64, detail: Detail) -> (World, Vec<String>) {
+pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
     let mut rng = Rng::new(seed ^ 0xda11_da11);
     let cluster = random_cluster(&mut rng);
     let voters = (0..cluster.nodes.len()).filter(|at| !cluster.spare.contains(at)).map(HostId).collect();
     let mut world = cluster.build(seed, detail);
-    world.kernel.fences.on_again = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
-    world.strict = true;
-    let mut admin = Admin { rng, cluster, voters, edition: 0 };
-    let mut broken = Vec::from_iter(wait_until_well(&mut world, &admin).err());
+    world.kernel.fences.reboot_after = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
+    world.skips_unsupported_faults = true;
+    let mut admin = Admin { rng, cluster, voters, config_version: 0 };
+    let mut violations = Vec::from_iter(wait_until_healthy(&mut world, &admin).err());
     let mut was_pair = false;
-    for _ in 0..CHORES {
-        let (true, &[runner]) = (broken.is_empty(), world.kernel.exclusion.running()) else { break };
-        let (since, chore) = (world.now(), admin.rng.pick(&Chore::ALL));
-        world.kernel.trace.tell(since, "####", || format!("==== {chore:?}"));
+    for _ in 0..OPERATIONS_PER_RUN {
+        let (true, &[runner]) = (violations.is_empty(), world.kernel.exclusion.running()) else { break };
+        let (since, chore) = (world.now(), admin.rng.pick(&Operation::ALL));
+        world.kernel.trace.log(since, "####", || format!("==== {chore:?}"));
         // Vote records written with two nodes keep the hold that applied then.
         was_pair |= admin.voters.len() == 2;
-        let mishap = admin.rng.percent(MISHAPS).then(|| Mishap::plan(&mut world, &mut admin, runner));
-        let mut price = admin.carry_out(&mut world, chore, runner);
+        let mishap =
+            admin.rng.percent(SECOND_FAULT_PERCENT).then(|| SecondFault::schedule(&mut world, &mut admin, runner));
+        let mut allowed = admin.perform(&mut world, chore, runner);
         if let Some((mishap, ends)) = mishap {
             world.run_for(ends.saturating_sub(world.now()));
             admin.finish(&mut world, chore);
-            price = mishap.raise(&world, &admin, price, (runner, was_pair));
+            allowed = mishap.extend_allowance(&world, &admin, allowed, (runner, was_pair));
         }
-        let trouble = wait_until_well(&mut world, &admin).err();
-        world.run_for(admin.beats(IDLE_BEATS));
+        let problem = wait_until_healthy(&mut world, &admin).err();
+        world.run_for(admin.random_beats(IDLE_BEATS));
         let with = mishap.map_or(String::new(), |(mishap, _)| format!(" with {mishap:?}"));
-        let what = trouble.into_iter().chain(too_dear(&world, since, &price));
-        broken.extend(what.map(|what| format!("{chore:?}{with} at {:.6}: {what}", since.as_secs_f64())));
+        let what = problem.into_iter().chain(excess_disruption(&world, since, &allowed));
+        violations.extend(what.map(|what| format!("{chore:?}{with} at {:.6}: {what}", since.as_secs_f64())));
     }
-    broken.extend(world.kernel.exclusion.broken());
-    (world, broken)
+    violations.extend(world.kernel.exclusion.describe_violations());
+    (world, violations)
 }
 
 /// Describes any disruption after `since` that exceeds the allowed one.
-fn too_dear(world: &World, since: Time, price: &Price) -> Option<String> {
+fn excess_disruption(world: &World, since: Time, allowed: &AllowedDisruption) -> Option<String> {
     let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
-    if let Some((_, by, whom)) = fenced.find(|(.., whom)| !price.fenced.contains(whom)) {
+    if let Some((_, by, whom)) = fenced.find(|(.., whom)| !allowed.fenced.contains(whom)) {
         return Some(format!("{by:?} has turned {whom:?} off"));
     }
     let changes = world.kernel.exclusion.changes.iter().filter(|(at, ..)| *at >= since);
     let changes: Vec<Time> = changes.map(|(at, ..)| *at).collect();
-    if changes.len() % 2 == 1 || changes.len() > price.interruptions * 2 {
+    if changes.len() % 2 == 1 || changes.len() > allowed.interruptions * 2 {
         return Some(format!("it was stopped and started at {changes:.3?}"));
     }
-    let (took, most) = (changes.chunks(2).map(|span| span[1] - span[0]).sum::<Duration>(), price.lasting);
+    let (took, most) = (changes.chunks(2).map(|span| span[1] - span[0]).sum::<Duration>(), allowed.downtime);
     (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
 }
 
 /// Waits until `status` reports no problem, as an administrator would. Returns the problem if it lasts too long.
-fn wait_until_well(world: &mut World, admin: &Admin) -> Result<(), String> {
+fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
     let beat = admin.cluster.heartbeat;
-    world.run_for(beat * TOLD_WITHIN);
-    let mut told = None;
-    for _ in 0..WELL_WITHIN {
-        told = admin.voters.iter().find_map(|host| Some(format!("{host:?} says: {}", trouble(world, admin, *host)?)));
-        if told.is_none() {
+    world.run_for(beat * REPORTED_WITHIN_BEATS);
+    let mut reported = None;
+    for _ in 0..HEALTHY_WITHIN_BEATS {
+        reported = admin
+            .voters
+            .iter()
+            .find_map(|host| Some(format!("{host:?} says: {}", first_problem(world, admin, *host)?)));
+        if reported.is_none() {
             break;
         }
         world.run_for(beat);
     }
-    told.map_or(Ok(()), Err)
+    reported.map_or(Ok(()), Err)
 }
 
 /// The first unexpected problem that `status` reports on a host.
-fn trouble(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
+fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
     let Some(detail) = world.status(host) else { return Some("nothing".to_string()) };
     // Two nodes without fencing cannot fail over, and `status` always reports that.
-    let is_bare = admin.voters.len() == 2 && admin.cluster.fence.is_none();
-    let mut troubles = detail.troubles.into_iter().map(|trouble| trouble.text);
+    let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
+    let mut problems = detail.problems.into_iter().map(|problem| problem.text);
     // A resource that exited often but is running now needs no action.
-    let is_expected = |text: &str| text.contains("does not stay up") || (is_bare && text.contains("take over"));
-    let trouble = troubles.find(|text| !is_expected(text));
-    trouble.or_else(|| (!is_bare && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
+    let is_expected =
+        |text: &str| text.contains("does not stay up") || (is_unfenced_pair && text.contains("take over"));
+    let problem = problems.find(|text| !is_expected(text));
+    problem.or_else(|| (!is_unfenced_pair && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
 }

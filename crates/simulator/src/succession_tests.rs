@@ -7,10 +7,10 @@ use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::{HostId, ResourceId};
-use crate::kernel::scripts::Mood;
-use crate::trace::Detail;
+use crate::kernel::scripts::ScriptProfile;
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const A: HostId = HostId(0);
@@ -23,11 +23,12 @@ const SEEDS: u64 = 10;
 fn running(seed: u64) -> World {
     let mut cluster = Cluster::three().with_lease();
     (cluster.kill_timeout, cluster.stop_timeout) = (Some(BEAT), BEAT * 20);
-    cluster.mood = Mood { stop_takes: (BEAT * 15, BEAT * 15), stops_last: true, ..Mood::good() };
-    let mut world = cluster.build(seed, Detail::Story);
+    cluster.script_profile =
+        ScriptProfile { stop_takes: (BEAT * 15, BEAT * 15), stops_at_exit: true, ..ScriptProfile::healthy() };
+    let mut world = cluster.build(seed, TraceLevel::Normal);
     world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     world
 }
 
@@ -36,7 +37,7 @@ fn epoch(world: &World) -> Option<u64> {
 }
 
 #[test]
-fn daemons_that_are_replaced_go_on_with_the_epoch_and_need_no_disk() {
+fn restarted_daemons_keep_the_epoch_and_need_no_disk_write() {
     for hosts in [&[A][..], &[A, B, W]] {
         for seed in 0..SEEDS {
             let mut world = running(seed);
@@ -45,8 +46,8 @@ fn daemons_that_are_replaced_go_on_with_the_epoch_and_need_no_disk() {
             for _ in 0..3 {
                 for host in hosts {
                     world.apply(Fault::KillDaemon(*host));
-                    let away = world.kernel.rng.between((BEAT / 10, BEAT));
-                    world.at(world.now() + away, Fault::StartDaemon(*host));
+                    let downtime = world.kernel.rng.between((BEAT / 10, BEAT));
+                    world.at(world.now() + downtime, Fault::StartDaemon(*host));
                 }
                 world.run_for(BEAT * 10);
             }
@@ -57,7 +58,7 @@ fn daemons_that_are_replaced_go_on_with_the_epoch_and_need_no_disk() {
 }
 
 #[test]
-fn what_a_killed_worker_has_left_is_killed_though_no_record_tells_of_its_lease() {
+fn resource_left_by_a_killed_worker_is_killed_even_without_a_vote_record() {
     // Kill the worker during `stop`, and before it.
     for after in [BEAT * 4, Duration::ZERO] {
         for seed in 0..SEEDS {
@@ -75,21 +76,21 @@ fn what_a_killed_worker_has_left_is_killed_though_no_record_tells_of_its_lease()
 }
 
 #[test]
-fn the_lease_of_a_worker_that_died_long_ago_keeps_no_node_from_being_primary() {
+fn lease_of_a_long_dead_worker_does_not_block_becoming_primary() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.isolate(A);
         world.apply(Fault::KillWorker(A));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
-        world.recover(&[Role::Secondary, Role::Secondary, Role::Watchdog], &[], BEAT);
+        world.recover(&[Role::Secondary, Role::Secondary, Role::Witness], &[], BEAT);
         world.run_for(BEAT * 30);
-        world.apply(Fault::Operator(A, Role::Primary));
+        world.apply(Fault::SetRole(A, Role::Primary));
         world.until(BEAT * 10, "it is back on a", |world| world.runs_on(A));
     }
 }
 
 #[test]
-fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_it() {
+fn all_daemons_may_be_down_for_the_lease_minus_a_heartbeat_and_a_renewal() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         // Vary which of two consecutive heartbeats the fault follows.
@@ -104,12 +105,12 @@ fn all_daemons_may_be_away_for_the_lease_less_a_heartbeat_and_the_time_to_renew_
 }
 
 #[test]
-fn a_worker_that_is_adopted_during_a_slow_start_is_not_taken_for_silent() {
+fn worker_adopted_during_a_slow_start_is_not_treated_as_hung() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::three().with_lease();
         cluster.start_timeout = BEAT * 20;
-        cluster.mood = Mood { start_takes: (BEAT * 10, BEAT * 10), ..Mood::good() };
-        let mut world = cluster.build(seed, Detail::Story);
+        cluster.script_profile = ScriptProfile { start_takes: (BEAT * 10, BEAT * 10), ..ScriptProfile::healthy() };
+        let mut world = cluster.build(seed, TraceLevel::Normal);
         world.until(BEAT * 9, "a starts it", |world| world.kernel.is_starting((A, ResourceId::FIRST)));
         world.apply(Fault::KillDaemon(A));
         world.run_for(BEAT / 10);
@@ -121,19 +122,19 @@ fn a_worker_that_is_adopted_during_a_slow_start_is_not_taken_for_silent() {
 }
 
 #[test]
-fn a_standby_whose_worker_is_frozen_gets_another_one_and_takes_over() {
+fn standby_replaces_its_frozen_worker_and_takes_over() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
-        world.apply(Fault::Freeze(B, Whom::Workers));
+        world.apply(Fault::Freeze(B, FreezeTarget::Workers));
         world.apply(Fault::PowerLoss(A));
         world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
     }
 }
 
 #[test]
-fn a_primary_that_is_stopped_and_started_while_the_witness_is_off_gives_its_vote_at_once() {
+fn restarted_primary_votes_at_once_while_the_witness_is_off() {
     for seed in 0..SEEDS {
-        let mut world = Cluster::three().with_lease().build(seed, Detail::Story);
+        let mut world = Cluster::three().with_lease().build(seed, TraceLevel::Normal);
         world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
         world.apply(Fault::PowerLoss(W));
         world.run_for(BEAT * 20);
@@ -153,12 +154,12 @@ fn restart_with(world: &mut World, host: HostId, config: Config) {
 }
 
 #[test]
-fn a_restart_with_a_node_less_in_the_file_interrupts_nothing_and_takes_the_change() {
-    let roles = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Watchdog), ("x", Role::Watchdog)];
+fn restart_with_one_node_removed_applies_the_change_without_interruption() {
+    let roles = [("a", Role::Primary), ("b", Role::Secondary), ("w", Role::Witness), ("x", Role::Witness)];
     let cluster = Cluster::new(&roles.map(|(name, role)| Node::new(name, role))).with_lease();
     let orders = [([A, B, W], 0), ([A, B, W], 10), ([W, B, A], 10)];
     for ((hosts, apart), seed) in orders.into_iter().flat_map(|order| (0..SEEDS).map(move |seed| (order, seed))) {
-        let mut world = cluster.build(seed, Detail::Story);
+        let mut world = cluster.build(seed, TraceLevel::Normal);
         world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
         world.run_for(BEAT * 12);
         for host in hosts {
@@ -168,13 +169,13 @@ fn a_restart_with_a_node_less_in_the_file_interrupts_nothing_and_takes_the_chang
         world.run_for(BEAT * 30);
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {hosts:?}, {apart}, seed {seed}");
         for host in hosts {
-            assert_eq!(world.voters_in_force(host).unwrap(), ["a", "b", "w"], "{hosts:?}, {apart}, seed {seed}");
+            assert_eq!(world.active_voters(host).unwrap(), ["a", "b", "w"], "{hosts:?}, {apart}, seed {seed}");
         }
     }
 }
 
 #[test]
-fn what_the_next_daemon_starts_by_another_script_stays_on_its_node_however_long_the_stop_takes() {
+fn script_change_by_restart_keeps_the_resource_on_its_node_despite_slow_stop() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.apply(Fault::KillDaemon(A));
@@ -188,7 +189,7 @@ fn what_the_next_daemon_starts_by_another_script_stays_on_its_node_however_long_
 }
 
 #[test]
-fn what_is_forced_while_its_lease_runs_out_outlives_that() {
+fn forced_primary_keeps_running_after_its_lease_expires() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         world.isolate(A);
@@ -201,41 +202,48 @@ fn what_is_forced_while_its_lease_runs_out_outlives_that() {
 }
 
 #[test]
-fn a_daemon_may_die_before_any_of_its_actions() {
-    let stories: [&[Fault]; 6] = [
+fn daemon_may_crash_before_any_of_its_actions() {
+    let scenarios: [&[Fault]; 6] = [
         &[Fault::KillDaemon(A), Fault::StartDaemon(A)],
         &[Fault::Leave(A, BEAT / 10)],
-        &[Fault::Retime(A)],
+        &[Fault::ChangeTimes(A)],
         &[Fault::Switchover(A, Some(B))],
         &[Fault::Reload(A)],
         &[Fault::ResourceDies(A)],
     ];
-    for (at, story) in stories.into_iter().enumerate() {
+    for (at, scenario) in scenarios.into_iter().enumerate() {
         for (actions, is_cut_off) in (0..40).flat_map(|actions| [(actions, false), (actions, true)]) {
-            let mut world = Cluster::three().with_lease().build(actions as u64, Detail::Story);
+            let mut world = Cluster::three().with_lease().build(actions as u64, TraceLevel::Normal);
             world.run_for(BEAT * 12);
             world.apply(Fault::CrashDaemon(A, actions, BEAT / 10));
-            story.iter().for_each(|fault| world.apply(fault.clone()));
+            scenario.iter().for_each(|fault| world.apply(fault.clone()));
             world.until(BEAT * 30, "it dies", |world| world.kernel.host(A).crash.is_none());
             if is_cut_off {
                 world.isolate(A);
             }
             world.run_for(BEAT * 10);
             let exclusion = &world.kernel.exclusion;
-            assert!(exclusion.broken().is_empty() && world.has_run_for(BEAT * 4), "{story:?}, {actions}, {is_cut_off}");
+            assert!(
+                exclusion.describe_violations().is_empty() && world.has_run_for(BEAT * 4),
+                "{scenario:?}, {actions}, {is_cut_off}"
+            );
             // The first three scenarios cause no interruption by themselves.
-            assert!(is_cut_off || at >= 3 || exclusion.changes.len() == 1, "{story:?}, {actions}");
+            assert!(is_cut_off || at >= 3 || exclusion.changes.len() == 1, "{scenario:?}, {actions}");
         }
     }
 }
 
 #[test]
-fn a_daemon_may_hang_for_any_time_between_finding_a_worker_and_adopting_it() {
+fn daemon_may_hang_for_any_time_between_finding_and_adopting_a_worker() {
     for tenths in 0..60 {
         let mut world = running(tenths.into());
-        world.apply(Fault::SetMood(
+        world.apply(Fault::SetScriptProfile(
             A,
-            Box::new(Mood { kill_takes: (BEAT / 2, BEAT * 9 / 10), stops_last: true, ..Mood::good() }),
+            Box::new(ScriptProfile {
+                kill_takes: (BEAT / 2, BEAT * 9 / 10),
+                stops_at_exit: true,
+                ..ScriptProfile::healthy()
+            }),
         ));
         world.apply(Fault::KillDaemon(A));
         world.apply(Fault::HangInStart(A));
@@ -243,7 +251,7 @@ fn a_daemon_may_hang_for_any_time_between_finding_a_worker_and_adopting_it() {
         world.apply(Fault::StartDaemon(A));
         world.run_for(BEAT * 10);
         let exclusion = &world.kernel.exclusion;
-        assert!(exclusion.broken().is_empty() && world.has_run_for(BEAT * 5), "{tenths}");
+        assert!(exclusion.describe_violations().is_empty() && world.has_run_for(BEAT * 5), "{tenths}");
         assert!(exclusion.changes.len() <= if tenths < 19 { 1 } else { 3 }, "{tenths}");
     }
 }

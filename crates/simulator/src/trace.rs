@@ -6,42 +6,42 @@ use std::fmt::Write;
 use crate::agenda::Time;
 
 /// The number of lines printed from the end of a trace, which is the relevant part of a long run.
-const SHOWN: usize = 3000;
+const MAX_SHOWN_LINES: usize = 3000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
-pub(crate) enum Detail {
+pub(crate) enum TraceLevel {
     /// Nothing is recorded.
     Off,
     /// Records decisions, hooks and faults.
-    Story,
+    Normal,
     /// Also records every message and timer.
-    All,
+    Verbose,
 }
 
 #[derive(Debug)]
 pub(crate) struct Trace {
-    detail: Detail,
+    level: TraceLevel,
     lines: Vec<String>,
 }
 
 impl Trace {
-    pub(crate) const fn new(detail: Detail) -> Self {
-        Self { detail, lines: Vec::new() }
+    pub(crate) const fn new(level: TraceLevel) -> Self {
+        Self { level, lines: Vec::new() }
     }
 
     pub(crate) fn is_off(&self) -> bool {
-        self.detail == Detail::Off
+        self.level == TraceLevel::Off
     }
 
-    pub(crate) fn tell(&mut self, now: Time, who: &str, what: impl FnOnce() -> String) {
-        if self.detail >= Detail::Story {
-            self.lines.push(format!("{:>11.6} {who:<14} {}", now.as_secs_f64(), what()));
+    pub(crate) fn log(&mut self, now: Time, who: &str, message: impl FnOnce() -> String) {
+        if self.level >= TraceLevel::Normal {
+            self.lines.push(format!("{:>11.6} {who:<14} {}", now.as_secs_f64(), message()));
         }
     }
 
-    pub(crate) fn whisper(&mut self, now: Time, who: &str, what: impl FnOnce() -> String) {
-        if self.detail == Detail::All {
-            self.tell(now, who, || format!(". {}", what()));
+    pub(crate) fn log_verbose(&mut self, now: Time, who: &str, message: impl FnOnce() -> String) {
+        if self.level == TraceLevel::Verbose {
+            self.log(now, who, || format!(". {}", message()));
         }
     }
 
@@ -51,7 +51,7 @@ impl Trace {
 
     pub(crate) fn show(&self) -> String {
         let mut text = String::new();
-        let left_out = self.lines.len().saturating_sub(SHOWN);
+        let left_out = self.lines.len().saturating_sub(MAX_SHOWN_LINES);
         if left_out > 0 {
             let _ = writeln!(text, "({left_out} lines before these are left out)");
         }

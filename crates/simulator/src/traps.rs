@@ -10,8 +10,8 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::{Behaviour, Mood};
-use crate::trace::Detail;
+use crate::kernel::scripts::{Behaviour, ScriptProfile};
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 const A: HostId = HostId(0);
@@ -32,31 +32,31 @@ const SEEDS: u64 = 10;
 
 /// Runs the scenario of a rule with the currently enabled rules and returns the violations; `None` if the rule has no
 /// scenario.
-pub(crate) fn spring(rule: Rule) -> Option<Vec<String>> {
-    let story: fn(&mut World) = match rule {
-        Rule::MakeWay => deaf_hook,
+pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
+    let scenario: fn(&mut World) = match rule {
+        Rule::MakeWay => hook_ignores_term,
         Rule::KillAtEnd => slow_stop,
         Rule::NewTerms => longer_lease,
         Rule::KeepVotes => lost_round,
         Rule::PendingVoters => two_reloads,
         Rule::VotersRecorded => restart_with_two_more,
-        Rule::EpochsOfSteps => new_majority,
+        Rule::EpochsOfSteps => new_quorum,
         _ => return None,
     };
-    let tell = |seed| {
-        let mut world = cluster().build(seed, Detail::Off);
+    let run_seed = |seed| {
+        let mut world = cluster().build(seed, TraceLevel::Off);
         world.until(LONG, "it runs on a", |world| world.runs_on(A));
         world.run_for(SHORT);
-        story(&mut world);
+        scenario(&mut world);
         world.run_for(LONG * 3);
-        world.kernel.exclusion.broken()
+        world.kernel.exclusion.describe_violations()
     };
-    Some((0..SEEDS).flat_map(tell).collect())
+    Some((0..SEEDS).flat_map(run_seed).collect())
 }
 
 fn cluster() -> Cluster {
     let mut cluster = Cluster::three().with_lease();
-    cluster.nodes.extend(["s", "t"].map(|name| Node::new(name, Role::Watchdog)));
+    cluster.nodes.extend(["s", "t"].map(|name| Node::new(name, Role::Witness)));
     cluster.spare = vec![S.0, T.0];
     cluster.complaint_count = LEASE_BEATS;
     (cluster.kill_timeout, cluster.stop_timeout, cluster.hook_timeout) = (Some(BEAT), LONG * 2, LONG);
@@ -64,7 +64,7 @@ fn cluster() -> Cluster {
 }
 
 /// Gives these hosts the configuration with the first `count` nodes, and boots those that are off.
-fn give_file(world: &mut World, hosts: &[HostId], count: u32) {
+fn deploy_config(world: &mut World, hosts: &[HostId], count: u32) {
     for host in hosts {
         let config = cluster().config_with(host.0, |at| at < count as usize);
         world.apply(Fault::Voters(*host, count, Box::new(config)));
@@ -74,25 +74,31 @@ fn give_file(world: &mut World, hosts: &[HostId], count: u32) {
 
 /// Leaves `a` holding the lease with only the vote of `w` and its own. Boots each new node with the first configuration
 /// that lists it.
-fn bare_majority(world: &mut World) {
+fn bare_quorum(world: &mut World) {
     world.isolate(A);
     world.apply(Fault::Heal(A, W));
     world.apply(Fault::Heal(W, A));
-    give_file(world, &[S], 4);
-    give_file(world, &[T], 5);
+    deploy_config(world, &[S], 4);
+    deploy_config(world, &[T], 5);
     world.run_for(LONG);
 }
 
 /// `disconnect` hangs and ignores SIGTERM when the lease expires.
-fn deaf_hook(world: &mut World) {
-    world.apply(Fault::SetMood(A, Box::new(Mood { notices: Behaviour::IgnoresTerm, ..Mood::good() })));
+fn hook_ignores_term(world: &mut World) {
+    world.apply(Fault::SetScriptProfile(
+        A,
+        Box::new(ScriptProfile { notifications: Behaviour::IgnoresTerm, ..ScriptProfile::healthy() }),
+    ));
     world.isolate(A);
 }
 
 /// The network is lost during a clean stop.
 fn slow_stop(world: &mut World) {
-    world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (LONG, LONG), stops_last: true, ..Mood::good() })));
-    world.apply(Fault::Operator(A, Role::Secondary));
+    world.apply(Fault::SetScriptProfile(
+        A,
+        Box::new(ScriptProfile { stop_takes: (LONG, LONG), stops_at_exit: true, ..ScriptProfile::healthy() }),
+    ));
+    world.apply(Fault::SetRole(A, Role::Secondary));
     world.isolate(A);
 }
 
@@ -106,8 +112,11 @@ fn longer_lease(world: &mut World) {
 
 /// The replacement of a dead worker gets one vote, but no quorum, before it knows that the resource is running.
 fn lost_round(world: &mut World) {
-    bare_majority(world);
-    world.apply(Fault::SetMood(A, Box::new(Mood { status_takes: (BEAT * 2, BEAT * 2), ..Mood::good() })));
+    bare_quorum(world);
+    world.apply(Fault::SetScriptProfile(
+        A,
+        Box::new(ScriptProfile { status_takes: (BEAT * 2, BEAT * 2), ..ScriptProfile::healthy() }),
+    ));
     world.apply(Fault::DiskFull(A, true));
     world.apply(Fault::KillWorker(A));
     world.run_for(BEAT / 10);
@@ -116,42 +125,42 @@ fn lost_round(world: &mut World) {
 
 /// Two nodes are added within one lease, and the holder learns of neither.
 fn two_reloads(world: &mut World) {
-    give_file(world, &[B], 4);
-    bare_majority(world);
-    give_file(world, &[W], 4);
+    deploy_config(world, &[B], 4);
+    bare_quorum(world);
+    deploy_config(world, &[W], 4);
     world.run_for(SHORT);
-    give_file(world, &[B, S], 5);
+    deploy_config(world, &[B, S], 5);
 }
 
 /// Two nodes are added to a node's configuration while it is off.
 fn restart_with_two_more(world: &mut World) {
-    give_file(world, &[S], 5);
-    bare_majority(world);
+    deploy_config(world, &[S], 5);
+    bare_quorum(world);
     world.apply(Fault::PowerLoss(B));
-    give_file(world, &[B], 5);
+    deploy_config(world, &[B], 5);
 }
 
 /// After two membership changes, a quorum remains in which no node voted for the last lease.
-fn new_majority(world: &mut World) {
+fn new_quorum(world: &mut World) {
     world.kernel.host_mut(B).config.resources[0].auto_takeover = false;
-    give_file(world, &[B], 4);
-    bare_majority(world);
+    deploy_config(world, &[B], 4);
+    bare_quorum(world);
     for role in [[Role::Init, Role::Primary]; 5].concat().into_iter().chain([Role::Init]) {
-        world.apply(Fault::Operator(A, role));
+        world.apply(Fault::SetRole(A, role));
         world.run_for(SHORT);
     }
-    give_file(world, &[W], 4);
+    deploy_config(world, &[W], 4);
     world.run_for(LONG);
-    give_file(world, &[B, S], 5);
+    deploy_config(world, &[B, S], 5);
     world.run_for(LONG);
     [A, B, W, S, T].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
     [B, S, T].into_iter().for_each(|host| world.apply(Fault::Boot(host)));
     world.run_for(LONG);
-    world.apply(Fault::Operator(B, Role::Primary));
+    world.apply(Fault::SetRole(B, Role::Primary));
 }
 
 #[test]
-fn with_all_rules_each_story_ends_well() {
-    let broken: Vec<_> = Rule::ALL.iter().copied().filter_map(spring).collect();
+fn every_scenario_is_safe_with_all_rules_enabled() {
+    let broken: Vec<_> = Rule::ALL.iter().copied().filter_map(run_scenario).collect();
     assert_eq!(broken, vec![Vec::<String>::new(); 7]);
 }

@@ -1,15 +1,15 @@
-//! A simulated worker process. It executes the actions of [`Guardian`], as the real program does with its scripts, and
+//! A simulated worker process. It executes the actions of [`Worker`], as the real program does with its scripts, and
 //! makes no decisions.
 
-use hastmon_core::guardian::{Action, Brief, Charge, Guardian, Input};
-use hastmon_core::hooks::{Call, Hook, Limits};
-use hastmon_core::started::Started;
+use hastmon_core::guardian::{Action, Input, Worker, WorkerRequest, WorkerSetup};
+use hastmon_core::hooks::{Hook, HookRun, HookTimeouts};
+use hastmon_core::started::StartedBy;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::session::Heartbeat;
 
 use crate::kernel::ids::{HostId, Pid, ResourceId};
-use crate::kernel::{FromWorker, Happening, Kernel};
-use crate::process::{Life, Waker};
+use crate::kernel::{FromWorker, Kernel, ProcessEvent};
+use crate::process::{ProcessStatus, ProcessTimer};
 
 #[derive(Debug)]
 pub(crate) struct WorkerProcess {
@@ -17,121 +17,125 @@ pub(crate) struct WorkerProcess {
     pub(crate) host: HostId,
     pub(crate) resource: ResourceId,
     role: Role,
-    pub(crate) core: Box<Guardian>,
-    waker: Waker,
-    who: String,
+    pub(crate) core: Box<Worker>,
+    timer: ProcessTimer,
+    log_name: String,
     /// Whether an operator forced the start. Used only by the simulator's checks.
     is_forced: bool,
 }
 
 impl WorkerProcess {
-    pub(crate) fn start(kernel: &mut Kernel, host: HostId, pid: Pid, charge: Charge) -> (Self, Life) {
-        let resource = ResourceId::of(&charge.resource.name);
-        let (role, was_killed) = (charge.role, std::mem::take(&mut kernel.share_mut((host, resource)).is_lock_left));
-        let is_forced = says_forced(&charge.first).unwrap_or(false);
-        let (core, actions) = Guardian::new(kernel.clock(host), charge, kernel.channel(pid).deadline, was_killed);
-        let who = format!("{}{role} {}", resource.prefix(), kernel.channel(pid).id.0);
-        let mut process = Self { pid, host, resource, role, core, waker: Waker::default(), who, is_forced };
-        let life = process.finish(kernel, actions);
-        (process, life)
+    pub(crate) fn start(kernel: &mut Kernel, host: HostId, pid: Pid, setup: WorkerSetup) -> (Self, ProcessStatus) {
+        let resource = ResourceId::of(&setup.resource.name);
+        let (role, was_killed) =
+            (setup.role, std::mem::take(&mut kernel.site_state_mut((host, resource)).has_stale_lock));
+        let is_forced = forced_flag(&setup.first_request).unwrap_or(false);
+        let (core, actions) = Worker::new(kernel.clock(host), setup, kernel.channel(pid).deadline, was_killed);
+        let log_name = format!("{}{role} {}", resource.prefix(), kernel.channel(pid).id.0);
+        let mut process = Self { pid, host, resource, role, core, timer: ProcessTimer::default(), log_name, is_forced };
+        let status = process.execute_all(kernel, actions);
+        (process, status)
     }
 
-    pub(crate) fn handle(&mut self, kernel: &mut Kernel, what: Happening) -> Life {
-        let mut own = match what {
-            Happening::Wake(generation) => self.waker.is_current(generation).then_some(Input::Timer),
-            Happening::HookExited(id, exit) => Some(Input::HookExited { id, exit, output: Vec::new() }),
-            Happening::Beat(end) => {
+    pub(crate) fn handle(&mut self, kernel: &mut Kernel, event: ProcessEvent) -> ProcessStatus {
+        let mut own = match event {
+            ProcessEvent::Wake(generation) => self.timer.is_current(generation).then_some(Input::Timer),
+            ProcessEvent::HookExited(id, exit) => Some(Input::HookExited { id, exit, output: Vec::new() }),
+            ProcessEvent::Beat(end) => {
                 kernel.send(end, Heartbeat { state: State::Stopping, seq: 1 }.encode());
-                kernel.after(self.core.resource().heartbeat_interval, self.pid, what);
+                kernel.deliver_after(self.core.resource().heartbeat_interval, self.pid, event);
                 None
             }
-            Happening::ToWorker | Happening::Readable(_) | Happening::Closed(_) => None,
+            ProcessEvent::ToWorker | ProcessEvent::Readable(_) | ProcessEvent::Closed(_) => None,
             other => unreachable!("{other:?} is not for a worker"),
         };
         // Pending messages are handled before the timer.
         while let Some(input) = kernel.channel(self.pid).unread.pop_front().or_else(|| own.take()) {
-            if let Input::Brief(brief) = &input {
-                self.is_forced = says_forced(brief).unwrap_or(self.is_forced);
+            if let Input::Request(request) = &input {
+                self.is_forced = forced_flag(request).unwrap_or(self.is_forced);
             }
             let actions = self.core.handle(kernel.clock(self.host), kernel.channel(self.pid).deadline, input);
-            if self.finish(kernel, actions) == Life::Ends {
-                return Life::Ends;
+            if self.execute_all(kernel, actions) == ProcessStatus::Exited {
+                return ProcessStatus::Exited;
             }
         }
-        Life::GoesOn
+        ProcessStatus::Running
     }
 
     /// Executes the worker's actions and sets the timer.
-    fn finish(&mut self, kernel: &mut Kernel, actions: Vec<Action>) -> Life {
-        self.note_what_runs(kernel);
+    fn execute_all(&mut self, kernel: &mut Kernel, actions: Vec<Action>) -> ProcessStatus {
+        self.update_state_file(kernel);
         for action in actions {
             match action {
                 Action::RunHook(call) => self.run_hook(kernel, &call),
                 Action::TerminateHook(id) => {
-                    kernel.tell(self.host, &self.who, || format!("TERM to call {id}"));
+                    kernel.log(self.host, &self.log_name, || format!("TERM to call {id}"));
                     kernel.terminate_script(self.pid, id);
                 }
                 Action::KillHook(id) => {
-                    kernel.tell(self.host, &self.who, || format!("KILL to call {id}"));
+                    kernel.log(self.host, &self.log_name, || format!("KILL to call {id}"));
                     kernel.kill_script(self.pid, id);
                 }
-                Action::Tell(account) => {
-                    kernel.whisper(self.host, &self.who, || format!("{account:?}"));
-                    kernel.tell_daemon(self.pid, FromWorker::Said(account));
+                Action::Report(report) => {
+                    kernel.log_verbose(self.host, &self.log_name, || format!("{report:?}"));
+                    kernel.send_to_daemon(self.pid, FromWorker::Report(report));
                 }
-                Action::FenceMyself | Action::Reboot => {
+                Action::FenceSelf | Action::Reboot => {
                     unreachable!("no host of the simulator does anything when `stop` fails")
                 }
                 // The simulation has only scripts, so there is no process to monitor.
-                Action::Watch { .. } => {}
-                Action::Event(event) => kernel.tell(self.host, &self.who, || event.to_string()),
-                Action::Exit => return Life::Ends,
+                Action::Monitor { .. } => {}
+                Action::Event(event) => kernel.log(self.host, &self.log_name, || event.to_string()),
+                Action::Exit => return ProcessStatus::Exited,
             }
         }
         let now = kernel.clock(self.host);
-        let deadline = self.core.next_deadline().into_iter().chain(self.core.permit_ends()).min();
+        let deadline = self.core.next_deadline().into_iter().chain(self.core.permit_expiry()).min();
         let is_ahead = deadline.is_none_or(|deadline| deadline > now);
-        assert!(is_ahead, "the deadline of {} has passed: {deadline:?} at {now:?}, {:?}", self.who, self.core);
-        self.waker.set(kernel, self.host, self.pid, deadline);
-        Life::GoesOn
+        assert!(is_ahead, "the deadline of {} has passed: {deadline:?} at {now:?}, {:?}", self.log_name, self.core);
+        self.timer.set(kernel, self.host, self.pid, deadline);
+        ProcessStatus::Running
     }
 
-    fn note_what_runs(&self, kernel: &mut Kernel) {
-        let (noted, resource) = (&mut kernel.share_mut((self.host, self.resource)).noted, self.core.resource());
-        let is_current = |noted: &Started| noted.exec == resource.exec && noted.limits == Some(Limits::of(resource));
-        match self.core.leaves_something() {
-            Some(true) if !noted.as_ref().is_some_and(is_current) => *noted = Some(Started::by(resource)),
-            Some(false) => *noted = None,
+    fn update_state_file(&self, kernel: &mut Kernel) {
+        let (recorded, resource) =
+            (&mut kernel.site_state_mut((self.host, self.resource)).state_file, self.core.resource());
+        let is_current = |recorded: &StartedBy| {
+            recorded.exec == resource.exec && recorded.timeouts == Some(HookTimeouts::of(resource))
+        };
+        match self.core.may_leave_running() {
+            Some(true) if !recorded.as_ref().is_some_and(is_current) => *recorded = Some(StartedBy::of(resource)),
+            Some(false) => *recorded = None,
             Some(true) | None => {}
         }
     }
 
-    fn run_hook(&self, kernel: &mut Kernel, call: &Call) {
-        assert!(call.hook != Hook::Start || self.role == Role::Primary, "{} starts the resource", self.who);
+    fn run_hook(&self, kernel: &mut Kernel, call: &HookRun) {
+        assert!(call.hook != Hook::Start || self.role == Role::Primary, "{} starts the resource", self.log_name);
         self.check_lease(kernel, call);
-        let tell = || format!("call {}: {} ({})", call.id, call.hook, call.reason);
+        let describe = || format!("call {}: {} ({})", call.id, call.hook, call.reason);
         if call.hook == Hook::Status {
-            kernel.whisper(self.host, &self.who, tell);
+            kernel.log_verbose(self.host, &self.log_name, describe);
         } else {
-            kernel.tell(self.host, &self.who, tell);
+            kernel.log(self.host, &self.log_name, describe);
         }
         kernel.run_script((self.host, self.resource), self.pid, call);
     }
 
     /// Checks that `start` begins only within the lease, and with an epoch no lower than that of any earlier start.
-    fn check_lease(&self, kernel: &mut Kernel, call: &Call) {
+    fn check_lease(&self, kernel: &mut Kernel, call: &HookRun) {
         if call.hook != Hook::Start || !kernel.lease {
             return;
         }
         let (now, clock, permit) = (kernel.now, kernel.clock(self.host), self.core.permit());
         let (epoch, is_forced) = (self.core.epoch(), self.is_forced);
         if !is_forced && (epoch.is_none() || permit.is_none_or(|permit| clock >= permit.until)) {
-            kernel.exclusion_of(self.resource).violate(now, "a start outside of the lease");
+            kernel.exclusion_of(self.resource).add_violation(now, "a start outside of the lease");
         }
         kernel.exclusion_of(self.resource).start(now, epoch.unwrap_or_default(), is_forced);
     }
 }
 
-fn says_forced(brief: &Brief) -> Option<bool> {
-    Some(brief.will.as_ref()?.waits.as_ref()?.is_forced)
+fn forced_flag(request: &WorkerRequest) -> Option<bool> {
+    Some(request.policy.as_ref()?.await_daemon.as_ref()?.is_forced)
 }

@@ -12,27 +12,27 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The timeout of one request. A reply from this host comes at once or never.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum length of the one-line greeting.
-const LONGEST_GREETING: u64 = 200;
+const MAX_GREETING: u64 = 200;
 
 fn serve(port: u16, name: &str) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     let greeting = format!("{name}\n");
-    for caller in listener.incoming() {
+    for client in listener.incoming() {
         // A client that disconnects is no reason to stop the service.
-        let _ = caller.and_then(|mut caller| caller.write_all(greeting.as_bytes()));
+        let _ = client.and_then(|mut client| client.write_all(greeting.as_bytes()));
     }
     Ok(())
 }
 
 fn ask(port: u16) -> io::Result<String> {
     let service = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let stream = TcpStream::connect_timeout(&service, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let stream = TcpStream::connect_timeout(&service, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut greeting = String::new();
-    stream.take(LONGEST_GREETING).read_to_string(&mut greeting)?;
+    stream.take(MAX_GREETING).read_to_string(&mut greeting)?;
     if greeting.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -46,9 +46,9 @@ fn clock_ms() -> String {
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let port = words.get(1).and_then(|word| word.parse().ok()).unwrap_or(0);
-    let answer = match words.as_slice() {
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let port = args.get(1).and_then(|word| word.parse().ok()).unwrap_or(0);
+    let answer = match args.as_slice() {
         ["serve", _, name] => serve(port, name).map(|()| String::new()),
         ["ask", _] => ask(port),
         ["clock"] => Ok(clock_ms()),

@@ -1,9 +1,9 @@
 //! Fuzzes a whole daemon with real workers, among peers that send arbitrary messages.
 
-use super::called::Called;
+use super::called::OutboundPeers;
 use super::*;
 
-struct Daemons {
+struct LeaseDaemonHarness {
     daemon: Daemon,
     now: Instant,
     last_conn: u64,
@@ -11,11 +11,11 @@ struct Daemons {
     /// Open inbound connections of protocol 1.
     open: BTreeSet<ConnId>,
     /// The connections that use bundles.
-    shared: BTreeSet<ConnId>,
-    called: Called,
+    bundled: BTreeSet<ConnId>,
+    outbound: OutboundPeers,
     /// Pending `status` runs, each with its exit code in the healthy case.
     checks: Vec<(u64, i32)>,
-    guardians: Guardians,
+    workers: Workers,
     records: Vec<u64>,
     /// The last vote record was written. A vote sent without a record would be lost in a crash.
     written: bool,
@@ -27,18 +27,18 @@ struct Daemons {
 
 /// Runs the target on the bytes after the lease marker.
 pub(crate) fn daemon(data: &[u8]) {
-    let mut input = Input::new(data);
+    let mut input = FuzzInput::new(data);
     let (daemon, actions) = Daemon::new(START, configs()[0].clone(), PeerProtocol::Lease, number(&mut input));
-    let mut world = Daemons {
+    let mut harness = LeaseDaemonHarness {
         daemon,
         now: START,
         last_conn: 0,
         last_seq: 0,
         open: BTreeSet::new(),
-        shared: BTreeSet::new(),
-        called: Called::default(),
+        bundled: BTreeSet::new(),
+        outbound: OutboundPeers::default(),
         checks: Vec::new(),
-        guardians: Guardians::default(),
+        workers: Workers::default(),
         records: Vec::new(),
         written: false,
         is_found: false,
@@ -46,49 +46,49 @@ pub(crate) fn daemon(data: &[u8]) {
         is_loading: false,
         exited: false,
     };
-    world.carry_out(actions);
+    harness.execute(actions);
     for _ in 0..MAX_STEPS {
-        if input.is_empty() || world.exited {
+        if input.is_empty() || harness.exited {
             break;
         }
-        world.step(&mut input);
+        harness.step(&mut input);
     }
-    world.leave();
+    harness.shut_down();
 }
 
-impl Daemons {
-    fn step(&mut self, input: &mut Input<'_>) {
+impl LeaseDaemonHarness {
+    fn step(&mut self, input: &mut FuzzInput<'_>) {
         match input.byte() % 16 {
             0 | 1 => {
                 self.now = self.now + Duration::from_millis(input.one_of(&STEPS_MS).unwrap_or_default());
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
             2 => {
                 // The largest instant means never.
                 let due = self.daemon.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
                 self.now = due.unwrap_or(self.now).max(self.now);
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
             3 | 4 => self.hello(input),
-            5..=7 => self.say(input),
-            8 if input.byte() % 16 == 1 => self.go_well(input.below(8)),
-            8 => self.called.answer(input).into_iter().for_each(|answer| self.tell(answer)),
+            5..=7 => self.send_peer_message(input),
+            8 if input.byte() % 16 == 1 => self.run_healthy(input.below(8)),
+            8 => self.outbound.answer(input).into_iter().for_each(|answer| self.handle(answer)),
             9 => {
                 let all: Vec<ConnId> = self.open.iter().copied().collect();
                 if let Some(conn) = input.one_of(&all) {
                     self.open.remove(&conn);
-                    self.tell(DaemonInput::Gone { conn, why: None });
+                    self.handle(DaemonInput::PeerClosed { conn, why: None });
                 }
             }
             10 | 11 => self.write(input),
-            12 | 13 => self.hear_worker(input),
+            12 | 13 => self.receive_from_worker(input),
             14 => self.operate(input),
             _ if self.is_loading => {
                 self.is_loading = false;
                 let config = configs()[input.below(configs().len())].clone();
-                self.tell(DaemonInput::Reload(Box::new(config)));
+                self.handle(DaemonInput::Reload(Box::new(config)));
             }
-            _ => self.tell(DaemonInput::Hangup),
+            _ => self.handle(DaemonInput::Hangup),
         }
     }
 
@@ -98,55 +98,55 @@ impl Daemons {
     }
 
     /// Runs without faults for `seconds`. Random input alone would never reach a lease or the steady path.
-    fn go_well(&mut self, seconds: usize) {
+    fn run_healthy(&mut self, seconds: usize) {
         let end = self.now + Duration::from_secs(seconds as u64);
-        for _ in 0..MAX_FREE_STEPS {
-            self.write(&mut Input::new(&[1]));
-            self.end_checks(None, Duration::ZERO);
-            let heard = self.guardians.hear_any(self.now).or_else(|| self.called.answer(&mut Input::new(&[])));
-            if heard.is_none() && self.records.is_empty() {
+        for _ in 0..MAX_HEALTHY_STEPS {
+            self.write(&mut FuzzInput::new(&[1]));
+            self.finish_checks(None, Duration::ZERO);
+            let next = self.workers.receive_any(self.now).or_else(|| self.outbound.answer(&mut FuzzInput::new(&[])));
+            if next.is_none() && self.records.is_empty() {
                 let Some(due) = self.daemon.next_deadline().filter(|due| *due <= end) else { return };
                 self.now = due;
             }
-            self.tell(heard.unwrap_or(DaemonInput::Timer));
+            self.handle(next.unwrap_or(DaemonInput::Timer));
         }
     }
 
-    fn end_checks(&mut self, code: Option<i32>, took: Duration) {
+    fn finish_checks(&mut self, code: Option<i32>, took: Duration) {
         for (id, usual) in std::mem::take(&mut self.checks) {
             let exit = Exit::Code(code.unwrap_or(usual));
-            self.tell(DaemonInput::Checked(vec![Checked { id, exit, took, output: Vec::new() }]));
+            self.handle(DaemonInput::StatusFinished(vec![StatusResult { id, exit, took, output: Vec::new() }]));
         }
     }
 
-    fn hello(&mut self, input: &mut Input<'_>) {
+    fn hello(&mut self, input: &mut FuzzInput<'_>) {
         let conn = self.conn();
         let mut message = hello(input).encode();
         let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2 + input.byte() % 4)), 40_000);
-        let caller = Caller::Network { peer, local: SocketAddr::from(([192, 0, 2, 1], 8458)) };
+        let client = Client::Network { peer, local: SocketAddr::from(([192, 0, 2, 1], 8458)) };
         if input.byte().is_multiple_of(4) {
-            self.shared.insert(conn);
+            self.bundled.insert(conn);
             message = bundle::with_first_session(message, 0);
         }
         self.open.insert(conn);
-        self.tell(DaemonInput::Hello { conn, caller, message });
+        self.handle(DaemonInput::Hello { conn, client, message });
     }
 
-    fn say(&mut self, input: &mut Input<'_>) {
+    fn send_peer_message(&mut self, input: &mut FuzzInput<'_>) {
         let all: Vec<ConnId> = self.open.iter().copied().collect();
         let Some(conn) = input.one_of(&all) else { return };
-        let message = if self.shared.contains(&conn) { self.bundle(input) } else { self.said(input) };
-        self.tell(DaemonInput::Said(conn, message));
+        let message = if self.bundled.contains(&conn) { self.bundle(input) } else { self.peer_message(input) };
+        self.handle(DaemonInput::PeerMessage(conn, message));
     }
 
-    fn bundle(&mut self, input: &mut Input<'_>) -> List {
+    fn bundle(&mut self, input: &mut FuzzInput<'_>) -> List {
         let mut bundle =
-            Bundle { round: number(input), again: (0..).take(input.below(4)).collect(), ..Bundle::default() };
+            Bundle { round: number(input), repeated: (0..).take(input.below(4)).collect(), ..Bundle::default() };
         for _ in 0..input.below(4) {
             let item = match input.byte() % 16 {
-                0..=10 => Item::Say(self.said(input).encode()),
-                11..=13 => Item::Open(hello(input).encode().encode()),
-                14 => Item::Close,
+                0..=10 => BundleItem::Message(self.peer_message(input).encode()),
+                11..=13 => BundleItem::Open(hello(input).encode().encode()),
+                14 => BundleItem::Close,
                 _ => return input.peer_list(),
             };
             bundle.items.push(((input.byte() % 3).into(), item));
@@ -154,63 +154,64 @@ impl Daemons {
         bundle.encode()
     }
 
-    fn said(&mut self, input: &mut Input<'_>) -> List {
+    fn peer_message(&mut self, input: &mut FuzzInput<'_>) -> List {
         self.last_seq += 1;
-        let said = match input.byte() % 9 {
+        let message = match input.byte() % 9 {
             0..=3 => {
-                let ask = input.flag().then(|| ask(input, String::new()));
-                Said::Beat {
+                let ask = input.flag().then(|| vote_request(input, String::new()));
+                PeerMessage::Heartbeat {
                     seq: self.last_seq,
                     state: state(input),
                     voters: voters(input).digest(),
-                    ask,
+                    vote_request: ask,
                     shared: None,
                     pause: None,
-                    votes_kept: 0,
+                    pinned_votes: 0,
                 }
             }
-            4 => Said::Complaint { released: input.flag() },
-            5 => Said::Release(release(input, String::new())),
-            6 if input.flag() => Said::GivenBack { node: node(input), epoch: number(input) },
-            6 => Said::Fenced { node: node(input), epoch: number(input) },
-            7 if input.flag() => Said::Outranks,
-            7 => Said::Fetch,
+            4 => PeerMessage::Complaint { released: input.flag() },
+            5 => PeerMessage::Release(release(input, String::new())),
+            6 if input.flag() => PeerMessage::RelayedRelease { node: node(input), epoch: number(input) },
+            6 => PeerMessage::Fenced { node: node(input), epoch: number(input) },
+            7 if input.flag() => PeerMessage::Outranks,
+            7 => PeerMessage::RequestHandover,
             _ => return input.peer_list(),
         };
-        said.encode()
+        message.encode()
     }
 
-    fn write(&mut self, input: &mut Input<'_>) {
+    fn write(&mut self, input: &mut FuzzInput<'_>) {
         if !std::mem::replace(&mut self.is_found, true) {
-            let found = if input.flag() { Ok(None) } else { Err(NotFound::Damaged("it is damaged".to_string())) };
-            return self.tell(DaemonInput::RecordFound { resource: RESOURCE.to_string(), found });
+            let found =
+                if input.flag() { Ok(None) } else { Err(RecordLoadError::Damaged("it is damaged".to_string())) };
+            return self.handle(DaemonInput::VoteRecordLoaded { resource: RESOURCE.to_string(), found });
         }
         if !self.records.is_empty() {
             let id = self.records.remove(0);
             let result = if input.byte().is_multiple_of(4) { Err("disk full".to_string()) } else { Ok(()) };
             self.written = result.is_ok();
-            self.tell(DaemonInput::Recorded { resource: RESOURCE.to_string(), id, result });
+            self.handle(DaemonInput::VoteRecorded { resource: RESOURCE.to_string(), id, result });
         }
     }
 
-    fn hear_worker(&mut self, input: &mut Input<'_>) {
-        let Some(id) = input.one_of(&self.guardians.ids()) else { return };
+    fn receive_from_worker(&mut self, input: &mut FuzzInput<'_>) {
+        let Some(id) = input.one_of(&self.workers.ids()) else { return };
         let code = (input.byte() % 3).into();
         match input.byte() % 8 {
-            0..=4 => self.guardians.hear(self.now, id, Some(code)).into_iter().for_each(|heard| self.tell(heard)),
-            5 => self.end_checks(Some(code), span(input)),
+            0..=4 => self.workers.receive(self.now, id, Some(code)).into_iter().for_each(|next| self.handle(next)),
+            5 => self.finish_checks(Some(code), duration(input)),
             6 => {
                 let (resource, exit) = (RESOURCE.to_string(), Exit::Code(code));
-                self.tell(DaemonInput::FenceExited { resource, node: node(input), exit, output: Vec::new() });
+                self.handle(DaemonInput::FenceExited { resource, node: node(input), exit, output: Vec::new() });
             }
             _ => {
-                self.guardians.remove(id);
-                self.tell(DaemonInput::WorkerExited(id, WorkerExit::Signal(9)));
+                self.workers.remove(id);
+                self.handle(DaemonInput::WorkerExited(id, WorkerExit::Signal(9)));
             }
         }
     }
 
-    fn operate(&mut self, input: &mut Input<'_>) {
+    fn operate(&mut self, input: &mut FuzzInput<'_>) {
         let conn = self.conn();
         let resources = vec![RESOURCE.to_string()];
         let request = match input.byte() % 4 {
@@ -219,81 +220,81 @@ impl Daemons {
             _ => Request::Status { resources },
         };
         let message = request.encode(Via::ControlSocket);
-        let caller = Caller::ControlSocket(None);
-        self.tell(DaemonInput::Message { conn, caller, message, unix_now_s: 1_700_000_000, random: [7; 16] });
+        let client = Client::ControlSocket(None);
+        self.handle(DaemonInput::Message { conn, client, message, unix_now_s: 1_700_000_000, random: [7; 16] });
     }
 
-    fn tell(&mut self, input: DaemonInput) {
+    fn handle(&mut self, input: DaemonInput) {
         if !self.exited {
             let actions = self.daemon.handle(self.now, input);
-            self.carry_out(actions);
+            self.execute(actions);
         }
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         assert!(actions.len() <= MAX_ACTIONS, "{} actions", actions.len());
-        let mut doubted = Vec::new();
+        let mut to_drain = Vec::new();
         for action in actions {
-            self.guardians.carry_out(self.now, &action);
-            self.called.carry_out(&action);
+            self.workers.execute(self.now, &action);
+            self.outbound.execute(&action);
             match action {
-                Action::Tell { conn, message } => self.told(conn, &message),
+                Action::Send { conn, message } => self.check_sent(conn, &message),
                 Action::Close(conn) | Action::Reply { conn, keep: false, .. } => _ = self.open.remove(&conn),
-                Action::HearOut(id) => doubted.push(id),
-                Action::Record { id, .. } => self.records.push(id),
-                Action::Check(id, probe) => self.checks.push((id, (probe.role != Role::Primary).into())),
+                Action::DrainWorker(id) => to_drain.push(id),
+                Action::RecordVote { id, .. } => self.records.push(id),
+                Action::RunStatus(id, probe) => self.checks.push((id, (probe.role != Role::Primary).into())),
                 Action::LoadConfig => self.is_loading = true,
                 Action::Event(_, event) => assert!(!event.to_string().is_empty()),
                 Action::Exit => self.exited = true,
-                Action::Original(..) | Action::Serve { .. } => panic!("{action:?} with the lease"),
+                Action::Legacy(..) | Action::ServeLegacyPrimary { .. } => panic!("{action:?} with the lease"),
                 _ => {}
             }
         }
-        doubted.into_iter().for_each(|id| self.tell(DaemonInput::HeardOut(id)));
+        to_drain.into_iter().for_each(|id| self.handle(DaemonInput::WorkerDrained(id)));
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "{deadline:?}");
     }
 
-    fn told(&mut self, conn: ConnId, message: &List) {
+    fn check_sent(&mut self, conn: ConnId, message: &List) {
         assert!(self.open.contains(&conn), "{conn:?} is not connected");
-        if !self.shared.contains(&conn) {
-            return self.answered(message);
+        if !self.bundled.contains(&conn) {
+            return self.check_reply(message);
         }
         for (_, item) in Bundle::decode(message).expect("what we say can be read").items {
-            let Item::Say(said) = item else { continue };
-            let said = List::decode(&said).expect("a list");
-            if Welcome::decode(&said).is_err() {
-                self.answered(&said);
+            let BundleItem::Message(payload) = item else { continue };
+            let payload = List::decode(&payload).expect("a list");
+            if Welcome::decode(&payload).is_err() {
+                self.check_reply(&payload);
             }
         }
     }
 
-    fn answered(&mut self, message: &List) {
-        let heard = Heard::decode(message).expect("what we say can be read");
-        assert!(heard.epoch >= self.highest, "epoch {} after {}", heard.epoch, self.highest);
-        self.highest = heard.epoch;
-        let is_vote = heard.verdict.is_some_and(|verdict| verdict.refused.is_none());
+    fn check_reply(&mut self, message: &List) {
+        let reply = HeartbeatReply::decode(message).expect("what we say can be read");
+        assert!(reply.epoch >= self.highest, "epoch {} after {}", reply.epoch, self.highest);
+        self.highest = reply.epoch;
+        let is_vote = reply.vote_reply.is_some_and(|vote| vote.refused.is_none());
         assert!(!is_vote || self.written, "a vote without a record");
     }
 
-    fn leave(&mut self) {
-        self.tell(DaemonInput::Stop);
-        for _ in 0..MAX_LAST_STEPS {
+    fn shut_down(&mut self) {
+        self.handle(DaemonInput::Stop);
+        for _ in 0..MAX_SHUTDOWN_STEPS {
             if self.exited {
                 return;
             }
-            if let Some(heard) = self.guardians.hear_any(self.now) {
-                self.tell(heard);
+            if let Some(next) = self.workers.receive_any(self.now) {
+                self.handle(next);
             } else {
                 self.now = self.daemon.next_deadline().expect("something to wait for").max(self.now);
-                self.tell(DaemonInput::Timer);
+                self.handle(DaemonInput::Timer);
             }
         }
         panic!("it does not end: {:?}", self.daemon);
     }
 }
 
-fn hello(input: &mut Input<'_>) -> Hello {
+fn hello(input: &mut FuzzInput<'_>) -> Hello {
     Hello {
         protocols: if input.byte().is_multiple_of(8) { (input.byte(), input.byte()) } else { (1, 1) },
         version: "1".to_string(),
@@ -303,6 +304,6 @@ fn hello(input: &mut Input<'_>) -> Hello {
         priority: input.int32(),
         voters: voters(input),
         asks_holder: input.flag(),
-        life: None,
+        instance_id: None,
     }
 }

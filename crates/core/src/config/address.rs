@@ -18,7 +18,7 @@ pub const DEFAULT_PORT: u16 = 8458;
 pub const METRICS_PORT: u16 = 9458;
 
 /// Joins several addresses of one node in lists where each token is a node.
-const BETWEEN: &str = "+";
+const PATH_SEPARATOR: &str = "+";
 
 /// The longest DNS host name, in bytes.
 const MAX_HOST_LEN: usize = 253;
@@ -37,7 +37,8 @@ pub struct Address {
     /// The IP version that the scheme requests.
     pub family: Family,
     /// Further addresses of the same node, in other networks. These have no further addresses themselves.
-    pub also: Vec<Self>,
+    #[serde(rename = "also")]
+    pub alternates: Vec<Self>,
 }
 
 /// The host of an address.
@@ -110,44 +111,44 @@ impl Address {
     /// The default listen address: every IPv4 address of the host.
     pub fn default_listen() -> Self {
         let all = Host::Ip(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        Self::plain("tcp4://0.0.0.0:8458".to_owned(), all, DEFAULT_PORT, Family::Tcp4)
+        Self::from_fields("tcp4://0.0.0.0:8458".to_owned(), all, DEFAULT_PORT, Family::Tcp4)
     }
 
     /// Builds a single address from its fields, without parsing.
-    pub(super) const fn plain(text: String, host: Host, port: u16, family: Family) -> Self {
-        Self { text, host, port, family, also: Vec::new() }
+    pub(super) const fn from_fields(text: String, host: Host, port: u16, family: Family) -> Self {
+        Self { text, host, port, family, alternates: Vec::new() }
     }
 
     /// All addresses of the node in order, starting with this one.
-    pub fn ways(&self) -> impl Iterator<Item = &Self> {
-        core::iter::once(self).chain(&self.also)
+    pub fn paths(&self) -> impl Iterator<Item = &Self> {
+        core::iter::once(self).chain(&self.alternates)
     }
 
     /// Parses a single address (no `+`).
-    pub(super) fn single(text: &str) -> Result<Self, AddressError> {
-        Self::with_port(text, DEFAULT_PORT)
+    pub(super) fn parse_single(text: &str) -> Result<Self, AddressError> {
+        Self::parse_with_port(text, DEFAULT_PORT)
     }
 
     /// Parses a further address of the same node. Its port defaults to that of the first, because a node listens on one
     /// port.
-    pub(super) fn another(&self, text: &str) -> Result<Self, AddressError> {
-        Self::with_port(text, self.port)
+    pub(super) fn parse_alternate(&self, text: &str) -> Result<Self, AddressError> {
+        Self::parse_with_port(text, self.port)
     }
 
     /// All addresses of the node as one token, as written in a list of nodes.
-    pub(super) fn word(&self) -> String {
-        self.ways().map(|way| way.text.as_str()).collect::<Vec<_>>().join(BETWEEN)
+    pub(super) fn to_token(&self) -> String {
+        self.paths().map(|path| path.text.as_str()).collect::<Vec<_>>().join(PATH_SEPARATOR)
     }
 
     /// Parses the `metrics` address: a literal address, `localhost`, or a port alone (`9458`, `:9458`), which means the
     /// loopback address.
-    pub(super) fn of_metrics(text: &str) -> Result<Self, AddressError> {
+    pub(super) fn parse_metrics(text: &str) -> Result<Self, AddressError> {
         let port = text.strip_prefix(':').unwrap_or(text);
         if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) {
             let host = Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
-            return Ok(Self::plain(text.to_owned(), host, parse_port(port)?, Family::Tcp4));
+            return Ok(Self::from_fields(text.to_owned(), host, parse_port(port)?, Family::Tcp4));
         }
-        let address = Self::with_port(text, METRICS_PORT)?;
+        let address = Self::parse_with_port(text, METRICS_PORT)?;
         match &address.host {
             Host::Ip(_) => Ok(address),
             // `localhost` needs no DNS lookup.
@@ -159,12 +160,12 @@ impl Address {
     }
 
     /// Whether any address of this node has the same host and port as an address of `other`, however they are written.
-    pub fn same_place(&self, other: &Self) -> bool {
-        self.ways().any(|way| other.ways().any(|other| way.is_same_host(other) && way.port == other.port))
+    pub fn shares_endpoint(&self, other: &Self) -> bool {
+        self.paths().any(|path| other.paths().any(|other| path.is_same_host(other) && path.port == other.port))
     }
 
     /// A key that is equal for addresses with the same host and port. Names are not resolved.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn endpoint_key(&self) -> String {
         match &self.host {
             Host::Ip(ip) => format!("{ip} {}", self.port),
             Host::Name(name) => format!("{} {}", name.to_ascii_lowercase(), self.port),
@@ -191,16 +192,16 @@ impl FromStr for Address {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let mut words = text.split(BETWEEN);
-        let first = Self::single(words.next().unwrap_or_default())?;
-        let also = words.map(|word| first.another(word)).collect::<Result<_, _>>()?;
-        Ok(Self { also, ..first })
+        let mut tokens = text.split(PATH_SEPARATOR);
+        let first = Self::parse_single(tokens.next().unwrap_or_default())?;
+        let alternates = tokens.map(|token| first.parse_alternate(token)).collect::<Result<_, _>>()?;
+        Ok(Self { alternates, ..first })
     }
 }
 
 impl Address {
     /// Parses a single address; `default` is the port to use if the text has none.
-    fn with_port(text: &str, default: u16) -> Result<Self, AddressError> {
+    fn parse_with_port(text: &str, default: u16) -> Result<Self, AddressError> {
         let (family, rest) = match text.split_once("://") {
             None => (Family::Any, text),
             Some(("tcp", rest)) => (Family::Any, rest),
@@ -214,7 +215,7 @@ impl Address {
             (Host::Ip(IpAddr::V6(_)), Family::Tcp4) | (Host::Ip(IpAddr::V4(_)), Family::Tcp6) => {
                 Err(AddressError::Family)
             }
-            _ => Ok(Self::plain(text.to_owned(), host, port, family)),
+            _ => Ok(Self::from_fields(text.to_owned(), host, port, family)),
         }
     }
 }
@@ -272,7 +273,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn every_form_of_an_address_is_understood_and_shown_as_written() {
+    fn every_address_form_is_parsed_and_displayed_as_written() {
         let v4 = Host::Ip("192.0.2.1".parse().unwrap());
         let v6 = Host::Ip("2001:db8::1".parse().unwrap());
         let name = Host::Name("a.example.org".into());
@@ -295,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_reason() {
+    fn invalid_address_is_rejected_with_reason() {
         use AddressError as E;
         let long_label = "a".repeat(MAX_LABEL_LEN + 1);
         let long_name = ["a"; 128].join(".");
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_what_its_text_says() {
+    fn default_listen_address_matches_its_text() {
         let listen = Address::default_listen();
         assert_eq!(listen.text.parse(), Ok(listen));
     }

@@ -25,12 +25,12 @@ pub(super) struct Cluster<'a> {
 
 /// The derived settings of one resource on one node.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct DerivedSettings {
     pub(super) remotes: Vec<Address>,
     pub(super) friends: Vec<Address>,
     pub(super) priority: i32,
     /// The node votes, but never runs the resource.
-    pub(super) watches: bool,
+    pub(super) is_witness: bool,
     /// The node is the preferred one to run the resource.
     pub(super) is_first: bool,
 }
@@ -38,9 +38,9 @@ pub(super) struct Part {
 impl<'a> Cluster<'a> {
     /// Returns `None` if no line names this node.
     pub(super) fn of(file: &'a Section, node: &NodeName) -> Option<Self> {
-        let find = |name: &str| file.lines.iter().find(|line| line.name == name);
+        let find = |name: &str| file.node_lines.iter().find(|line| line.name == name);
         let me = find(node.as_str()).or_else(|| find(short_name(node.as_str())))?;
-        Some(Self { lines: &file.lines, me })
+        Some(Self { lines: &file.node_lines, me })
     }
 
     /// All nodes, in the order of their lines.
@@ -64,32 +64,33 @@ impl<'a> Cluster<'a> {
     pub(super) fn listen(self, has_key: bool) -> Address {
         let port = self.me.address.port;
         // A socket on [::] accepts both IP versions.
-        let is_v6 = |way: &Address| way.family == Family::Tcp6 || matches!(way.host, Host::Ip(IpAddr::V6(_)));
+        let is_v6 = |path: &Address| path.family == Family::Tcp6 || matches!(path.host, Host::Ip(IpAddr::V6(_)));
         // A name may resolve to either IP version at any time. Accept IPv6 only with a key, because such a peer may
         // connect from an address that is not listed.
-        let is_open = |way: &Address| has_key && way.family == Family::Any && matches!(way.host, Host::Name(_));
-        let (scheme, all, ip, family) = match (self.me.address.ways().any(is_v6), self.me.address.ways().any(is_open)) {
+        let is_open = |path: &Address| has_key && path.family == Family::Any && matches!(path.host, Host::Name(_));
+        let (scheme, all, ip, family) = match (self.me.address.paths().any(is_v6), self.me.address.paths().any(is_open))
+        {
             (true, _) => ("tcp6", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Tcp6),
             (false, true) => ("tcp", "[::]", Ipv6Addr::UNSPECIFIED.into(), Family::Any),
             (false, false) => ("tcp4", "0.0.0.0", Ipv4Addr::UNSPECIFIED.into(), Family::Tcp4),
         };
-        Address::plain(alloc::format!("{scheme}://{all}:{port}"), Host::Ip(ip), port, family)
+        Address::from_fields(alloc::format!("{scheme}://{all}:{port}"), Host::Ip(ip), port, family)
     }
 
     /// Derives this node's settings for a resource.
-    pub(super) fn part(self, resource: &Section) -> Part {
-        let runners = runners(self.lines, resource);
-        let runs = |line: &NodeLine| runners.iter().any(|runner| runner.name == line.name);
+    pub(super) fn derive(self, resource: &Section) -> DerivedSettings {
+        let eligible = eligible_nodes(self.lines, resource);
+        let runs = |line: &NodeLine| eligible.iter().any(|runner| runner.name == line.name);
         let is_other = |line: &&NodeLine| line.name != self.me.name;
         let address = |line: &NodeLine| line.address.clone();
-        let remotes = runners.iter().copied().filter(is_other).map(address).collect();
+        let remotes = eligible.iter().copied().filter(is_other).map(address).collect();
         let friends = self.lines.iter().filter(is_other).filter(|line| !runs(line)).map(address).collect();
-        let rank = runners.iter().position(|runner| runner.name == self.me.name);
-        Part {
+        let rank = eligible.iter().position(|runner| runner.name == self.me.name);
+        DerivedSettings {
             remotes,
             friends,
             priority: rank.map_or(DEFAULT_PRIORITY, priority_of),
-            watches: rank.is_none(),
+            is_witness: rank.is_none(),
             is_first: rank == Some(0),
         }
     }
@@ -101,7 +102,7 @@ pub(super) fn priority_of(rank: usize) -> i32 {
 }
 
 /// The nodes that may run a resource, most preferred first: those in its `nodes`, or else every `node` of the file.
-fn runners<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
+fn eligible_nodes<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
     let nodes = || lines.iter().filter(|line| !line.is_witness);
     match resource.setting(Name::Nodes).and_then(|setting| setting.value.as_ref()) {
         Some(Value::Names(names)) => {
@@ -113,16 +114,16 @@ fn runners<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
     }
 }
 
-impl Part {
+impl DerivedSettings {
     /// The initial role. `own` is the role set in an `on` section, `set` the role set at any level. A witness ignores
     /// roles set for all nodes.
     pub(super) fn role(&self, own: Option<Role>, set: Option<Role>, failback: bool) -> Role {
-        let follows = match (self.watches, failback && self.is_first) {
-            (true, _) => return own.unwrap_or(Role::Watchdog),
+        let derived = match (self.is_witness, failback && self.is_first) {
+            (true, _) => return own.unwrap_or(Role::Witness),
             (false, true) => Role::Primary,
             (false, false) => Role::Secondary,
         };
-        set.unwrap_or(follows)
+        set.unwrap_or(derived)
     }
 
     /// The derived friends, plus the friends configured for all nodes.
@@ -134,11 +135,12 @@ impl Part {
 }
 
 /// The number of nodes that are witnesses for a resource.
-pub(super) fn watchers(file: &Section, resource: &Section) -> u32 {
-    u32::try_from(file.lines.len().saturating_sub(runners(&file.lines, resource).len())).unwrap_or(u32::MAX)
+pub(super) fn witness_count(file: &Section, resource: &Section) -> u32 {
+    u32::try_from(file.node_lines.len().saturating_sub(eligible_nodes(&file.node_lines, resource).len()))
+        .unwrap_or(u32::MAX)
 }
 
 /// The names in the `node` and `witness` lines.
 pub(super) fn names_of(file: &Section) -> Vec<&str> {
-    file.lines.iter().map(|line| line.name.as_str()).collect()
+    file.node_lines.iter().map(|line| line.name.as_str()).collect()
 }

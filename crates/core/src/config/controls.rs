@@ -7,17 +7,17 @@ use alloc::vec::Vec;
 
 use super::diagnostic::Problems;
 use super::limits::DEFAULT_STATEDIR;
-use super::params::{Name, Place};
-use super::resolve::{Layers, find_here};
+use super::params::{Name, Scope};
+use super::resolve::{Layers, find_own_section};
 use super::syntax::{self, Section};
 use super::value::Value;
-use super::{Files, NodeName};
+use super::{ConfigFiles, NodeName};
 
 /// All control socket paths in the files, without duplicates, this node's first. The others are included because a
 /// missing brace may have moved a setting into the wrong section.
-pub fn controls(files: &Files, node: &NodeName) -> Vec<String> {
+pub fn control_sockets(files: &ConfigFiles, node: &NodeName) -> Vec<String> {
     let file = syntax::tree(files);
-    let here = find_here(&file, Place::TopNode, node, &mut Problems::new("", &[]));
+    let here = find_own_section(&file, Scope::TopNode, node, &mut Problems::new("", &[]));
     let mut found: Vec<String> = Vec::new();
     let mut add = |setting: Option<&syntax::Setting>| {
         if let Some(Value::Path(path)) = setting.and_then(|setting| setting.value.as_ref())
@@ -36,9 +36,9 @@ pub fn controls(files: &Files, node: &NodeName) -> Vec<String> {
 }
 
 /// The state directory of this node, or the default if there is no valid setting.
-pub fn statedir(files: &Files, node: &NodeName) -> String {
+pub fn statedir(files: &ConfigFiles, node: &NodeName) -> String {
     let file = syntax::tree(files);
-    let here = find_here(&file, Place::TopNode, node, &mut Problems::new("", &[]));
+    let here = find_own_section(&file, Scope::TopNode, node, &mut Problems::new("", &[]));
     Layers([None, None, here, Some(&file)]).path(Name::Statedir).unwrap_or_else(|| DEFAULT_STATEDIR.to_owned())
 }
 
@@ -48,11 +48,11 @@ mod tests {
     use zeroize::Zeroizing;
 
     fn of(text: &str, node: &str) -> Vec<String> {
-        controls(&Files::new("/x", Zeroizing::new(text.to_owned())), &NodeName::new(node).unwrap())
+        control_sockets(&ConfigFiles::new("/x", Zeroizing::new(text.to_owned())), &NodeName::new(node).unwrap())
     }
 
     #[test]
-    fn the_socket_of_this_node_comes_first_whatever_else_is_wrong() {
+    fn own_socket_comes_first_despite_errors() {
         let text = "heartbeet 1\ncontrol /all\non a { control uds:///a }\non b { control /b }\nresource web { exec";
         assert_eq!(of(text, "b").first().map(String::as_str), Some("/b"));
         assert_eq!(of(text, "c").first().map(String::as_str), Some("/all"));
@@ -64,9 +64,9 @@ mod tests {
     }
 
     #[test]
-    fn the_state_directory_of_this_node_is_found_whatever_else_is_wrong() {
+    fn own_state_directory_is_found_despite_errors() {
         let of = |text: &str, node: &str| {
-            statedir(&Files::new("/x", Zeroizing::new(text.to_owned())), &NodeName::new(node).unwrap())
+            statedir(&ConfigFiles::new("/x", Zeroizing::new(text.to_owned())), &NodeName::new(node).unwrap())
         };
         let text = "heartbeet 1\nstatedir /all\non a { statedir /a }\nresource web { exec";
         assert_eq!((of(text, "a").as_str(), of(text, "b").as_str()), ("/a", "/all"));

@@ -10,11 +10,11 @@ use core::ops::Range;
 
 use annotate_snippets::{AnnotationKind, Level, Origin, Renderer, Snippet, normalize_untrusted_str};
 
-use super::line::Line;
+use super::line::SourceLine;
 use super::mask;
 use super::params;
 use super::problem::{Problem, Severity};
-use super::words::visible;
+use super::words::printable;
 
 /// Maximum number of errors kept, and of warnings. With more than that, it is probably the wrong file.
 pub const MAX_SHOWN: usize = 50;
@@ -62,12 +62,12 @@ impl Diagnostic {
     }
 
     /// The message in one line, for the log: `file:line:column: message (hint)`.
-    pub fn brief(&self, file_name: &str, text: &str) -> String {
-        self.brief_from(0, file_name, text)
+    pub fn one_line(&self, file_name: &str, text: &str) -> String {
+        self.one_line_from(0, file_name, text)
     }
 
     /// The one-line form, for a file that begins at byte `start` of the joined text.
-    pub(super) fn brief_from(&self, start: usize, file_name: &str, text: &str) -> String {
+    pub(super) fn one_line_from(&self, start: usize, file_name: &str, text: &str) -> String {
         let before = text.get(..self.span.start.saturating_sub(start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
@@ -106,11 +106,11 @@ impl Diagnostic {
 }
 
 fn visible_or_tab(character: char) -> char {
-    if character == '\t' { character } else { visible(character) }
+    if character == '\t' { character } else { printable(character) }
 }
 
 /// Masks everything that a message quotes from the file, except keywords, braces and `#`.
-fn without_words(message: &str) -> String {
+fn mask_quoted(message: &str) -> String {
     let is_known = |word: &str| matches!(word, "{" | "}" | "#") || params::find(word).is_some();
     let parts = message.split('`').enumerate();
     let parts = parts.map(|(number, part)| if number % 2 == 0 || is_known(part) { part } else { "***" });
@@ -141,12 +141,12 @@ impl Problems {
     }
 
     /// The line that contains byte `at`.
-    pub(super) fn line(&self, at: usize) -> Line {
+    pub(super) fn line(&self, at: usize) -> SourceLine {
         let number = |at: usize| self.line_starts.partition_point(|start| *start <= at);
         let file = self.files.partition_point(|(start, _)| *start <= at).checked_sub(1);
         let file = file.and_then(|file| self.files.get(file)).filter(|_| self.files.len() > 1);
         let before = file.map_or(0, |(start, _)| number(*start));
-        Line { number: number(at) - before + 1, file: file.map(|(_, name)| name.clone()) }
+        SourceLine { number: number(at) - before + 1, file: file.map(|(_, name)| name.clone()) }
     }
 
     /// The end of the line that contains byte `at`, without its newline.
@@ -182,7 +182,7 @@ impl Problems {
         let severity = problem.severity();
         let mut message = problem.to_string();
         if self.is_hidden(&span) {
-            message = without_words(&message);
+            message = mask_quoted(&message);
         }
         if self.found.iter().any(|known| known.span == span && known.message == message) {
             return;

@@ -8,16 +8,16 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use super::params::{Name, PARAMETERS, Parameter, Place};
+use super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::program::Program;
 use super::secret::MASK;
-use super::words::{quote, show_duration, show_size};
+use super::words::{format_duration, format_size, quote};
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
 
 pub(super) fn dump(config: &Config) -> String {
     let mut text =
         format!("# As node {} understands it. Secrets are masked, other nodes are only named.\n", config.node);
-    let top = |parameter: &Parameter| parameter.is_allowed(Place::Top);
+    let top = |parameter: &Parameter| parameter.is_allowed(Scope::Top);
     write_parameters(&mut text, "", top, |name| top_value(config, name));
     for resource in &config.resources {
         write_resource(&mut text, resource, &config.node);
@@ -27,8 +27,8 @@ pub(super) fn dump(config: &Config) -> String {
 
 fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     *text += &format!("\nresource {} {{\n", quote(&resource.name));
-    let outer = |parameter: &Parameter| parameter.is_allowed(Place::Resource);
-    let inner = |parameter: &Parameter| parameter.is_allowed(Place::ResourceNode) && !outer(parameter);
+    let outer = |parameter: &Parameter| parameter.is_allowed(Scope::Resource);
+    let inner = |parameter: &Parameter| parameter.is_allowed(Scope::ResourceNode) && !outer(parameter);
     write_parameters(text, "\t", outer, |name| value(resource, name).filter(|_| !is_stop_default(resource, name)));
     write_stop_defaults(text, resource);
     if let Program::Parts(parts) = &resource.exec {
@@ -62,10 +62,10 @@ fn write_stop_defaults(text: &mut String, resource: &Resource) {
     let defaults = resource.stop_defaults;
     if !defaults.is_unused() {
         let agents = if defaults.least_for_agent.is_some() { "; OCF agents get the time they advise" } else { "" };
-        *text += &format!("\t# stop_timeout {} (default{agents})\n", show_duration(resource.stop_timeout));
+        *text += &format!("\t# stop_timeout {} (default{agents})\n", format_duration(resource.stop_timeout));
     }
     if let Some(kill) = defaults.kill {
-        *text += &format!("\t# kill_timeout {} (default)\n", show_duration(kill));
+        *text += &format!("\t# kill_timeout {} (default)\n", format_duration(kill));
     }
 }
 
@@ -78,7 +78,7 @@ fn write_parameters(
 ) {
     for parameter in PARAMETERS.iter().filter(|parameter| chosen(parameter)) {
         if let Some(value) = value(parameter.name) {
-            *text += &format!("{indent}{} {value}\n", parameter.word);
+            *text += &format!("{indent}{} {value}\n", parameter.keyword);
         }
     }
 }
@@ -89,7 +89,7 @@ pub(super) fn top_value(config: &Config, name: Name) -> Option<String> {
         Name::Listen => Some(quote(&config.listen.text).into_owned()),
         Name::Friends => list(&config.friends),
         Name::Statedir => Some(quote(&config.statedir).into_owned()),
-        Name::History => Some(show_size(config.history_bytes)),
+        Name::History => Some(format_size(config.history_bytes)),
         Name::Metrics => Some(quote(&config.metrics.as_ref()?.text).into_owned()),
         Name::Notify => Some(quote(config.notify.as_deref()?).into_owned()),
         Name::Realtime => Some(if config.realtime { "on" } else { "off" }.to_owned()),
@@ -121,18 +121,18 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::RoleOnStart => resource.role_on_start.to_string(),
         Name::AutoTakeover => if resource.auto_takeover { "on" } else { "off" }.to_owned(),
         Name::Attempts => resource.attempts.to_string(),
-        Name::Timeout => show_duration(resource.timeout),
-        Name::HeartbeatInterval => show_duration(resource.heartbeat_interval),
+        Name::Timeout => format_duration(resource.timeout),
+        Name::HeartbeatInterval => format_duration(resource.heartbeat_interval),
         Name::ComplaintCount => resource.complaint_count.to_string(),
-        Name::ComplaintInterval => show_duration(resource.complaint_interval),
-        Name::Lease => show_duration(resource.lease),
-        Name::StartTimeout => show_duration(resource.start_timeout),
-        Name::StopTimeout => show_duration(resource.stop_timeout),
-        Name::KillTimeout => show_duration(resource.kill_timeout?),
-        Name::StatusTimeout => show_duration(resource.status_timeout),
-        Name::HookTimeout => show_duration(resource.hook_timeout),
-        Name::FenceTimeout => show_duration(resource.fence_timeout),
-        Name::FenceDelay => show_duration(resource.fence_delay),
+        Name::ComplaintInterval => format_duration(resource.complaint_interval),
+        Name::Lease => format_duration(resource.lease),
+        Name::StartTimeout => format_duration(resource.start_timeout),
+        Name::StopTimeout => format_duration(resource.stop_timeout),
+        Name::KillTimeout => format_duration(resource.kill_timeout?),
+        Name::StatusTimeout => format_duration(resource.status_timeout),
+        Name::HookTimeout => format_duration(resource.hook_timeout),
+        Name::FenceTimeout => format_duration(resource.fence_timeout),
+        Name::FenceDelay => format_duration(resource.fence_delay),
         Name::FenceRequired => if resource.fence_required { "on" } else { "off" }.to_owned(),
         Name::FenceShared => if resource.fence_shared { "on" } else { "off" }.to_owned(),
         Name::InheritLocale => if resource.inherit_locale { "on" } else { "off" }.to_owned(),
@@ -148,6 +148,6 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
 
 /// Formats addresses as a list; `None` if there are none.
 fn list(addresses: &[Address]) -> Option<String> {
-    let words: Vec<_> = addresses.iter().map(|address| quote(&address.word()).into_owned()).collect();
-    (!words.is_empty()).then(|| words.join(" "))
+    let tokens: Vec<_> = addresses.iter().map(|address| quote(&address.to_token()).into_owned()).collect();
+    (!tokens.is_empty()).then(|| tokens.join(" "))
 }

@@ -79,7 +79,7 @@ pub(super) fn explain(text: &str, diagnostics: &mut [Diagnostic]) {
         let Some((before, after)) = text.split_at_checked(error.span.start) else { continue };
         let start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let end = before.len() + after.find('\n').unwrap_or(after.len());
-        let spans: Vec<_> = Lexer::part(text, start..end).take(MAX_WORDS).map(|token| token.span).collect();
+        let spans: Vec<_> = Lexer::for_range(text, start..end).take(MAX_WORDS).map(|token| token.span).collect();
         let Some(at) = spans.iter().position(|span| span.contains(&error.span.start)) else { continue };
         let words: Vec<&str> = spans.into_iter().filter_map(|span| text.get(span)).collect();
         // The statement begins after the last brace before the error.

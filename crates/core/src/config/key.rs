@@ -31,10 +31,10 @@ impl Key {
 
     /// Whether both keys have the same configured algorithm and secret. Previous secrets are ignored.
     pub fn is_same(one: Option<&Self>, other: Option<&Self>) -> bool {
-        one.map(Self::in_file) == other.map(Self::in_file)
+        one.map(Self::configured) == other.map(Self::configured)
     }
 
-    const fn in_file(&self) -> (Algorithm, &Secret) {
+    const fn configured(&self) -> (Algorithm, &Secret) {
         (self.algorithm, &self.secret)
     }
 
@@ -46,7 +46,7 @@ impl Key {
 
 /// Which secret a connecting peer has configured, as shown by its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Theirs {
+pub enum SecretMatch {
     /// The same secret as this node, or no secret is needed.
     Same,
     /// This node's previous secret.
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn every_algorithm_survives_its_name() {
+    fn algorithm_names_round_trip() {
         for algorithm in Algorithm::ALL {
             assert_eq!(algorithm.to_string().parse(), Ok(algorithm));
         }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_compared_by_its_bytes_and_never_printed() {
+    fn secret_is_compared_by_bytes_and_never_printed() {
         assert_eq!(secret("one"), secret("one"));
         assert_ne!(secret("one"), secret("two"));
         assert_ne!(secret("one"), secret("on"));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_reaches_the_worker_whole() {
+    fn key_round_trips_through_json() {
         let key = Key::new(Algorithm::Sha256, secret("hunter2"));
         let text = serde_json::to_string(&key).unwrap();
         assert_eq!(serde_json::from_str::<Key>(&text).unwrap(), key);

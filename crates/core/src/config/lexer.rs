@@ -27,11 +27,11 @@ pub(super) enum Lexeme {
     /// `}`
     Close,
     /// An invalid word or string, with the error and its span.
-    Faulty(Fault, Range<usize>),
+    Invalid(LexError, Range<usize>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum LexError {
     /// A character that is not allowed outside of quotes.
     Character(char),
     /// A string without its closing quote.
@@ -66,8 +66,8 @@ impl Token {
         let raw = source.get(self.span.clone()).unwrap_or_default();
         match self.kind {
             Lexeme::Word | Lexeme::Quoted => Some(self.text(source)),
-            Lexeme::Faulty(Fault::Character(_), _) if raw.chars().all(is_bare_in_line) => Some(Cow::Borrowed(raw)),
-            Lexeme::Faulty(..) | Lexeme::Open | Lexeme::Close => None,
+            Lexeme::Invalid(LexError::Character(_), _) if raw.chars().all(is_bare_in_line) => Some(Cow::Borrowed(raw)),
+            Lexeme::Invalid(..) | Lexeme::Open | Lexeme::Close => None,
         }
     }
 
@@ -95,17 +95,17 @@ impl Token {
 pub(super) struct Lexer<'t> {
     text: &'t str,
     at: usize,
-    line_is_fresh: bool,
+    at_line_start: bool,
 }
 
 impl<'t> Lexer<'t> {
     pub(super) const fn new(text: &'t str) -> Self {
-        Self { text, at: 0, line_is_fresh: true }
+        Self { text, at: 0, at_line_start: true }
     }
 
     /// A lexer for one range of a text. Spans are offsets into the whole text.
-    pub(super) fn part(text: &'t str, part: Range<usize>) -> Self {
-        Self { text: text.get(..part.end).unwrap_or_default(), at: part.start, line_is_fresh: true }
+    pub(super) fn for_range(text: &'t str, part: Range<usize>) -> Self {
+        Self { text: text.get(..part.end).unwrap_or_default(), at: part.start, at_line_start: true }
     }
 
     fn rest(&self) -> &'t str {
@@ -123,7 +123,7 @@ impl<'t> Lexer<'t> {
             if len == 0 {
                 return;
             }
-            self.line_is_fresh |= rest.get(..len).is_some_and(|blank| blank.contains('\n'));
+            self.at_line_start |= rest.get(..len).is_some_and(|blank| blank.contains('\n'));
             self.at += len;
         }
     }
@@ -139,8 +139,8 @@ impl<'t> Lexer<'t> {
             None => Lexeme::Word,
             Some((offset, c)) => {
                 let at = start + offset;
-                let fault = if c == NOT_TEXT { Fault::NotText } else { Fault::Character(c) };
-                Lexeme::Faulty(fault, at..at + c.len_utf8())
+                let fault = if c == NOT_TEXT { LexError::NotText } else { LexError::Character(c) };
+                Lexeme::Invalid(fault, at..at + c.len_utf8())
             }
         }
     }
@@ -156,23 +156,23 @@ impl<'t> Lexer<'t> {
             let found = match c {
                 '"' => {
                     self.at = here + 1;
-                    return fault.map_or(Lexeme::Quoted, |(fault, span)| Lexeme::Faulty(fault, span));
+                    return fault.map_or(Lexeme::Quoted, |(fault, span)| Lexeme::Invalid(fault, span));
                 }
                 '\n' => break,
                 '\\' => match characters.next() {
                     Some((_, '"' | '\\')) => None,
                     None | Some((_, '\n')) => break,
-                    Some((_, escaped)) => Some((Fault::Escape, here..here + 1 + escaped.len_utf8())),
+                    Some((_, escaped)) => Some((LexError::Escape, here..here + 1 + escaped.len_utf8())),
                 },
-                NOT_TEXT => Some((Fault::NotText, here..here + c.len_utf8())),
-                c if c.is_control() => Some((Fault::Control(c), here..here + c.len_utf8())),
+                NOT_TEXT => Some((LexError::NotText, here..here + c.len_utf8())),
+                c if c.is_control() => Some((LexError::Control(c), here..here + c.len_utf8())),
                 _ => None,
             };
             fault = fault.or(found);
         }
         let rest = self.rest();
         self.at += rest.find('\n').unwrap_or(rest.len());
-        Lexeme::Faulty(Fault::Unterminated, start..self.at)
+        Lexeme::Invalid(LexError::Unterminated, start..self.at)
     }
 }
 
@@ -194,7 +194,7 @@ impl Iterator for Lexer<'_> {
             '"' => self.quoted(),
             _ => self.word(),
         };
-        Some(Token { kind, span: start..self.at, first_on_line: mem::take(&mut self.line_is_fresh) })
+        Some(Token { kind, span: start..self.at, first_on_line: mem::take(&mut self.at_line_start) })
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_and_comments_separate_and_braces_and_quotes_need_no_blank() {
+    fn whitespace_comments_braces_and_quotes_separate_tokens() {
         let text = "a{\"b\"}c # d { \"\r\n\t1.5s#e\n#";
         let tokens: Vec<_> = Lexer::new(text).map(|token| (token.text(text), token.first_on_line)).collect();
         let expected = [("a", true), ("{", false), ("b", false), ("}", false), ("c", false), ("1.5s", true)]
@@ -217,22 +217,22 @@ mod tests {
     }
 
     #[test]
-    fn a_string_holds_anything_but_control_characters_and_knows_two_escapes() {
+    fn string_allows_two_escapes_and_no_control_characters() {
         let text = r#""a b#{}\"\\ä""#;
         let token = Lexer::new(text).next().unwrap();
         assert_eq!((token.kind.clone(), token.text(text)), (Lexeme::Quoted, r#"a b#{}"\ä"#.into()));
-        assert_eq!(kinds(r#""a\n\q""#), [Lexeme::Faulty(Fault::Escape, 2..4)]);
-        assert_eq!(kinds("\"a\tb\""), [Lexeme::Faulty(Fault::Control('\t'), 2..3)]);
-        assert_eq!(kinds("\"a\tb\nc"), [Lexeme::Faulty(Fault::Unterminated, 0..4), Lexeme::Word]);
-        assert_eq!(kinds("\"a\\"), [Lexeme::Faulty(Fault::Unterminated, 0..3)]);
+        assert_eq!(kinds(r#""a\n\q""#), [Lexeme::Invalid(LexError::Escape, 2..4)]);
+        assert_eq!(kinds("\"a\tb\""), [Lexeme::Invalid(LexError::Control('\t'), 2..3)]);
+        assert_eq!(kinds("\"a\tb\nc"), [Lexeme::Invalid(LexError::Unterminated, 0..4), Lexeme::Word]);
+        assert_eq!(kinds("\"a\\"), [Lexeme::Invalid(LexError::Unterminated, 0..3)]);
     }
 
     #[test]
-    fn a_word_with_a_foreign_character_is_one_faulty_token() {
-        assert_eq!(kinds("pa$$word x"), [Lexeme::Faulty(Fault::Character('$'), 2..3), Lexeme::Word]);
-        assert_eq!(kinds("caf\u{fdd0} #\u{fdd0}"), [Lexeme::Faulty(Fault::NotText, 3..6)]);
-        assert_eq!(kinds("\"caf\u{fdd0}\""), [Lexeme::Faulty(Fault::NotText, 4..7)]);
-        assert_eq!(kinds("\u{a0}x"), [Lexeme::Faulty(Fault::Character('\u{a0}'), 0..2)]);
+    fn word_with_forbidden_character_is_one_invalid_token() {
+        assert_eq!(kinds("pa$$word x"), [Lexeme::Invalid(LexError::Character('$'), 2..3), Lexeme::Word]);
+        assert_eq!(kinds("caf\u{fdd0} #\u{fdd0}"), [Lexeme::Invalid(LexError::NotText, 3..6)]);
+        assert_eq!(kinds("\"caf\u{fdd0}\""), [Lexeme::Invalid(LexError::NotText, 4..7)]);
+        assert_eq!(kinds("\u{a0}x"), [Lexeme::Invalid(LexError::Character('\u{a0}'), 0..2)]);
         assert_eq!(kinds("tcp6://[::1]:8458"), [Lexeme::Word]);
     }
 }

@@ -35,9 +35,9 @@ pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit of the `stop` hook when `kill` is supported. Most databases stop in half this time.
 pub(super) const CLEAN_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// For parts that can be killed at once, the default `kill_timeout` is the heartbeat interval divided by this.
-pub(super) const KILL_PARTS: u32 = 3;
+pub(super) const KILL_TIMEOUT_DIVISOR: u32 = 3;
 /// The lower bound of the default `kill_timeout`. A systemd unit takes 0.1 s, and more on a busy host.
-pub(super) const LEAST_KILL_TIMEOUT: Duration = Duration::from_millis(300);
+pub(super) const MIN_DEFAULT_KILL_TIMEOUT: Duration = Duration::from_millis(300);
 /// The time limit of the `status` hook.
 pub const DEFAULT_STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit of each of the other hooks.
@@ -79,7 +79,7 @@ pub const MAX_WEIGHT: i32 = 1_000_000;
 pub const MAX_REMOTES: usize = 64;
 /// The maximum number of addresses of one node: two networks, each with IPv4 and IPv6. Each address needs its own
 /// connection.
-pub const MAX_WAYS: usize = 4;
+pub const MAX_NODE_ADDRESSES: usize = 4;
 /// The maximum number of nodes: one node plus its remotes.
 pub const MAX_NODES: usize = MAX_REMOTES + 1;
 /// The maximum number of friends. Each is resolved periodically and compared with every client's address.

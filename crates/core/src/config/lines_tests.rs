@@ -16,8 +16,8 @@ fn node(name: &str) -> NodeName {
 #[track_caller]
 fn config_of(text: &str, name: &str) -> Config {
     let outcome = load(text, &node(name));
-    let told: String = outcome.diagnostics.iter().map(|found| found.render("f", text) + "\n").collect();
-    assert_eq!(told, "", "{text}");
+    let messages: String = outcome.diagnostics.iter().map(|found| found.render("f", text) + "\n").collect();
+    assert_eq!(messages, "", "{text}");
     outcome.config.unwrap()
 }
 
@@ -33,20 +33,20 @@ fn texts(list: &[Address]) -> String {
 }
 
 /// The remotes, friends, priority and initial role of a resource.
-fn part(resource: &Resource) -> (String, String, i32, Role) {
+fn derived(resource: &Resource) -> (String, String, i32, Role) {
     (texts(&resource.remotes), texts(&resource.friends), resource.priority, resource.role_on_start)
 }
 
 #[test]
-fn ten_lines_are_a_cluster_that_starts_by_itself() {
+fn minimal_file_gives_a_cluster_that_starts_automatically() {
     let text = format!("{THREE}\n{WEB}");
     for (name, remotes, friends, priority, role) in [
         ("a", "192.0.2.2", "192.0.2.3", 10, Role::Secondary),
         ("b.example.org", "192.0.2.1", "192.0.2.3", 20, Role::Secondary),
-        ("w", "192.0.2.1 192.0.2.2", "", 100, Role::Watchdog),
+        ("w", "192.0.2.1 192.0.2.2", "", 100, Role::Witness),
     ] {
         let resource = only(&text, name);
-        assert_eq!(part(&resource), (remotes.to_string(), friends.to_string(), priority, role), "{name}");
+        assert_eq!(derived(&resource), (remotes.to_string(), friends.to_string(), priority, role), "{name}");
         assert_eq!(resource.nodes, ["a", "b", "w"]);
         let key = resource.key.unwrap();
         assert_eq!((key.algorithm, key.secret.as_bytes()), (Algorithm::Sha256, &b"a long random text"[..]));
@@ -57,7 +57,7 @@ fn ten_lines_are_a_cluster_that_starts_by_itself() {
 }
 
 #[test]
-fn the_form_of_a_file_does_not_show() {
+fn node_lines_and_on_sections_give_the_same_config() {
     let old = "key { algorithm SHA256 secret \"a long random text\" }
         heartbeat_interval 1 timeout 2 inherit_locale off
         resource web { exec /web
@@ -80,37 +80,37 @@ fn the_form_of_a_file_does_not_show() {
 }
 
 #[test]
-fn a_resource_chooses_who_runs_it_and_the_others_vote() {
+fn nodes_setting_selects_who_runs_and_the_rest_are_witnesses() {
     let text = "node a 192.0.2.1\nnode b 192.0.2.2\nnode c 192.0.2.3\nresource web {\nexec /web\nnodes c a\n}";
-    assert_eq!(part(&only(text, "c")), ("192.0.2.1".into(), "192.0.2.2".into(), 10, Role::Secondary));
-    assert_eq!(part(&only(text, "a")), ("192.0.2.3".into(), "192.0.2.2".into(), 20, Role::Secondary));
-    assert_eq!(part(&only(text, "b")), ("192.0.2.3 192.0.2.1".into(), String::new(), 100, Role::Watchdog));
+    assert_eq!(derived(&only(text, "c")), ("192.0.2.1".into(), "192.0.2.2".into(), 10, Role::Secondary));
+    assert_eq!(derived(&only(text, "a")), ("192.0.2.3".into(), "192.0.2.2".into(), 20, Role::Secondary));
+    assert_eq!(derived(&only(text, "b")), ("192.0.2.3 192.0.2.1".into(), String::new(), 100, Role::Witness));
     assert_eq!(only(text, "b").nodes, ["a", "b", "c"]);
     // `nodes` means the same when it follows another setting on the line.
     assert_eq!(only(&text.replace("\nnodes", " nodes"), "c").priority, 10);
 }
 
 #[test]
-fn a_section_overrules_what_follows_from_the_lines() {
+fn on_section_overrides_derived_settings() {
     let own = "on a { remote 10.0.0.2 friends 10.0.0.3 priority 5 role_on_start init } on w { role_on_start init }";
     let text = format!("{THREE}resource web {{ exec /web friends 192.0.2.9 role_on_start primary {own} }}");
-    assert_eq!(part(&only(&text, "a")), ("10.0.0.2".into(), "10.0.0.3".into(), 5, Role::Init));
-    assert_eq!(part(&only(&text, "b")), ("192.0.2.1".into(), "192.0.2.3 192.0.2.9".into(), 20, Role::Primary));
+    assert_eq!(derived(&only(&text, "a")), ("10.0.0.2".into(), "10.0.0.3".into(), 5, Role::Init));
+    assert_eq!(derived(&only(&text, "b")), ("192.0.2.1".into(), "192.0.2.3 192.0.2.9".into(), 20, Role::Primary));
     assert_eq!(only(&text, "w").role_on_start, Role::Init);
     // A role set for all nodes does not apply to a witness.
     let text = text.replace("on w { role_on_start init }", "");
-    assert_eq!(only(&text, "w").role_on_start, Role::Watchdog);
+    assert_eq!(only(&text, "w").role_on_start, Role::Witness);
 }
 
 #[test]
-fn failback_makes_the_first_node_primary_at_its_start() {
+fn failback_makes_the_first_node_start_as_primary() {
     let text = format!("{THREE}failback on\n{WEB}");
     let found = ["a", "b", "w"].map(|name| only(&text, name)).map(|resource| resource.role_on_start);
-    assert_eq!(found, [Role::Primary, Role::Secondary, Role::Watchdog]);
+    assert_eq!(found, [Role::Primary, Role::Secondary, Role::Witness]);
 }
 
 #[test]
-fn a_node_listens_where_the_others_call_it() {
+fn default_listen_address_follows_the_node_line() {
     let text =
         "node a [2001:db8::1]:99\nnode b tcp4://b.example.org:7\nwitness w w.example.org\nresource web { exec /x }";
     for (name, listen) in [("a", "tcp6://[::]:99"), ("b", "tcp4://0.0.0.0:7"), ("w", "tcp://[::]:8458")] {
@@ -121,20 +121,20 @@ fn a_node_listens_where_the_others_call_it() {
 }
 
 #[test]
-fn a_node_may_have_an_address_in_each_network() {
+fn node_may_have_an_address_in_each_network() {
     let text = "node a 192.0.2.1:7 10.0.0.1\nnode b b.example.org [2001:db8::2]\nwitness w 192.0.2.3\nresource web { exec /x }";
-    let ways = |list: &[Address]| {
-        let words = |address: &Address| address.ways().map(|way| format!("{way}:{}", way.port)).collect::<Vec<_>>();
+    let paths = |list: &[Address]| {
+        let words = |address: &Address| address.paths().map(|path| format!("{path}:{}", path.port)).collect::<Vec<_>>();
         list.iter().flat_map(words).collect::<Vec<_>>().join(" ")
     };
     let a = only(text, "a");
     // Both addresses are one node, displayed by the first.
     assert_eq!(
-        (texts(&a.remotes), ways(&a.remotes)),
+        (texts(&a.remotes), paths(&a.remotes)),
         ("b.example.org".into(), "b.example.org:8458 [2001:db8::2]:8458".into())
     );
-    assert_eq!(ways(&a.called), "192.0.2.1:7:7 10.0.0.1:7");
-    assert_eq!(ways(&only(text, "w").remotes), "192.0.2.1:7:7 10.0.0.1:7 b.example.org:8458 [2001:db8::2]:8458");
+    assert_eq!(paths(&a.own_addresses), "192.0.2.1:7:7 10.0.0.1:7");
+    assert_eq!(paths(&only(text, "w").remotes), "192.0.2.1:7:7 10.0.0.1:7 b.example.org:8458 [2001:db8::2]:8458");
     for (name, listen) in [("a", "tcp4://0.0.0.0:7"), ("b", "tcp6://[::]:8458")] {
         let config = config_of(text, name);
         assert_eq!(config.listen.text, listen);
@@ -149,17 +149,17 @@ fn a_node_may_have_an_address_in_each_network() {
 }
 
 #[test]
-fn sections_name_several_addresses_of_a_node_in_one_word() {
+fn remote_joins_several_addresses_of_a_node_with_plus() {
     let text = "resource r { exec /x on a { remote \"192.0.2.2+10.0.0.2\" 192.0.2.3 } on b { remote none } on c { remote none } }";
     let remotes = only(text, "a").remotes;
-    assert_eq!(remotes.iter().map(|remote| remote.ways().count()).collect::<Vec<_>>(), [2, 1]);
+    assert_eq!(remotes.iter().map(|remote| remote.paths().count()).collect::<Vec<_>>(), [2, 1]);
     for wrong in ["192.0.2.2+", "+192.0.2.2", "192.0.2.2+10.0.0.2:0"] {
         assert!(wrong.parse::<Address>().is_err(), "{wrong}");
     }
 }
 
 #[test]
-fn times_that_follow_from_others_are_never_an_error() {
+fn derived_durations_are_always_valid() {
     for (settings, timeout_ms, lease_ms) in [
         ("heartbeat_interval 100ms", 200, 300),
         ("heartbeat_interval 10s", 5000, 30_000),
@@ -172,7 +172,7 @@ fn times_that_follow_from_others_are_never_an_error() {
 }
 
 #[test]
-fn hosts_of_old_files_may_be_called_like_a_new_word() {
+fn old_files_may_use_contextual_keywords_as_host_names() {
     let text = "friends node witness\n\tinclude\n\tnodeA nodes\n\tfailback\nresource r { exec /x on a { remote node\nnodes include\nwitness x } }";
     let config = config_of(text, "a");
     assert_eq!(texts(&config.friends), "node witness include nodeA nodes failback");
@@ -186,7 +186,7 @@ fn hosts_of_old_files_may_be_called_like_a_new_word() {
 /// Shortens a file and checks, by comparing dumps, that it means the same on all of its nodes.
 #[track_caller]
 fn shortened(text: &str, names: &[&str]) -> String {
-    let files = Files::new("f", Zeroizing::new(text.to_string()));
+    let files = ConfigFiles::new("f", Zeroizing::new(text.to_string()));
     let short = short(&files).unwrap();
     for name in names {
         let [old, new] = [text, &short.with_secrets].map(|text| load(text, &node(name)).config.unwrap());
@@ -198,7 +198,7 @@ fn shortened(text: &str, names: &[&str]) -> String {
 }
 
 #[test]
-fn a_recorded_file_of_the_original_gets_the_form_of_today() {
+fn legacy_file_is_shortened_to_node_lines() {
     let text = shortened(include_str!("recorded/key-SHA256.conf"), &["a", "b", "w"]);
     assert_eq!(
         text,
@@ -225,7 +225,7 @@ resource res {
 }
 
 #[test]
-fn what_is_short_stays_as_it_is() {
+fn short_file_is_unchanged_by_shortening() {
     let text = format!("{THREE}\n{WEB}");
     assert_eq!(shortened(&text, &["a", "b", "w"]), text);
     let text =
@@ -234,7 +234,7 @@ fn what_is_short_stays_as_it_is() {
 }
 
 #[test]
-fn what_many_say_is_said_once() {
+fn common_settings_are_written_once() {
     let resource = |name: &str, more: &str| {
         format!(
             "resource {name} {{ exec /x heartbeat_interval 2 attempts 7 {more} key {{ algorithm SHA256 secret s }}
@@ -252,7 +252,7 @@ fn what_many_say_is_said_once() {
 }
 
 #[test]
-fn a_file_whose_addresses_belong_to_nobody_in_particular_keeps_its_sections() {
+fn file_with_ambiguous_addresses_keeps_its_sections() {
     let friends = "friends 10.81.0.1 10.81.0.2 10.81.0.3 10.81.0.4 10.81.0.5";
     let text = format!(
         "resource disk {{ exec /bin/true {friends} complaint_count 10 on n1 {{ remote 10.81.0.2 priority 0 }}
@@ -264,9 +264,9 @@ fn a_file_whose_addresses_belong_to_nobody_in_particular_keeps_its_sections() {
 }
 
 #[test]
-fn what_is_shown_of_a_short_file_has_no_secret() {
+fn masked_short_file_contains_no_secret() {
     for text in [format!("{THREE}{WEB}"), include_str!("recorded/key-MD5.conf").to_string()] {
-        let short = short(&Files::new("f", Zeroizing::new(text))).unwrap();
+        let short = short(&ConfigFiles::new("f", Zeroizing::new(text))).unwrap();
         assert!(short.masked.contains("********"), "{}", short.masked);
         assert!(!short.masked.contains("random") && !short.masked.contains("s3cret"), "{}", short.masked);
     }

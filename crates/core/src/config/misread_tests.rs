@@ -4,11 +4,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{NodeName, Outcome, load};
+use super::{LoadOutcome, NodeName, load};
 
 const NODES: &str = "node a 192.0.2.1\nnode b 192.0.2.2\n";
 
-fn on_a(text: &str) -> (Outcome, String) {
+fn on_a(text: &str) -> (LoadOutcome, String) {
     let outcome = load(text, &NodeName::new("a").unwrap());
     let shown = outcome.diagnostics.iter().map(|found| found.render("f", text) + "\n").collect();
     (outcome, shown)

@@ -66,17 +66,17 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
-pub use controls::{controls, statedir};
+pub use controls::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
-pub use files::{Files, Include};
-pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, Theirs};
+pub use files::{ConfigFiles, Include};
+pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
-pub use places::Places;
+pub use places::SourceLocations;
 pub use problem::Severity;
 pub use program::{Part, Program};
 pub(crate) use shared::{DIGEST, PARTS};
-pub use shared::{MAX_SHARED, Shared};
-pub use short::{NotShort, Short, short};
+pub use shared::{MAX_SHARED, SharedSettings};
+pub use short::{ShortConfig, ShortenError, short};
 pub(crate) use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
 pub use text::decode;
@@ -185,13 +185,15 @@ pub struct Resource {
     /// All nodes of the resource, including this one, in the order of the file.
     pub nodes: Vec<String>,
     /// The cluster-wide settings, which nodes compare to detect differing configurations.
-    pub shared: Shared,
+    pub shared: SharedSettings,
     /// This node's addresses according to the other nodes' sections. Used to warn when its connections come from a
     /// different address.
-    pub called: Vec<Address>,
+    #[serde(rename = "called")]
+    pub own_addresses: Vec<Address>,
     /// The names of the other nodes by address, as far as the configuration shows them. This names a node that has
     /// never answered.
-    pub others: Vec<(Address, String)>,
+    #[serde(rename = "others")]
+    pub peer_names: Vec<(Address, String)>,
 }
 
 /// The action, besides logging and retrying, when `stop` has failed and the resource may still be running here.
@@ -227,7 +229,7 @@ impl Config {
     }
 
     /// The resolved configuration as text that loads as the same [`Config`] on the same node. Exceptions: secrets are
-    /// masked, and [`Resource::shared`], [`Resource::called`] and [`Resource::others`] depend on the original file.
+    /// masked, and [`Resource::shared`], [`Resource::own_addresses`] and [`Resource::peer_names`] depend on the original file.
     pub fn dump(&self) -> String {
         dump::dump(self)
     }
@@ -257,16 +259,16 @@ pub struct NodeName(String);
 /// Error: the text is not a valid node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the name of a node has 1 to {MAX_NAME_LEN} bytes and no control characters")]
-pub struct NotANodeName;
+pub struct InvalidNodeName;
 
 impl NodeName {
     /// Accepts a host name, with or without its domain.
     ///
     /// # Errors
     /// If the name is empty, too long or contains control characters.
-    pub fn new(name: &str) -> Result<Self, NotANodeName> {
+    pub fn new(name: &str) -> Result<Self, InvalidNodeName> {
         let is_name = (1..=MAX_NAME_LEN).contains(&name.len()) && !name.contains(char::is_control);
-        is_name.then(|| Self(name.to_owned())).ok_or(NotANodeName)
+        is_name.then(|| Self(name.to_owned())).ok_or(InvalidNodeName)
     }
 
     /// The name as it was given.
@@ -279,7 +281,7 @@ impl Resource {
     /// The stop budget: how long the resource may keep running after the lease expires. This is the time limit of
     /// `kill`, or of `stop` if there is no `kill`. A dead primary's votes stay bound for `lease` plus this, plus clock
     /// drift.
-    pub fn last_budget(&self) -> Duration {
+    pub fn stop_budget(&self) -> Duration {
         self.kill_limit().unwrap_or(self.stop_timeout)
     }
 
@@ -290,13 +292,13 @@ impl Resource {
 
     /// The name of the node with this address, if the configuration shows it.
     pub fn node_at(&self, address: &Address) -> Option<&str> {
-        self.others.iter().find(|(known, _)| known == address).map(|(_, node)| node.as_str())
+        self.peer_names.iter().find(|(known, _)| known == address).map(|(_, node)| node.as_str())
     }
 
     /// For an address with several paths and a known owner: the other nodes, none of which may answer on any of those
     /// paths.
-    pub fn not_at(&self, address: &Address) -> Vec<String> {
-        let Some(meant) = self.node_at(address).filter(|_| !address.also.is_empty()) else { return Vec::new() };
+    pub fn nodes_not_at(&self, address: &Address) -> Vec<String> {
+        let Some(meant) = self.node_at(address).filter(|_| !address.alternates.is_empty()) else { return Vec::new() };
         self.nodes.iter().filter(|node| *node != meant).cloned().collect()
     }
 
@@ -313,7 +315,7 @@ fn short_name(name: &str) -> &str {
 
 /// The result of [`load`].
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct LoadOutcome {
     /// The configuration; `None` exactly when there is an error among the diagnostics.
     pub config: Option<Config>,
     /// Errors and warnings in the order of the file.
@@ -321,16 +323,16 @@ pub struct Outcome {
 }
 
 /// Loads a configuration text for one node. Checking continues after errors, so the whole text is checked.
-pub fn load(text: &str, node: &NodeName) -> Outcome {
-    load_files(&Files::new("", Zeroizing::new(text.to_owned())), node)
+pub fn load(text: &str, node: &NodeName) -> LoadOutcome {
+    load_files(&ConfigFiles::new("", Zeroizing::new(text.to_owned())), node)
 }
 
 /// Loads a configuration that may consist of several files, for one node.
-pub fn load_files(files: &Files, node: &NodeName) -> Outcome {
+pub fn load_files(files: &ConfigFiles, node: &NodeName) -> LoadOutcome {
     if files.length() > MAX_FILE_LEN {
         let mut problems = Problems::new("", &[]);
         problems.report(0..0, &Problem::FileTooLong);
-        return Outcome { config: None, diagnostics: problems.finish() };
+        return LoadOutcome { config: None, diagnostics: problems.finish() };
     }
     let joined = files.join();
     let mut problems = Problems::new(&joined.text, &files.starts());
@@ -341,5 +343,5 @@ pub fn load_files(files: &Files, node: &NodeName) -> Outcome {
     let config = (!problems.has_errors()).then_some(config);
     let mut diagnostics = problems.finish();
     habits::explain(&joined.text, &mut diagnostics);
-    Outcome { config, diagnostics }
+    LoadOutcome { config, diagnostics }
 }

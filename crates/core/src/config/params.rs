@@ -3,11 +3,11 @@
 
 use super::limits;
 use crate::time::Duration;
-use Place::{Key, Resource, ResourceNode, Top, TopNode};
+use Scope::{Key, Resource, ResourceNode, Top, TopNode};
 
 /// The kind of section that contains a setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Scope {
     /// Outside of all braces.
     #[default]
     Top,
@@ -21,7 +21,7 @@ pub(super) enum Place {
     Key,
 }
 
-impl Place {
+impl Scope {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Top => "at the top level",
@@ -46,7 +46,7 @@ impl Place {
 
 /// What kind of value a parameter takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ValueKind {
     /// The path of a script or a directory.
     Path,
     /// The path of the control socket, with or without its scheme.
@@ -54,15 +54,15 @@ pub(super) enum Kind {
     /// One address.
     Address,
     /// One address or more, up to a limit.
-    Addresses { most: usize },
+    Addresses { max: usize },
     /// The address on which metrics are served.
     MetricsAddress,
     /// A number of bytes, or 0.
-    Size { least: u64, most: u64 },
+    Size { min: u64, max: u64 },
     /// A duration with a lower limit.
-    Duration { least: Duration },
+    Duration { min: Duration },
     /// A whole number in a range.
-    Count { least: u32, most: u32 },
+    Count { min: u32, max: u32 },
     /// A non-negative integer; lower is preferred.
     Priority,
     /// An integer that may be negative; higher starts first.
@@ -91,12 +91,12 @@ pub(super) enum Kind {
     Include,
 }
 
-impl Kind {
+impl ValueKind {
     pub(super) const fn is_list(self) -> bool {
         matches!(self, Self::Addresses { .. } | Self::Names)
     }
 
-    /// Whether `word`, normally a keyword, is a valid value of this kind. It must be on the same line as the parameter.
+    /// Whether `keyword`, normally a keyword, is a valid value of this kind. It must be on the same line as the parameter.
     pub(super) fn takes_keyword(self, word: &str) -> bool {
         matches!((self, word), (Self::Switch | Self::Device, "on") | (Self::StopFailure, "fence"))
     }
@@ -107,18 +107,18 @@ impl Kind {
 pub(super) struct Parameter {
     pub(super) name: Name,
     /// The keyword in the configuration.
-    pub(super) word: &'static str,
-    pub(super) kind: Kind,
-    pub(super) places: &'static [Place],
+    pub(super) keyword: &'static str,
+    pub(super) kind: ValueKind,
+    pub(super) scopes: &'static [Scope],
     /// An example value, shown in the hint when the value is missing.
     pub(super) example: &'static str,
     /// The keyword is not reserved, because older files may use it as a host name: see [`find_next`].
-    pub(super) is_late: bool,
+    pub(super) is_contextual: bool,
 }
 
 impl Parameter {
-    pub(super) fn is_allowed(&self, place: Place) -> bool {
-        self.places.contains(&place)
+    pub(super) fn is_allowed(&self, scope: Scope) -> bool {
+        self.scopes.contains(&scope)
     }
 }
 
@@ -131,120 +131,120 @@ macro_rules! parameters {
 
         /// All parameters, in the order used by the dump and the hints.
         pub(super) static PARAMETERS: &[Parameter] = &[$(
-            Parameter { name: Name::$name, word: $word, kind: $kind, places: $places, example: $example, is_late: $is_late }
+            Parameter { name: Name::$name, keyword: $word, kind: $kind, scopes: $places, example: $example, is_contextual: $is_late }
         ),*];
     };
 }
 
-const LATE: bool = true;
+const CONTEXTUAL: bool = true;
 const RESERVED: bool = false;
-const ALL_BUT_KEY: &[Place] = &[Top, TopNode, Resource, ResourceNode];
-const SCRIPT: &[Place] = &[Top, Resource, ResourceNode];
-const SPAN: Kind = Kind::Duration { least: limits::MIN_DURATION };
-const HEARTBEAT: Kind = Kind::Duration { least: limits::MIN_HEARTBEAT_INTERVAL };
-const ATTEMPTS: Kind = Kind::Count { least: 1, most: limits::MAX_ATTEMPTS };
-const COMPLAINTS: Kind = Kind::Count { least: 0, most: limits::MAX_COMPLAINT_COUNT };
-const HOOKS: Kind = Kind::Count { least: 1, most: limits::MAX_MAX_HOOKS };
-const HISTORY: Kind = Kind::Size { least: limits::MIN_HISTORY_BYTES, most: limits::MAX_HISTORY_BYTES };
-const REMOTES: Kind = Kind::Addresses { most: limits::MAX_REMOTES };
-const FRIENDS: Kind = Kind::Addresses { most: limits::MAX_FRIENDS };
+const ALL_BUT_KEY: &[Scope] = &[Top, TopNode, Resource, ResourceNode];
+const SCRIPT: &[Scope] = &[Top, Resource, ResourceNode];
+const DURATION: ValueKind = ValueKind::Duration { min: limits::MIN_DURATION };
+const HEARTBEAT: ValueKind = ValueKind::Duration { min: limits::MIN_HEARTBEAT_INTERVAL };
+const ATTEMPTS: ValueKind = ValueKind::Count { min: 1, max: limits::MAX_ATTEMPTS };
+const COMPLAINTS: ValueKind = ValueKind::Count { min: 0, max: limits::MAX_COMPLAINT_COUNT };
+const HOOKS: ValueKind = ValueKind::Count { min: 1, max: limits::MAX_MAX_HOOKS };
+const HISTORY: ValueKind = ValueKind::Size { min: limits::MIN_HISTORY_BYTES, max: limits::MAX_HISTORY_BYTES };
+const REMOTES: ValueKind = ValueKind::Addresses { max: limits::MAX_REMOTES };
+const FRIENDS: ValueKind = ValueKind::Addresses { max: limits::MAX_FRIENDS };
 
 parameters![
-    (Include, "include", Kind::Include, &[Top], "/etc/hastmon/conf.d/*.conf", LATE),
-    (Node, "node", Kind::Node, &[Top], "a 192.0.2.1", LATE),
-    (Witness, "witness", Kind::Node, &[Top], "w 192.0.2.3", LATE),
-    (Control, "control", Kind::Control, &[Top, TopNode], "uds:///var/run/hastmonctl", RESERVED),
-    (Listen, "listen", Kind::Address, &[Top, TopNode], "tcp4://0.0.0.0:8458", RESERVED),
-    (Statedir, "statedir", Kind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR, RESERVED),
+    (Include, "include", ValueKind::Include, &[Top], "/etc/hastmon/conf.d/*.conf", CONTEXTUAL),
+    (Node, "node", ValueKind::Node, &[Top], "a 192.0.2.1", CONTEXTUAL),
+    (Witness, "witness", ValueKind::Node, &[Top], "w 192.0.2.3", CONTEXTUAL),
+    (Control, "control", ValueKind::Control, &[Top, TopNode], "uds:///var/run/hastmonctl", RESERVED),
+    (Listen, "listen", ValueKind::Address, &[Top, TopNode], "tcp4://0.0.0.0:8458", RESERVED),
+    (Statedir, "statedir", ValueKind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR, RESERVED),
     (History, "history", HISTORY, &[Top, TopNode], "16M", RESERVED),
-    (Metrics, "metrics", Kind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458", RESERVED),
-    (Realtime, "realtime", Kind::Switch, &[Top, TopNode], "off", RESERVED),
-    (HardwareWatchdog, "hardware_watchdog", Kind::Device, &[Top, TopNode], "on", RESERVED),
+    (Metrics, "metrics", ValueKind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458", RESERVED),
+    (Realtime, "realtime", ValueKind::Switch, &[Top, TopNode], "off", RESERVED),
+    (HardwareWatchdog, "hardware_watchdog", ValueKind::Device, &[Top, TopNode], "on", RESERVED),
     (MaxHooks, "max_hooks", HOOKS, &[Top, TopNode], "16", RESERVED),
-    (Exec, "exec", Kind::Path, SCRIPT, "/usr/local/etc/rc.d/service", RESERVED),
-    (Pidfile, "pidfile", Kind::Path, &[Resource, ResourceNode], "/run/service.pid", LATE),
-    (Filesystem, "filesystem", Kind::Part, &[Resource], "/dev/vg0/www /srv/www", LATE),
-    (Address, "address", Kind::Part, &[Resource], "192.0.2.10/24", LATE),
-    (Unit, "unit", Kind::Part, &[Resource], "nginx", LATE),
-    (Ocf, "ocf", Kind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", LATE),
-    (Process, "process", Kind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", LATE),
-    (Fence, "fence", Kind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
-    (Notify, "notify", Kind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
-    (Nodes, "nodes", Kind::Names, &[Resource], "a b", LATE),
-    (Failback, "failback", Kind::Switch, &[Top, Resource], "on", LATE),
+    (Exec, "exec", ValueKind::Path, SCRIPT, "/usr/local/etc/rc.d/service", RESERVED),
+    (Pidfile, "pidfile", ValueKind::Path, &[Resource, ResourceNode], "/run/service.pid", CONTEXTUAL),
+    (Filesystem, "filesystem", ValueKind::Part, &[Resource], "/dev/vg0/www /srv/www", CONTEXTUAL),
+    (Address, "address", ValueKind::Part, &[Resource], "192.0.2.10/24", CONTEXTUAL),
+    (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
+    (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
+    (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
+    (Fence, "fence", ValueKind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
+    (Notify, "notify", ValueKind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
+    (Nodes, "nodes", ValueKind::Names, &[Resource], "a b", CONTEXTUAL),
+    (Failback, "failback", ValueKind::Switch, &[Top, Resource], "on", CONTEXTUAL),
     (Remote, "remote", REMOTES, &[ResourceNode], "tcp4://192.0.2.1 tcp4://192.0.2.2", RESERVED),
     (Friends, "friends", FRIENDS, ALL_BUT_KEY, "tcp4://192.0.2.3", RESERVED),
-    (Priority, "priority", Kind::Priority, &[TopNode, ResourceNode], "100", RESERVED),
-    (Weight, "weight", Kind::Weight, &[Resource, ResourceNode], "10", RESERVED),
-    (RoleOnStart, "role_on_start", Kind::Role, ALL_BUT_KEY, "secondary", RESERVED),
-    (AutoTakeover, "auto_takeover", Kind::Switch, ALL_BUT_KEY, "off", RESERVED),
+    (Priority, "priority", ValueKind::Priority, &[TopNode, ResourceNode], "100", RESERVED),
+    (Weight, "weight", ValueKind::Weight, &[Resource, ResourceNode], "10", RESERVED),
+    (RoleOnStart, "role_on_start", ValueKind::Role, ALL_BUT_KEY, "secondary", RESERVED),
+    (AutoTakeover, "auto_takeover", ValueKind::Switch, ALL_BUT_KEY, "off", RESERVED),
     (Attempts, "attempts", ATTEMPTS, ALL_BUT_KEY, "5", RESERVED),
-    (Timeout, "timeout", SPAN, ALL_BUT_KEY, "5s", RESERVED),
+    (Timeout, "timeout", DURATION, ALL_BUT_KEY, "5s", RESERVED),
     (HeartbeatInterval, "heartbeat_interval", HEARTBEAT, ALL_BUT_KEY, "10s", RESERVED),
     (ComplaintCount, "complaint_count", COMPLAINTS, ALL_BUT_KEY, "3", RESERVED),
-    (ComplaintInterval, "complaint_interval", SPAN, ALL_BUT_KEY, "1m", RESERVED),
-    (Lease, "lease", SPAN, ALL_BUT_KEY, "30s", RESERVED),
-    (StartTimeout, "start_timeout", SPAN, ALL_BUT_KEY, "1m", RESERVED),
-    (StopTimeout, "stop_timeout", SPAN, ALL_BUT_KEY, "10s", RESERVED),
-    (KillTimeout, "kill_timeout", SPAN, ALL_BUT_KEY, "300ms", RESERVED),
-    (StatusTimeout, "status_timeout", SPAN, ALL_BUT_KEY, "10s", RESERVED),
-    (HookTimeout, "hook_timeout", SPAN, ALL_BUT_KEY, "30s", RESERVED),
-    (FenceTimeout, "fence_timeout", SPAN, ALL_BUT_KEY, "1m", RESERVED),
-    (FenceDelay, "fence_delay", SPAN, ALL_BUT_KEY, "15s", RESERVED),
-    (FenceRequired, "fence_required", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
-    (FenceShared, "fence_shared", Kind::Switch, ALL_BUT_KEY, "on", RESERVED),
-    (OnStopFailure, "on_stop_failure", Kind::StopFailure, ALL_BUT_KEY, "log", RESERVED),
-    (InheritLocale, "inherit_locale", Kind::Switch, ALL_BUT_KEY, "on", LATE),
-    (Algorithm, "algorithm", Kind::Algorithm, &[Key], "SHA256", RESERVED),
-    (Secret, "secret", Kind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),
-    (Key, "key", Kind::Section { named: false }, &[Top, Resource], "", RESERVED),
-    (On, "on", Kind::Section { named: true }, &[Top, Resource], "nodeA { ... }", RESERVED),
-    (Resource, "resource", Kind::Section { named: true }, &[Top], "web { ... }", RESERVED),
+    (ComplaintInterval, "complaint_interval", DURATION, ALL_BUT_KEY, "1m", RESERVED),
+    (Lease, "lease", DURATION, ALL_BUT_KEY, "30s", RESERVED),
+    (StartTimeout, "start_timeout", DURATION, ALL_BUT_KEY, "1m", RESERVED),
+    (StopTimeout, "stop_timeout", DURATION, ALL_BUT_KEY, "10s", RESERVED),
+    (KillTimeout, "kill_timeout", DURATION, ALL_BUT_KEY, "300ms", RESERVED),
+    (StatusTimeout, "status_timeout", DURATION, ALL_BUT_KEY, "10s", RESERVED),
+    (HookTimeout, "hook_timeout", DURATION, ALL_BUT_KEY, "30s", RESERVED),
+    (FenceTimeout, "fence_timeout", DURATION, ALL_BUT_KEY, "1m", RESERVED),
+    (FenceDelay, "fence_delay", DURATION, ALL_BUT_KEY, "15s", RESERVED),
+    (FenceRequired, "fence_required", ValueKind::Switch, ALL_BUT_KEY, "on", RESERVED),
+    (FenceShared, "fence_shared", ValueKind::Switch, ALL_BUT_KEY, "on", RESERVED),
+    (OnStopFailure, "on_stop_failure", ValueKind::StopFailure, ALL_BUT_KEY, "log", RESERVED),
+    (InheritLocale, "inherit_locale", ValueKind::Switch, ALL_BUT_KEY, "on", CONTEXTUAL),
+    (Algorithm, "algorithm", ValueKind::Algorithm, &[Key], "SHA256", RESERVED),
+    (Secret, "secret", ValueKind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),
+    (Key, "key", ValueKind::Section { named: false }, &[Top, Resource], "", RESERVED),
+    (On, "on", ValueKind::Section { named: true }, &[Top, Resource], "nodeA { ... }", RESERVED),
+    (Resource, "resource", ValueKind::Section { named: true }, &[Top], "web { ... }", RESERVED),
 ];
 
 /// The parameter with this keyword.
 pub(super) fn find(word: &str) -> Option<&'static Parameter> {
-    PARAMETERS.iter().find(|parameter| parameter.word == word)
+    PARAMETERS.iter().find(|parameter| parameter.keyword == word)
 }
 
 /// The parameter for a word that follows other tokens. A contextual keyword counts as a value there, unless it begins a
 /// line and is allowed in this scope.
-pub(super) fn find_next(word: &str, begins_line: bool, place: Place) -> Option<&'static Parameter> {
-    find(word).filter(|parameter| !parameter.is_late || (begins_line && parameter.is_allowed(place)))
+pub(super) fn find_next(word: &str, begins_line: bool, scope: Scope) -> Option<&'static Parameter> {
+    find(word).filter(|parameter| !parameter.is_contextual || (begins_line && parameter.is_allowed(scope)))
 }
 
 /// Longer words (in bytes) get no suggestion: they match nothing, and comparing them is costly.
-const LONGEST_GUESS: usize = 32;
+const MAX_SUGGEST_LEN: usize = 32;
 /// The largest edit distance that still counts as a typo.
-const MOST_SLIPS: usize = 3;
+const MAX_TYPOS: usize = 3;
 
 /// The parameter closest to a misspelled word, preferring those allowed in this scope. Contextual keywords are not
 /// suggested, because the word may be a host name.
-pub(super) fn suggest(word: &str, place: Place) -> Option<&'static Parameter> {
-    nearest(word, place, |parameter| !parameter.is_late)
+pub(super) fn suggest(word: &str, scope: Scope) -> Option<&'static Parameter> {
+    nearest(word, scope, |parameter| !parameter.is_contextual)
 }
 
 /// Like `suggest`, for a position where only a parameter is valid. `nodeA` is not treated as a typo of `node`.
-pub(super) fn suggest_first(word: &str, place: Place) -> Option<&'static Parameter> {
-    nearest(word, place, |parameter| {
-        !parameter.is_late || (parameter.is_allowed(place) && !word.starts_with(parameter.word))
+pub(super) fn suggest_first(word: &str, scope: Scope) -> Option<&'static Parameter> {
+    nearest(word, scope, |parameter| {
+        !parameter.is_contextual || (parameter.is_allowed(scope) && !word.starts_with(parameter.keyword))
     })
 }
 
-fn nearest(word: &str, place: Place, may_be: impl Fn(&Parameter) -> bool) -> Option<&'static Parameter> {
-    if word.len() > LONGEST_GUESS {
+fn nearest(word: &str, scope: Scope, is_candidate: impl Fn(&Parameter) -> bool) -> Option<&'static Parameter> {
+    if word.len() > MAX_SUGGEST_LEN {
         return None;
     }
     // Allow one typo per three letters. Two swapped neighbours count as one.
-    let tolerance = (word.len() / 3).min(MOST_SLIPS);
+    let tolerance = (word.len() / 3).min(MAX_TYPOS);
     let word = word.to_ascii_lowercase();
     PARAMETERS
         .iter()
-        .filter(|parameter| may_be(parameter))
-        .filter(|parameter| parameter.word.len().abs_diff(word.len()) <= tolerance)
-        .map(|parameter| (strsim::osa_distance(&word, parameter.word), !parameter.is_allowed(place), parameter))
-        .filter(|(slips, ..)| *slips <= tolerance)
-        .min_by_key(|(slips, is_elsewhere, _)| (*slips, *is_elsewhere))
+        .filter(|parameter| is_candidate(parameter))
+        .filter(|parameter| parameter.keyword.len().abs_diff(word.len()) <= tolerance)
+        .map(|parameter| (strsim::osa_distance(&word, parameter.keyword), !parameter.is_allowed(scope), parameter))
+        .filter(|(typos, ..)| *typos <= tolerance)
+        .min_by_key(|(typos, is_elsewhere, _)| (*typos, *is_elsewhere))
         .map(|(.., parameter)| parameter)
 }
 
@@ -253,25 +253,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_is_found_by_its_word_and_has_a_place() {
+    fn every_parameter_is_found_by_keyword_and_has_a_scope() {
         for parameter in PARAMETERS {
-            assert_eq!(find(parameter.word).unwrap().name, parameter.name);
-            assert!(!parameter.places.is_empty());
+            assert_eq!(find(parameter.keyword).unwrap().name, parameter.name);
+            assert!(!parameter.scopes.is_empty());
         }
     }
 
     #[test]
-    fn the_places_of_a_section_agree_with_the_table() {
-        for parameter in PARAMETERS.iter().filter(|parameter| matches!(parameter.kind, Kind::Section { .. })) {
-            for place in [Top, TopNode, Resource, ResourceNode, Key] {
-                assert_eq!(parameter.is_allowed(place), place.inside(parameter.name).is_some(), "{}", parameter.word);
+    fn section_scopes_match_the_table() {
+        for parameter in PARAMETERS.iter().filter(|parameter| matches!(parameter.kind, ValueKind::Section { .. })) {
+            for scope in [Top, TopNode, Resource, ResourceNode, Key] {
+                assert_eq!(
+                    parameter.is_allowed(scope),
+                    scope.inside(parameter.name).is_some(),
+                    "{}",
+                    parameter.keyword
+                );
             }
         }
     }
 
     #[test]
-    fn a_near_word_is_suggested_and_a_far_one_is_not() {
-        let suggestion = |word| suggest(word, Resource).map(|parameter| parameter.word);
+    fn only_similar_keywords_are_suggested() {
+        let suggestion = |word| suggest(word, Resource).map(|parameter| parameter.keyword);
         assert_eq!(suggestion("hearbeat_interval"), Some("heartbeat_interval"));
         assert_eq!(suggestion("ressource"), Some("resource"));
         assert_eq!(suggestion("kye"), Some("key"));
@@ -282,11 +287,11 @@ mod tests {
     }
 
     #[test]
-    fn a_late_word_is_a_value_unless_it_begins_a_line_where_it_may_stand() {
-        let is_one = |begins_line, place| find_next("node", begins_line, place).is_some();
+    fn contextual_keyword_must_begin_a_line_in_an_allowed_scope() {
+        let is_one = |begins_line, scope| find_next("node", begins_line, scope).is_some();
         assert_eq!((is_one(true, Top), is_one(false, Top), is_one(true, ResourceNode)), (true, false, false));
         assert!(find_next("exec", false, ResourceNode).is_some());
-        let first = |word| suggest_first(word, Top).map(|parameter| parameter.word);
+        let first = |word| suggest_first(word, Top).map(|parameter| parameter.keyword);
         assert_eq!([first("wittness"), first("nodeA"), first("nodes")], [Some("witness"), None, None]);
         assert!(suggest("wittness", Top).is_none());
     }

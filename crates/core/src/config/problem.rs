@@ -12,13 +12,14 @@ use strum::EnumMessage;
 use super::StopFailure;
 use super::address::AddressError;
 use super::key::Algorithm;
-use super::lexer::Fault;
+use super::lexer::LexError;
 use super::limits::{
-    MAX_DURATION, MAX_FILE_LEN, MAX_NAME_LEN, MAX_NODES, MAX_PARTS, MAX_RESOURCES, MAX_WAYS, MIN_LEASE_HEARTBEATS,
+    MAX_DURATION, MAX_FILE_LEN, MAX_NAME_LEN, MAX_NODE_ADDRESSES, MAX_NODES, MAX_PARTS, MAX_RESOURCES,
+    MIN_LEASE_HEARTBEATS,
 };
-use super::line::Line;
-use super::params::{Kind, Name, PARAMETERS, Parameter, Place};
-use super::words::{show_duration, visible};
+use super::line::SourceLine;
+use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
+use super::words::{format_duration, printable};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
@@ -55,7 +56,7 @@ pub(super) enum Problem<'a> {
     CannotInclude { path: &'a str, why: &'a str },
     #[error("no other files are read here")]
     NothingToInclude,
-    #[error("{}", .0.chars().map(visible).collect::<String>())]
+    #[error("{}", .0.chars().map(printable).collect::<String>())]
     IncludeSkips(&'a str),
 
     // Text that is accepted, but is ignored or parsed differently than it looks.
@@ -79,10 +80,10 @@ pub(super) enum Problem<'a> {
     #[strum(message = "no colon follows a name, as it does in YAML; if it belongs to the name, put that into quotes")]
     ColonInName,
     #[error("no node is called `{}`, so this section is ignored", clip(.name))]
-    SectionOfNobody { name: &'a str, nodes: Vec<&'a str> },
+    SectionForUnknownNode { name: &'a str, nodes: Vec<&'a str> },
     #[error("this section is ignored on this host, which is called `{}`", clip(.node))]
     #[strum(message = "`on` takes the host's full name, or the part before the first dot")]
-    SectionOfOtherName { node: &'a str },
+    SectionNameMismatch { node: &'a str },
     #[error("`{word}` has no effect here: {why}")]
     NoEffect { word: &'static str, why: &'static str },
 
@@ -110,23 +111,23 @@ pub(super) enum Problem<'a> {
     #[error("this `{{` is never closed")]
     Unclosed,
     #[error("`{word}` is not allowed here: a `}}` is missing before it")]
-    MissingClose { word: &'static str, line: Line },
+    MissingClose { word: &'static str, line: SourceLine },
     #[error("a `{{` is missing after this")]
     MissingOpen { name_has_blanks: bool },
     #[error("unknown parameter `{}`", clip(.word))]
-    Unknown { word: &'a str, meant: Option<&'static Parameter>, place: Place, in_list: bool },
+    Unknown { word: &'a str, suggestion: Option<&'static Parameter>, scope: Scope, in_list: bool },
     #[error("neither `algorithm` nor `secret`, and nothing else is allowed in `key`")]
     UnknownInKey,
     #[error("a parameter is expected here")]
     NoParameter,
-    #[error("`{}` is not allowed {}", .parameter.word, .place.as_str())]
-    Misplaced { parameter: &'static Parameter, place: Place },
-    #[error("`{}` needs a {}", .parameter.word, if matches!(.parameter.kind, Kind::Section { .. }) { "name" } else { "value" })]
+    #[error("`{}` is not allowed {}", .parameter.keyword, .scope.as_str())]
+    Misplaced { parameter: &'static Parameter, scope: Scope },
+    #[error("`{}` needs a {}", .parameter.keyword, if matches!(.parameter.kind, ValueKind::Section { .. }) { "name" } else { "value" })]
     NoValue { parameter: &'static Parameter, next: Option<&'static str> },
-    #[error("`{}` takes one value", .parameter.word)]
+    #[error("`{}` takes one value", .parameter.keyword)]
     ExtraValue { parameter: &'static Parameter, unit: bool },
     #[error("`{word}` is given twice here: the last one counts")]
-    Twice { word: &'static str, list: bool, line: Line },
+    Twice { word: &'static str, list: bool, line: SourceLine },
 
     // Values.
     #[error("`{}` is not a length of time", clip(.0))]
@@ -145,8 +146,8 @@ pub(super) enum Problem<'a> {
     MetricsAddress { word: &'a str, error: AddressError },
     #[error("`{}` is not a whole number", clip(.0))]
     NotANumber(&'a str),
-    #[error("`{word}` must be from {least} to {most}")]
-    OutOfRange { word: &'static str, least: String, most: String },
+    #[error("`{word}` must be from {min} to {max}")]
+    OutOfRange { word: &'static str, min: String, max: String },
     #[error("`priority` cannot be negative")]
     #[strum(message = "the lowest number is 0, and the lower is preferred")]
     NegativePriority,
@@ -167,7 +168,7 @@ pub(super) enum Problem<'a> {
     #[strum(
         message = r#"a secret with blanks, quotes, braces or # in it must stand in quotes, with \" for " and \\ for \"#
     )]
-    SecretGoesOn,
+    TextAfterSecret,
     #[error("the secret ends before this `{0}`")]
     #[strum(message = "if it belongs to the secret, put the whole secret into quotes")]
     SecretTouches(char),
@@ -187,8 +188,8 @@ pub(super) enum Problem<'a> {
     #[error("`none` stands alone")]
     #[strum(message = "`remote none` says that no address is known yet: leave out either it or the others")]
     NoneAmongOthers,
-    #[error("`{word}` lists more than {most} addresses")]
-    TooManyAddresses { word: &'static str, most: usize },
+    #[error("`{word}` lists more than {max} addresses")]
+    TooManyAddresses { word: &'static str, max: usize },
     #[error("`{}` is listed twice", clip(.0))]
     #[strum(message = "the second is ignored")]
     AddressTwice(&'a str),
@@ -196,9 +197,9 @@ pub(super) enum Problem<'a> {
     // Parts of a resource.
     #[error("this is no part of a resource: {form}")]
     #[strum(message = "a value with blanks in it must stand in quotes, and each part has a line of its own")]
-    PartGoesOn { form: &'static str },
+    TextAfterPart { form: &'static str },
     #[error("something is missing behind this")]
-    PartIsShort { form: &'static str },
+    IncompletePart { form: &'static str },
     #[error("there are more than {MAX_PARTS} parts")]
     TooManyParts,
     #[error("`{}` is not an IP address", clip(.0))]
@@ -245,28 +246,28 @@ pub(super) enum Problem<'a> {
     NoAddress { name: &'a str },
     #[error("the line of `{}` goes on", clip(.name))]
     #[strum(message = "each `node` and `witness` has a line of its own")]
-    LineGoesOn { name: &'a str },
-    #[error("`{}` has more than {MAX_WAYS} addresses", clip(.name))]
+    TextAfterNodeLine { name: &'a str },
+    #[error("`{}` has more than {MAX_NODE_ADDRESSES} addresses", clip(.name))]
     #[strum(message = "name one in each network between the nodes")]
-    TooManyWays { name: &'a str },
+    TooManyNodeAddresses { name: &'a str },
     #[error("the first address of this node has port {first}, and this one {port}")]
     #[strum(message = "a node listens on one port: leave the others out, unless that network passes them on to it")]
     TwoPorts { first: u16, port: u16 },
     #[error("`{}` is one address, and the line of this node has several", clip(.listen))]
     #[strum(message = "calls to the others are refused: leave `listen` out, or write tcp4://0.0.0.0 or tcp6://[::]")]
-    ListensAtOne { listen: &'a str },
+    ListensOnOneAddress { listen: &'a str },
     #[error("`{}` is the address of no host", clip(.0))]
     #[strum(message = "name the address at which the other nodes reach the host")]
-    NoHostsAddress(&'a str),
+    NotAHostAddress(&'a str),
     #[error("`{}` has two lines", clip(.name))]
-    LineTwice { name: &'a str, line: Line },
+    LineTwice { name: &'a str, line: SourceLine },
     #[error("`{}` has the address of `{}`", clip(.name), clip(.other))]
     #[strum(message = "who calls is known by the address, whatever the port: each node needs one of its own")]
     SameAddress { name: &'a str, other: &'a str },
     #[error("there are more than {MAX_NODES} nodes")]
     TooManyLines,
     #[error("there is no `node`, and a `witness` runs nothing")]
-    WitnessesAlone,
+    OnlyWitnesses,
     #[error("no `node` or `witness` is called `{}`, as this host is", clip(.node))]
     NoLine { node: &'a str, nodes: Vec<&'a str> },
     #[error("no `node` or `witness` is called `{}`", clip(.name))]
@@ -277,9 +278,9 @@ pub(super) enum Problem<'a> {
     #[error("`{0}` is about `node` lines, and there is none")]
     #[strum(message = "node NAME ADDRESS, for each host, outside of all braces")]
     WithoutLines(&'static str),
-    #[error("`listen` has port {listens}, and the others call port {called}, as the line of this node says")]
+    #[error("`listen` has port {listens}, and the others call port {expected}, as the line of this node says")]
     #[strum(message = "write the port behind the address in the line, or leave it out in both")]
-    OtherPort { listens: u16, called: u16 },
+    PortMismatch { listens: u16, expected: u16 },
 
     // Semantic checks.
     #[error("the name is empty")]
@@ -294,9 +295,9 @@ pub(super) enum Problem<'a> {
     #[error("there are more than {MAX_NODES} sections for nodes here")]
     TooManyNodes,
     #[error("resource `{}` is defined twice", clip(.name))]
-    ResourceTwice { name: &'a str, line: Line },
+    ResourceTwice { name: &'a str, line: SourceLine },
     #[error("a second section for node `{}`", clip(.name))]
-    NodeTwice { name: &'a str, line: Line },
+    NodeTwice { name: &'a str, line: SourceLine },
     #[error("both `secret` and `key` say what the secret is")]
     #[strum(message = "leave out one of them")]
     TwoSecrets,
@@ -321,10 +322,10 @@ pub(super) enum Problem<'a> {
     #[error("lease {lease} is shorter than {MIN_LEASE_HEARTBEATS} x heartbeat_interval {heartbeat} = {needed}")]
     #[strum(message = "one late heartbeat would stop the resource")]
     ShortLease { lease: String, heartbeat: String, needed: String },
-    #[error("{hold} is longer than {}", show_duration(MAX_DURATION))]
+    #[error("{hold} is longer than {}", format_duration(MAX_DURATION))]
     #[strum(message = "nobody could start the resource for so long after a power loss")]
     LongHold { hold: Hold },
-    #[error("{} {} is longer than the lease {}", .hold.word, show_duration(.hold.stop), show_duration(.hold.lease))]
+    #[error("{} {} is longer than the lease {}", .hold.keyword, format_duration(.hold.stop), format_duration(.hold.lease))]
     LongStop { hold: Hold },
     #[error("timeout {timeout} is longer than the lease {lease}")]
     #[strum(message = "a peer that is slow to answer costs the lease before it is given up")]
@@ -345,8 +346,8 @@ impl Problem<'_> {
             | Self::ReadAsValue(_)
             | Self::ReturnInComment
             | Self::ColonInName
-            | Self::SectionOfNobody { .. }
-            | Self::SectionOfOtherName { .. }
+            | Self::SectionForUnknownNode { .. }
+            | Self::SectionNameMismatch { .. }
             | Self::NoEffect { .. }
             | Self::Twice { .. }
             | Self::RelativePath
@@ -356,22 +357,22 @@ impl Problem<'_> {
             | Self::BothNames { .. }
             | Self::ShortInterval { .. }
             | Self::LongTimeout { .. }
-            | Self::WitnessesAlone
+            | Self::OnlyWitnesses
             | Self::TwoPorts { .. }
-            | Self::ListensAtOne { .. }
-            | Self::OtherPort { .. } => Severity::Warning,
+            | Self::ListensOnOneAddress { .. }
+            | Self::PortMismatch { .. } => Severity::Warning,
             _ => Severity::Error,
         }
     }
 
     /// A hint on how to fix the problem, if the message does not make that clear.
     pub(super) fn hint(&self) -> Option<Cow<'static, str>> {
-        let text = self.get_message().or_else(|| self.hint_of_case());
+        let text = self.get_message().or_else(|| self.conditional_hint());
         text.map(Cow::Borrowed).or_else(|| self.composed_hint().map(Cow::Owned))
     }
 
     /// Fixed hints that depend on the variant's fields. Other fixed hints are the variant's `message` attribute.
-    fn hint_of_case(&self) -> Option<&'static str> {
+    fn conditional_hint(&self) -> Option<&'static str> {
         Some(match self {
             Self::Character(Some(';' | ',')) => "blanks alone separate parameters and values",
             Self::Character(Some('=')) => "write no `=` as in an ini file, only a blank: timeout 5",
@@ -397,7 +398,7 @@ impl Problem<'_> {
             Self::ExtraValue { parameter, .. } if parameter.name == Name::Algorithm => KEY_FORM,
             Self::ExtraValue { unit: true, .. } => "the unit follows the number without a blank: 500ms",
             Self::ExtraValue { .. } => "a value with blanks in it must stand in quotes",
-            Self::PartIsShort { form } => form,
+            Self::IncompletePart { form } => form,
             Self::Address { error, .. } => error.hint(),
             _ => return None,
         })
@@ -407,35 +408,35 @@ impl Problem<'_> {
     fn composed_hint(&self) -> Option<String> {
         Some(match self {
             Self::MissingClose { line, .. } => format!("the block that begins at {line} is still open"),
-            Self::Unknown { meant: Some(meant), in_list, .. } => {
+            Self::Unknown { suggestion: Some(meant), in_list, .. } => {
                 let host = if *in_list { " A host of this name must stand in quotes" } else { "" };
-                format!("did you mean {}?{host}", meant.word)
+                format!("did you mean {}?{host}", meant.keyword)
             }
-            Self::Unknown { meant: None, place, .. } => {
-                let allowed = words(|parameter| parameter.is_allowed(*place));
-                format!("{} there may be: {allowed}", place.as_str())
+            Self::Unknown { suggestion: None, scope, .. } => {
+                let allowed = keyword_list(|parameter| parameter.is_allowed(*scope));
+                format!("{} there may be: {allowed}", scope.as_str())
             }
             Self::Misplaced { parameter, .. } => {
-                let places: Vec<_> = parameter.places.iter().map(|place| place.as_str()).collect();
-                format!("it may stand {}", places.join(", or "))
+                let scopes: Vec<_> = parameter.scopes.iter().map(|scope| scope.as_str()).collect();
+                format!("it may stand {}", scopes.join(", or "))
             }
             Self::NoValue { next: Some(next), .. } => format!("if `{next}` is meant as the value, put it into quotes"),
-            Self::NoValue { parameter, .. } => format!("for example: {} {}", parameter.word, parameter.example),
+            Self::NoValue { parameter, .. } => format!("for example: {} {}", parameter.keyword, parameter.example),
             Self::Twice { word, list, line } => {
                 let first = format!("the first one is at {line}");
                 if *list { format!("{first}; several addresses stand after one `{word}`") } else { first }
             }
-            Self::AddressFirst { parameter } => format!("for example: {} {}", parameter.word, parameter.example),
+            Self::AddressFirst { parameter } => format!("for example: {} {}", parameter.keyword, parameter.example),
             Self::NoAddress { name } => {
                 format!("write the address at which the others reach it behind the name: {} 192.0.2.1", clip(name))
             }
             Self::NoLine { node, nodes } => format!(
                 "the file has {}: add `node {} ADDRESS`, or say with `-n NAME` which of them this host is",
-                listed(nodes),
+                name_list(nodes),
                 clip(node)
             ),
-            Self::NotInLines { nodes, .. } | Self::SectionOfNobody { nodes, .. } => {
-                format!("the file has {}", listed(nodes))
+            Self::NotInLines { nodes, .. } | Self::SectionForUnknownNode { nodes, .. } => {
+                format!("the file has {}", name_list(nodes))
             }
             Self::NodeBlock { name } => format!("write them in a section of their own: on {} {{ ... }}", clip(name)),
             Self::ReadAsHost { like, .. } => misplaced_in_list(like),
@@ -473,32 +474,36 @@ pub(super) struct Hold {
     pub(super) lease: Duration,
     pub(super) stop: Duration,
     /// The keyword of the parameter that sets the stop budget.
-    pub(super) word: &'static str,
+    pub(super) keyword: &'static str,
 }
 
 impl Hold {
-    pub(super) fn span(self) -> Duration {
+    pub(super) fn total(self) -> Duration {
         self.lease.saturating_add(self.stop).saturating_mul(100 + DRIFT_PER_CENT) / 100
     }
 }
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [lease, stop, span] = [self.lease, self.stop, self.span()].map(show_duration);
+        let [lease, stop, span] = [self.lease, self.stop, self.total()].map(format_duration);
         let factor = 100 + DRIFT_PER_CENT;
-        write!(f, "(lease {lease} + {} {stop}) x {}.{:02} = {span}", self.word, factor / 100, factor % 100)
+        write!(f, "(lease {lease} + {} {stop}) x {}.{:02} = {span}", self.keyword, factor / 100, factor % 100)
     }
 }
 
-fn words(allowed: impl Fn(&Parameter) -> bool) -> String {
+fn keyword_list(allowed: impl Fn(&Parameter) -> bool) -> String {
     let words: Vec<_> =
-        PARAMETERS.iter().filter(|parameter| allowed(parameter)).map(|parameter| parameter.word).collect();
+        PARAMETERS.iter().filter(|parameter| allowed(parameter)).map(|parameter| parameter.keyword).collect();
     words.join(", ")
 }
 
 fn misplaced_in_list(like: &Parameter) -> String {
-    let places: Vec<_> = like.places.iter().map(|place| place.as_str()).collect();
-    format!("put a host of this name into quotes; the parameter `{}` begins a line {}", like.word, places.join(", or "))
+    let scopes: Vec<_> = like.scopes.iter().map(|place| place.as_str()).collect();
+    format!(
+        "put a host of this name into quotes; the parameter `{}` begins a line {}",
+        like.keyword,
+        scopes.join(", or ")
+    )
 }
 
 fn one_of(known: &[&str]) -> String {
@@ -510,14 +515,14 @@ fn no_section(node: &str, nodes: &[&str]) -> String {
     if nodes.is_empty() {
         return format!("add `on {node} {{ remote ADDRESS }}`");
     }
-    let listed = listed(nodes);
+    let listed = name_list(nodes);
     format!(
         "there is one for {listed}: add `on {node} {{ remote ADDRESS }}`, or say with `-n node` which of them this node is"
     )
 }
 
 /// Joins the first few names with commas.
-fn listed(nodes: &[&str]) -> String {
+fn name_list(nodes: &[&str]) -> String {
     let mut listed = nodes.iter().take(MAX_LISTED_NODES).map(|node| clip(node)).collect::<Vec<_>>().join(", ");
     if nodes.len() > MAX_LISTED_NODES {
         listed.push_str(", ...");
@@ -527,7 +532,7 @@ fn listed(nodes: &[&str]) -> String {
 
 /// Prepares a token for a message: truncates it and replaces terminal control characters.
 pub(super) fn clip(word: &str) -> String {
-    let mut shown: String = word.chars().take(MAX_QUOTED_CHARS).map(visible).collect();
+    let mut shown: String = word.chars().take(MAX_QUOTED_CHARS).map(printable).collect();
     if word.chars().nth(MAX_QUOTED_CHARS).is_some() {
         shown.push_str("...");
     }
@@ -542,14 +547,14 @@ fn character_name(character: Option<char>) -> Cow<'static, str> {
     }
 }
 
-impl From<Fault> for Problem<'_> {
-    fn from(fault: Fault) -> Self {
+impl From<LexError> for Problem<'_> {
+    fn from(fault: LexError) -> Self {
         match fault {
-            Fault::Character(character) => Self::Character(Some(character)),
-            Fault::Unterminated => Self::Unterminated,
-            Fault::Escape => Self::Escape,
-            Fault::Control(_) => Self::Control,
-            Fault::NotText => Self::NotText,
+            LexError::Character(character) => Self::Character(Some(character)),
+            LexError::Unterminated => Self::Unterminated,
+            LexError::Escape => Self::Escape,
+            LexError::Control(_) => Self::Control,
+            LexError::NotText => Self::NotText,
         }
     }
 }

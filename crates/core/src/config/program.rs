@@ -67,20 +67,20 @@ pub enum Part {
 impl Program {
     /// Whether the resource can be killed at once, without its cooperation. A busy file system cannot, and for a script
     /// or an agent it is unknown.
-    pub(super) fn ends_at_once(&self) -> bool {
-        let ends = |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_));
-        matches!(self, Self::Parts(parts) if parts.iter().all(ends))
+    pub(super) fn can_kill_at_once(&self) -> bool {
+        let is_killable = |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_));
+        matches!(self, Self::Parts(parts) if parts.iter().all(is_killable))
     }
 
     /// Whether a role change requires any action: scripts are notified, and hastmon takes or returns control of units
     /// and file systems.
-    pub(crate) fn minds_roles(&self) -> bool {
-        let minds = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. });
-        self.hears_notices() || matches!(self, Self::Parts(parts) if parts.iter().any(minds))
+    pub(crate) fn reacts_to_role_change(&self) -> bool {
+        let reacts = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. });
+        self.wants_notifications() || matches!(self, Self::Parts(parts) if parts.iter().any(reacts))
     }
 
     /// Whether notification hooks (connections, complaints) must be run. Only scripts use them.
-    pub(crate) fn hears_notices(&self) -> bool {
+    pub(crate) fn wants_notifications(&self) -> bool {
         self.scripts().next().is_some()
     }
 
@@ -107,7 +107,7 @@ impl Program {
     }
 
     /// The text that 1.0.0-beta.1 shows for it. It may hold passwords, so it is only for comparison.
-    pub(super) fn as_beta_shows_it(&self) -> String {
+    pub(super) fn beta_display(&self) -> String {
         match self {
             Self::Script(path) => path.clone(),
             Self::Parts(parts) => {
@@ -118,7 +118,7 @@ impl Program {
 
     /// Whether a daemon of any release that reports this text runs the same script or parts.
     pub fn is_shown_as(&self, text: &str) -> bool {
-        self.to_string() == text || self.as_beta_shows_it() == text
+        self.to_string() == text || self.beta_display() == text
     }
 
     /// The paths of scripts.
@@ -172,7 +172,7 @@ enum Masking {
     Nothing,
     /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
     Named,
-    /// As `Named`, plus passwords in mount options, connection strings and URLs.
+    /// As `ListedAddress`, plus passwords in mount options, connection strings and URLs.
     All,
 }
 
@@ -264,20 +264,20 @@ fn without_secret(text: &str, is_secret: bool) -> Option<String> {
 
 /// Parses the tokens after a part's keyword. An error includes the index of the offending token; an index past the last
 /// token means the end of the line.
-pub(super) fn read<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Problem<'t>)> {
+pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Problem<'t>)> {
     let word = |index: usize| words.get(index).map(Cow::as_ref);
-    let (part, most) = match name {
+    let (part, max_words) = match name {
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => (address(word)?, 2),
     };
-    if word(most).is_some() { Err((most, Problem::PartGoesOn { form: form(name) })) } else { Ok(part) }
+    if word(max_words).is_some() { Err((max_words, Problem::TextAfterPart { form: usage(name) })) } else { Ok(part) }
 }
 
 /// The syntax of a part, for hints.
-pub(super) const fn form(name: Name) -> &'static str {
+pub(super) const fn usage(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
         Name::Unit => "unit NAME",
@@ -288,10 +288,10 @@ pub(super) const fn form(name: Name) -> &'static str {
 }
 
 type Word<'t> = Option<&'t str>;
-type Read<'t> = Result<Part, (usize, Problem<'t>)>;
+type PartResult<'t> = Result<Part, (usize, Problem<'t>)>;
 
-fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
-    let text = word(0).ok_or((0, Problem::PartIsShort { form: form(Name::Address) }))?;
+fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
+    let text = word(0).ok_or((0, Problem::IncompletePart { form: usage(Name::Address) }))?;
     let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, prefix)| (ip, Some(prefix)));
     let ip: IpAddr = ip.parse().map_err(|_| (0, Problem::NotAnIp(text)))?;
     let bits = if ip.is_ipv4() { 32 } else { 128 };
@@ -299,7 +299,7 @@ fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
     let prefix = prefix.parse().ok().filter(|prefix| (1..=bits).contains(prefix));
     let prefix = prefix.ok_or((0, Problem::NotAPrefix { ip, bits }))?;
     if ip.is_unspecified() || ip.is_multicast() {
-        return Err((0, Problem::NoHostsAddress(text)));
+        return Err((0, Problem::NotAHostAddress(text)));
     }
     let interface = word(1).map(ToOwned::to_owned);
     if let Some(name) = word(1)
@@ -310,8 +310,8 @@ fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
     Ok(Part::Address { address: ip, prefix, interface })
 }
 
-fn filesystem<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
-    let short = |at| (at, Problem::PartIsShort { form: form(Name::Filesystem) });
+fn filesystem<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
+    let short = |at| (at, Problem::IncompletePart { form: usage(Name::Filesystem) });
     let device = word(0).ok_or_else(|| short(0))?;
     let directory = word(1).ok_or_else(|| short(1))?;
     for (at, text) in [device, directory].into_iter().enumerate() {
@@ -330,16 +330,16 @@ fn filesystem<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
     Ok(Part::Filesystem { device, directory, kind: word(2).map(Into::into), options: word(3).map(Into::into) })
 }
 
-fn unit<'t>(word: impl Fn(usize) -> Word<'t>) -> Read<'t> {
-    let name = word(0).ok_or((0, Problem::PartIsShort { form: form(Name::Unit) }))?;
+fn unit<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
+    let name = word(0).ok_or((0, Problem::IncompletePart { form: usage(Name::Unit) }))?;
     if name.is_empty() || name.len() > MAX_UNIT_LEN || name.starts_with('-') || name.contains(['/', ' ']) {
         return Err((0, Problem::NotAUnit(name)));
     }
     Ok(Part::Unit(name.to_owned()))
 }
 
-fn ocf<'t>(words: &'t [Cow<'t, str>]) -> Read<'t> {
-    let (agent, parameters) = words.split_first().ok_or((0, Problem::PartIsShort { form: form(Name::Ocf) }))?;
+fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let (agent, parameters) = words.split_first().ok_or((0, Problem::IncompletePart { form: usage(Name::Ocf) }))?;
     // Pacemaker prefixes the name with its class.
     let name = agent.strip_prefix("ocf:").unwrap_or(agent);
     let is_name = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains(['/', ' ', ':']);
@@ -360,8 +360,8 @@ fn ocf<'t>(words: &'t [Cow<'t, str>]) -> Read<'t> {
     Ok(Part::Ocf { agent: name.to_owned(), parameters: found })
 }
 
-fn process<'t>(words: &'t [Cow<'t, str>]) -> Read<'t> {
-    let program = words.first().ok_or((0, Problem::PartIsShort { form: form(Name::Process) }))?;
+fn process<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let program = words.first().ok_or((0, Problem::IncompletePart { form: usage(Name::Process) }))?;
     if !program.starts_with('/') {
         return Err((0, Problem::NotAProgram(program)));
     }
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_keep_their_order_and_a_script_its_place_among_them() {
+    fn parts_and_script_keep_their_order() {
         let lines = "filesystem /dev/vg0/www /srv/www/\nexec /x.sh\naddress 192.0.2.10/24\nunit nginx@1.service";
         let found = parts(lines).unwrap();
         let shown = "filesystem /dev/vg0/www /srv/www; exec /x.sh; address 192.0.2.10/24; unit \"nginx@1.service\"";
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn values_end_with_the_line_and_may_have_signs_in_them() {
+    fn part_values_end_at_the_line_and_allow_punctuation() {
         let found = parts(
             "ocf ocf:heartbeat:IPaddr2 ip=\"192.0.2.10\" nic=eth* cidr_netmask=24\n\
              filesystem UUID=a-b /srv ext4 noatime,nodev\nunit secret",
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_has_all_that_stands_on_its_line_and_its_secrets_are_not_shown() {
+    fn process_takes_the_whole_line_and_masks_secrets() {
         let line = "process /bin/x -g \"daemon off;\" --size=4* --db-password=hunter2 --token hunter3 -v";
         let Program::Parts(found) = parts(line).unwrap() else { panic!("no parts") };
         let words = ["/bin/x", "-g", "daemon off;", "--size=4*", "--db-password=hunter2", "--token", "hunter3", "-v"];
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_for_files_of_our_own_is_read_as_the_same() {
+    fn unmasked_lines_round_trip() {
         let lines =
             "filesystem /dev/vg0/www /srv/www\nprocess /bin/x --password=hunter2 \"a b\" \"\\\"\"\nexec \"/x y.sh\"";
         for program in [parts(lines).unwrap(), parts("exec \"/x y.sh\"").unwrap()] {
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_daemon_that_masks_less_are_recognized() {
+    fn parts_reported_by_a_beta_daemon_are_recognized() {
         let program = parts("filesystem //n/s /srv cifs pass=x").unwrap();
         assert!(
             program.is_shown_as("filesystem //n/s /srv cifs \"pass=x\"") && program.is_shown_as(&program.to_string())
@@ -462,10 +462,10 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_a_secret_of_an_agent_is_never_shown() {
+    fn possible_agent_secrets_are_never_shown() {
         let found = parts("ocf heartbeat:mysql user=root passwd=hunter2").unwrap();
         assert!(!found.to_string().contains("hunter2"), "{found}");
-        let told = parts("ocf heartbeat:mysql passwd=hunter2 hunter3").unwrap_err();
-        assert!(!told.contains("hunter"), "{told}");
+        let message = parts("ocf heartbeat:mysql passwd=hunter2 hunter3").unwrap_err();
+        assert!(!message.contains("hunter"), "{message}");
     }
 }

@@ -10,15 +10,15 @@ use super::cluster::{self, Cluster};
 use super::diagnostic::Problems;
 use super::key::Key;
 use super::limits::*;
-use super::params::{Name, Place};
+use super::params::{Name, Scope};
 use super::problem::{Hold, Problem};
 use super::program::{Part, Program};
 use super::stop_times;
 use super::syntax::{Section, Setting};
 use super::value::Value;
-use super::words::show_duration;
-use super::{Address, Config, Host, NodeName, Resource, Shared, StopFailure, short_name};
-use crate::acquaintance::{self, Acquainted};
+use super::words::format_duration;
+use super::{Address, Config, Host, NodeName, Resource, SharedSettings, StopFailure, short_name};
+use crate::acquaintance::{self, NodeAddresses};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
@@ -29,13 +29,13 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
     if file.has_lines && !file.damaged && cluster.is_none() {
         problems.report(0..0, &Problem::NoLine { node: node.as_str(), nodes: cluster::names_of(file) });
     }
-    let here = find_here(file, Place::TopNode, node, problems);
+    let here = find_own_section(file, Scope::TopNode, node, problems);
     let layers = Layers([None, None, here, Some(file)]);
     check_port(cluster, &layers, problems);
     let mut resources = Vec::new();
-    let mut homeless = Vec::new();
-    for section in file.sections(Place::Resource).take(MAX_RESOURCES) {
-        match find_here(section, Place::ResourceNode, node, problems) {
+    let mut without_section = Vec::new();
+    for section in file.sections(Scope::Resource).take(MAX_RESOURCES) {
+        match find_own_section(section, Scope::ResourceNode, node, problems) {
             own if own.is_some() || cluster.is_some() => {
                 let layers = Layers([own, Some(section), here, Some(file)]);
                 if cluster.is_none() {
@@ -43,21 +43,21 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
                 }
                 check_resource(section, &layers, node, problems);
                 let resource = resource(section, &layers, file, cluster);
-                let called = match (cluster, own) {
+                let own_addresses = match (cluster, own) {
                     (Some(cluster), _) => Vec::from([cluster.address().clone()]),
-                    (None, Some(own)) => called(section, own, &resource.remotes),
+                    (None, Some(own)) => infer_own_addresses(section, own, &resource.remotes),
                     (None, None) => Vec::new(),
                 };
-                let others = others(file, section, cluster);
-                let resource = Resource { shared: shared(file, section), called, others, ..resource };
+                let peer_names = infer_peer_names(file, section, cluster);
+                let resource = Resource { shared: shared(file, section), own_addresses, peer_names, ..resource };
                 check_timing(&resource, &layers, problems);
                 resources.push(resource);
             }
             _ if section.damaged || file.has_lines => {}
-            _ => homeless.push(section),
+            _ => without_section.push(section),
         }
     }
-    report_homeless(&homeless, resources.is_empty(), node, problems);
+    report_missing_sections(&without_section, resources.is_empty(), node, problems);
     Config {
         node: node.as_str().to_owned(),
         control: layers.path(Name::Control).unwrap_or_else(|| DEFAULT_CONTROL.to_owned()),
@@ -75,13 +75,13 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
 }
 
 /// The section of this node, by its full name or else by its short one.
-pub(super) fn find_here<'a>(
-    around: &'a Section,
-    place: Place,
+pub(super) fn find_own_section<'a>(
+    parent: &'a Section,
+    scope: Scope,
     node: &NodeName,
     problems: &mut Problems,
 ) -> Option<&'a Section> {
-    let find = |name| around.sections(place).find(|section| section.name == name);
+    let find = |name| parent.sections(scope).find(|section| section.name == name);
     let (full, short) = (find(node.as_str()), find(short_name(node.as_str())));
     if let (Some(full), Some(short)) = (full, short)
         && full.name != short.name
@@ -94,27 +94,27 @@ pub(super) fn find_here<'a>(
 
 /// Reports resources that have no section for this node. If no resource has one, the node name is probably wrong, and
 /// that is reported once.
-fn report_homeless(homeless: &[&Section], all: bool, node: &NodeName, problems: &mut Problems) {
+fn report_missing_sections(without_section: &[&Section], all: bool, node: &NodeName, problems: &mut Problems) {
     let node = node.as_str();
-    if let ([first, _, ..], true) = (homeless, all) {
-        let nodes: BTreeSet<_> = homeless.iter().flat_map(|section| node_names(section)).collect();
+    if let ([first, _, ..], true) = (without_section, all) {
+        let nodes: BTreeSet<_> = without_section.iter().flat_map(|section| node_names(section)).collect();
         let problem = Problem::NoSections { node, nodes: nodes.into_iter().collect() };
         return problems.report(first.name_span.clone(), &problem);
     }
-    for section in homeless {
+    for section in without_section {
         let problem = Problem::NoSection { resource: &section.name, node, nodes: node_names(section).collect() };
         problems.report(section.name_span.clone(), &problem);
     }
 }
 
 fn node_names(resource: &Section) -> impl Iterator<Item = &str> {
-    resource.sections(Place::ResourceNode).map(|section| section.name.as_str())
+    resource.sections(Scope::ResourceNode).map(|section| section.name.as_str())
 }
 
 /// This node's addresses according to the other nodes' sections: taken from their remotes or, for a witness, from their
 /// remotes and friends.
-fn called(section: &Section, own: &Section, remotes: &[Address]) -> Vec<Address> {
-    let others = || section.sections(Place::ResourceNode).filter(|other| other.name_span != own.name_span);
+fn infer_own_addresses(section: &Section, own: &Section, remotes: &[Address]) -> Vec<Address> {
+    let others = || section.sections(Scope::ResourceNode).filter(|other| other.name_span != own.name_span);
     let named = |parameters: &[Name]| {
         let lists = others()
             .flat_map(|other| parameters.iter().map(|name| Layers([Some(other), None, None, None]).addresses(*name)));
@@ -131,49 +131,49 @@ fn called(section: &Section, own: &Section, remotes: &[Address]) -> Vec<Address>
 }
 
 /// Maps addresses to node names, from the `node` lines or else by inference from each node's `remote` and `friends`.
-fn others(file: &Section, section: &Section, cluster: Option<Cluster<'_>>) -> Vec<(Address, String)> {
+fn infer_peer_names(file: &Section, section: &Section, cluster: Option<Cluster<'_>>) -> Vec<(Address, String)> {
     if let Some(cluster) = cluster {
         return cluster.others().map(|(address, name)| (address.clone(), name.to_owned())).collect();
     }
     let mut all = Vec::new();
-    let acquainted: Vec<Acquainted> = section
-        .sections(Place::ResourceNode)
+    let nodes: Vec<NodeAddresses> = section
+        .sections(Scope::ResourceNode)
         .map(|own| {
             let layers = Layers([Some(own), Some(section), None, Some(file)]);
             let known = [Name::Remote, Name::Friends].into_iter().flat_map(|name| layers.addresses(name));
             let known: Vec<Address> = known.collect();
-            let knows = known.iter().map(|address| address.text.clone()).collect();
+            let allowed = known.iter().map(|address| address.text.clone()).collect();
             all.extend(known);
-            Acquainted { name: own.name.clone(), knows }
+            NodeAddresses { name: own.name.clone(), allowed }
         })
         .collect();
-    let addresses = acquaintance::addresses(&acquainted);
-    let of_node = |(node, text): (&Acquainted, Option<&str>)| {
+    let addresses = acquaintance::infer_addresses(&nodes);
+    let of_node = |(node, text): (&NodeAddresses, Option<&str>)| {
         let address = all.iter().find(|address| Some(address.text.as_str()) == text)?;
         Some((address.clone(), node.name.clone()))
     };
-    acquainted.iter().zip(addresses).filter_map(of_node).collect()
+    nodes.iter().zip(addresses).filter_map(of_node).collect()
 }
 
 /// The cluster-wide settings of a resource. Values derived from `node` lines differ between nodes and are left out.
-fn shared(file: &Section, section: &Section) -> Shared {
+fn shared(file: &Section, section: &Section) -> SharedSettings {
     let layers = Layers([None, Some(section), None, Some(file)]);
-    let follows =
+    let is_derived =
         |name: Name| file.has_lines && matches!(name, Name::RoleOnStart | Name::Friends) && layers.find(name).is_none();
     // Nodes of earlier releases must find the same values in the same file.
-    let resource = for_all(file, section).without_stop_defaults();
+    let resource = resolve_common(file, section).without_stop_defaults();
     let Resource { heartbeat_interval, complaint_count, lease, .. } = resource;
     // 1.0.0-beta.1 divides the default lease among the witnesses in files without `node` lines, too.
     let beta_lease = if file.has_lines || layers.find(Name::Lease).is_some() {
         lease
     } else {
-        default_lease(heartbeat_interval, complaint_count, watchers(section, file), resource.last_budget())
+        default_lease(heartbeat_interval, complaint_count, count_witnesses(section, file), resource.stop_budget())
     };
-    Shared::of(&resource, beta_lease, follows)
+    SharedSettings::of(&resource, beta_lease, is_derived)
 }
 
 /// Resolves a resource while ignoring all `on` sections.
-pub(super) fn for_all(file: &Section, section: &Section) -> Resource {
+pub(super) fn resolve_common(file: &Section, section: &Section) -> Resource {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let found = resource(section, &layers, file, None);
     let lines = cluster::names_of(file).into_iter().map(str::to_owned);
@@ -184,18 +184,18 @@ pub(super) fn for_all(file: &Section, section: &Section) -> Resource {
 fn check_port(cluster: Option<Cluster<'_>>, layers: &Layers<'_>, problems: &mut Problems) {
     let (Some(cluster), Some(setting)) = (cluster, layers.find(Name::Listen)) else { return };
     let Some(Value::Address(listen)) = &setting.value else { return };
-    let called = cluster.address().port;
-    if listen.port != called {
-        problems.report(setting.span.clone(), &Problem::OtherPort { listens: listen.port, called });
+    let expected = cluster.address().port;
+    if listen.port != expected {
+        problems.report(setting.span.clone(), &Problem::PortMismatch { listens: listen.port, expected });
     }
-    if !cluster.address().also.is_empty() && !matches!(listen.host, Host::Ip(ip) if ip.is_unspecified()) {
-        problems.report(setting.span.clone(), &Problem::ListensAtOne { listen: &listen.text });
+    if !cluster.address().alternates.is_empty() && !matches!(listen.host, Host::Ip(ip) if ip.is_unspecified()) {
+        problems.report(setting.span.clone(), &Problem::ListensOnOneAddress { listen: &listen.text });
     }
 }
 
 /// Checks that each `on` section has a `remote`, which is required without `node` lines.
 fn check_remotes(section: &Section, own: Option<&Section>, problems: &mut Problems) {
-    for any in section.sections(Place::ResourceNode) {
+    for any in section.sections(Scope::ResourceNode) {
         if any.setting(Name::Remote).is_none() && !any.damaged {
             let ours = own.is_some_and(|own| any.name_span == own.name_span);
             let problem = Problem::NoRemote { resource: &section.name, node: &any.name, ours };
@@ -207,7 +207,7 @@ fn check_remotes(section: &Section, own: Option<&Section>, problems: &mut Proble
 /// Reports missing or contradictory settings of one resource on this node.
 fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, problems: &mut Problems) {
     if section.has_parts {
-        let own = section.sections(Place::ResourceNode).find_map(|own| own.setting(Name::Exec));
+        let own = section.sections(Scope::ResourceNode).find_map(|own| own.setting(Name::Exec));
         if let Some(exec) = own {
             problems.report(exec.span.clone(), &Problem::ExecBesideParts { resource: &section.name });
         }
@@ -232,45 +232,45 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
 fn check_timing(resource: &Resource, layers: &Layers<'_>, problems: &mut Problems) {
     use Name::{ComplaintCount, ComplaintInterval, HeartbeatInterval, KillTimeout, Lease, StopTimeout, Timeout};
     let &Resource { lease, timeout, heartbeat_interval, complaint_interval, complaint_count, .. } = resource;
-    let (last, word) =
+    let (last, keyword) =
         if resource.promises_kill() { (KillTimeout, "kill_timeout") } else { (StopTimeout, "stop_timeout") };
-    let hold = Hold { lease, stop: resource.last_budget(), word };
-    let heartbeat = || show_duration(heartbeat_interval);
-    let mut tell = |involved: &[Name], problem: Problem<'_>| {
+    let hold = Hold { lease, stop: resource.stop_budget(), keyword };
+    let heartbeat = || format_duration(heartbeat_interval);
+    let mut report = |involved: &[Name], problem: Problem<'_>| {
         // Skip follow-up errors caused by an invalid value that was already reported.
-        let is_sound = involved.iter().all(|name| layers.find(*name).is_none_or(|setting| setting.value.is_some()));
-        if let Some(setting) = involved.iter().find_map(|name| layers.find(*name)).filter(|_| is_sound) {
+        let is_valid = involved.iter().all(|name| layers.find(*name).is_none_or(|setting| setting.value.is_some()));
+        if let Some(setting) = involved.iter().find_map(|name| layers.find(*name)).filter(|_| is_valid) {
             problems.report(setting.span.clone(), &problem);
         }
     };
     let needed = heartbeat_interval.saturating_mul(complaint_count.saturating_add(1));
     if complaint_interval < needed {
-        let [interval, needed] = [complaint_interval, needed].map(show_duration);
+        let [interval, needed] = [complaint_interval, needed].map(format_duration);
         let problem = Problem::ShortInterval { interval, count: complaint_count, heartbeat: heartbeat(), needed };
-        tell(&[ComplaintInterval, ComplaintCount, HeartbeatInterval], problem);
+        report(&[ComplaintInterval, ComplaintCount, HeartbeatInterval], problem);
     }
     let needed = heartbeat_interval.saturating_mul(MIN_LEASE_HEARTBEATS);
     if lease < needed {
-        let [lease, needed] = [lease, needed].map(show_duration);
-        tell(&[Lease, HeartbeatInterval], Problem::ShortLease { lease, heartbeat: heartbeat(), needed });
+        let [lease, needed] = [lease, needed].map(format_duration);
+        report(&[Lease, HeartbeatInterval], Problem::ShortLease { lease, heartbeat: heartbeat(), needed });
     }
-    if hold.span() > MAX_DURATION {
+    if hold.total() > MAX_DURATION {
         let [first, second] = if hold.stop > lease { [last, Lease] } else { [Lease, last] };
-        tell(&[first, second, HeartbeatInterval], Problem::LongHold { hold });
+        report(&[first, second, HeartbeatInterval], Problem::LongHold { hold });
     } else if hold.stop > lease {
-        tell(&[last, Lease, ComplaintCount, HeartbeatInterval], Problem::LongStop { hold });
+        report(&[last, Lease, ComplaintCount, HeartbeatInterval], Problem::LongStop { hold });
     }
     if timeout > lease {
-        let [timeout, lease] = [timeout, lease].map(show_duration);
-        tell(&[Timeout, Lease, HeartbeatInterval, ComplaintCount], Problem::LongTimeout { timeout, lease });
+        let [timeout, lease] = [timeout, lease].map(format_duration);
+        report(&[Timeout, Lease, HeartbeatInterval, ComplaintCount], Problem::LongTimeout { timeout, lease });
     }
 }
 
 /// The default lease: the network silence limit of hastmon 0.3, capped so that the hold is too long only if the
 /// heartbeat interval is. It is divided among several witnesses, because in 0.3 each complained and the count was
 /// reached sooner. It is not shortened below a `stop` that fits the undivided limit.
-fn default_lease(heartbeat: Duration, complaint_count: u32, watchers: u32, stop: Duration) -> Duration {
-    let beats = (complaint_count / watchers.max(1)).max(complaint_count.min(LEAST_DEFAULT_LEASE));
+fn default_lease(heartbeat: Duration, complaint_count: u32, witnesses: u32, stop: Duration) -> Duration {
+    let beats = (complaint_count / witnesses.max(1)).max(complaint_count.min(MIN_DEFAULT_LEASE_HEARTBEATS));
     let whole = heartbeat.saturating_mul(complaint_count);
     let longest =
         Duration::from_secs(MAX_DURATION.as_secs() * 100 / u64::from(100 + DRIFT_PER_CENT)).saturating_sub(stop);
@@ -279,19 +279,19 @@ fn default_lease(heartbeat: Duration, complaint_count: u32, watchers: u32, stop:
 }
 
 /// In heartbeats. With a shorter lease, a single late reply could cost the lease.
-const LEAST_DEFAULT_LEASE: u32 = 3;
+const MIN_DEFAULT_LEASE_HEARTBEATS: u32 = 3;
 
 /// The number of witnesses: nodes that start in that role, or that have no initial role and are no other node's remote.
-fn watchers(section: &Section, file: &Section) -> u32 {
+fn count_witnesses(section: &Section, file: &Section) -> u32 {
     if file.has_lines {
-        return cluster::watchers(file, section);
+        return cluster::witness_count(file, section);
     }
     let (mut by_role, mut without) = (0, 0);
     let mut called = BTreeSet::new();
-    for own in section.sections(Place::ResourceNode) {
-        let here = file.sections(Place::TopNode).find(|here| here.name == own.name);
+    for own in section.sections(Scope::ResourceNode) {
+        let here = file.sections(Scope::TopNode).find(|here| here.name == own.name);
         match Layers([Some(own), Some(section), here, Some(file)]).role() {
-            Some(Role::Watchdog) => by_role += 1,
+            Some(Role::Witness) => by_role += 1,
             None => without += 1,
             Some(_) => {}
         }
@@ -299,7 +299,7 @@ fn watchers(section: &Section, file: &Section) -> u32 {
             called.extend(remotes.iter().map(|remote| &remote.text));
         }
     }
-    let not_called = section.sections(Place::ResourceNode).count().saturating_sub(called.len());
+    let not_called = section.sections(Scope::ResourceNode).count().saturating_sub(called.len());
     u32::try_from(not_called.min(by_role + without).max(by_role)).unwrap_or(u32::MAX)
 }
 
@@ -320,35 +320,35 @@ fn program(section: &Section, layers: &Layers<'_>) -> Program {
 
 fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
     // Files with `node` lines use the current defaults; other files use those of 0.3.
-    let usual = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
-    let heartbeat_interval = layers.duration(Name::HeartbeatInterval, usual);
+    let default = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
+    let heartbeat_interval = layers.duration(Name::HeartbeatInterval, default);
     // Two heartbeats, which is never longer than the lease.
     let timeout = if file.has_lines { DEFAULT_TIMEOUT.min(heartbeat_interval * 2) } else { DEFAULT_TIMEOUT };
     let complaint_count = layers.count(Name::ComplaintCount, DEFAULT_COMPLAINT_COUNT);
     let exec = program(section, layers);
     let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
     let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
-    let last_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
+    let stop_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
     // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one witness can send that many.
     // Such a file was written for 0.3, where the complaints of several witnesses added up.
     let complaint_interval = layers.duration(Name::ComplaintInterval, DEFAULT_COMPLAINT_INTERVAL);
     let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
-    let witnesses = if file.has_lines || needs_several { watchers(section, file) } else { 1 };
-    let lease = default_lease(heartbeat_interval, complaint_count, witnesses, last_budget);
+    let witnesses = if file.has_lines || needs_several { count_witnesses(section, file) } else { 1 };
+    let lease = default_lease(heartbeat_interval, complaint_count, witnesses, stop_budget);
     // A long stop budget extends the default lease instead of causing an error.
-    let lease = if file.has_lines { lease.max(last_budget) } else { lease };
-    let part = cluster.map(|cluster| cluster.part(section));
-    let remotes = part.as_ref().map(|part| part.remotes.clone());
+    let lease = if file.has_lines { lease.max(stop_budget) } else { lease };
+    let derived = cluster.map(|cluster| cluster.derive(section));
+    let remotes = derived.as_ref().map(|derived| derived.remotes.clone());
     let friends = layers.addresses(Name::Friends);
-    let by_rank = part.as_ref().map_or(DEFAULT_PRIORITY, |part| part.priority);
+    let by_rank = derived.as_ref().map_or(DEFAULT_PRIORITY, |derived| derived.priority);
     Resource {
         name: section.name.clone(),
         exec,
         remotes: remotes
             .filter(|_| layers.find(Name::Remote).is_none())
             .unwrap_or_else(|| layers.addresses(Name::Remote)),
-        friends: match &part {
-            Some(part) if layers.own(Name::Friends).is_none() => part.friends(friends),
+        friends: match &derived {
+            Some(derived) if layers.own(Name::Friends).is_none() => derived.friends(friends),
             Some(_) if friends.iter().all(|friend| friend.text == "none") => Vec::new(),
             _ => friends,
         },
@@ -360,8 +360,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         complaint_count,
         complaint_interval,
         lease: layers.duration(Name::Lease, lease),
-        role_on_start: match &part {
-            Some(part) => part.role(layers.on_node().role(), layers.role(), layers.switch(Name::Failback, false)),
+        role_on_start: match &derived {
+            Some(derived) => derived.role(layers.on_node().role(), layers.role(), layers.switch(Name::Failback, false)),
             None => layers.role().unwrap_or(DEFAULT_ROLE_ON_START),
         },
         auto_takeover: layers.switch(Name::AutoTakeover, true),
@@ -386,9 +386,9 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
             Some(cluster) => cluster.names().map(str::to_owned).collect(),
             None => node_names(section).map(str::to_owned).collect(),
         },
-        shared: Shared::default(),
-        called: Vec::new(),
-        others: Vec::new(),
+        shared: SharedSettings::default(),
+        own_addresses: Vec::new(),
+        peer_names: Vec::new(),
     }
 }
 
@@ -446,8 +446,8 @@ impl<'a> Layers<'a> {
     }
 
     fn listen(&self, cluster: Option<Cluster<'_>>, has_key: bool) -> Address {
-        let usual = || cluster.map_or_else(Address::default_listen, |cluster| cluster.listen(has_key));
-        self.get(Name::Listen, Value::try_as_address).unwrap_or_else(usual)
+        let default = || cluster.map_or_else(Address::default_listen, |cluster| cluster.listen(has_key));
+        self.get(Name::Listen, Value::try_as_address).unwrap_or_else(default)
     }
 
     fn addresses(&self, name: Name) -> Vec<Address> {

@@ -9,18 +9,18 @@ pub(super) const MASK: &str = "********";
 
 /// The kind of text that follows a secret on its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum AfterSecret {
     /// Nothing that could belong to the secret.
     Separate,
     /// A character that directly follows the secret and ends it, but may have been meant as part of it.
     Touches(char),
     /// Text that is not valid there, so it was meant as part of the secret.
-    OfSecret,
+    PartOfSecret,
 }
 
 /// Classifies `rest`, the line after the secret. `bare`: the secret is unquoted. `closes_here`: its key began on the
 /// same line.
-pub(super) fn rest_of(rest: &str, bare: bool, closes_here: bool) -> Rest {
+pub(super) fn classify_rest(rest: &str, bare: bool, closes_here: bool) -> AfterSecret {
     let mut behind = rest.trim_start();
     let mut closed = false;
     while let Some(inner) = behind.strip_prefix('}') {
@@ -33,9 +33,9 @@ pub(super) fn rest_of(rest: &str, bare: bool, closes_here: bool) -> Rest {
     let is_over = behind.is_empty() || behind.starts_with('#');
     let touching = rest.split(|c: char| c.is_ascii_whitespace()).next().unwrap_or_default();
     match touching.chars().next() {
-        _ if !is_over && !is_next => Rest::OfSecret,
-        Some(first) if bare && (touching.contains('#') || !closes_here) => Rest::Touches(first),
-        _ => Rest::Separate,
+        _ if !is_over && !is_next => AfterSecret::PartOfSecret,
+        Some(first) if bare && (touching.contains('#') || !closes_here) => AfterSecret::Touches(first),
+        _ => AfterSecret::Separate,
     }
 }
 
@@ -43,9 +43,9 @@ pub(super) fn rest_of(rest: &str, bare: bool, closes_here: bool) -> Rest {
 pub(super) fn is_like_secret(word: &str) -> bool {
     const SECRET: &str = "secret";
     /// Tolerated number of swapped or missing letters.
-    const SLIPS: usize = 2;
+    const MAX_TYPOS: usize = 2;
     let length = word.len().abs_diff(SECRET.len());
-    length <= SLIPS && strsim::osa_distance(&word.to_ascii_lowercase(), SECRET) <= SLIPS
+    length <= MAX_TYPOS && strsim::osa_distance(&word.to_ascii_lowercase(), SECRET) <= MAX_TYPOS
 }
 
 /// Whether a word looks like an algorithm name: a known family with any number.
@@ -59,32 +59,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_a_secret_is_told_from_the_rest_of_it() {
+    fn text_after_a_secret_is_classified() {
         for (rest, expected) in [
-            ("", Rest::Separate),
-            (" # new in May", Rest::Separate),
-            (" algorithm SHA256 }", Rest::Separate),
-            (" } on a {", Rest::Separate),
-            ("}on a {", Rest::Separate),
-            (" } }", Rest::Separate),
-            ("#Lm0", Rest::Touches('#')),
-            ("}#Lm0", Rest::Touches('}')),
-            ("}Lm0", Rest::OfSecret),
-            (" } Lm0", Rest::OfSecret),
-            ("{Lm0", Rest::OfSecret),
-            ("\"Lm0\"", Rest::OfSecret),
-            (" key", Rest::OfSecret),
-            (" on the table", Rest::OfSecret),
+            ("", AfterSecret::Separate),
+            (" # new in May", AfterSecret::Separate),
+            (" algorithm SHA256 }", AfterSecret::Separate),
+            (" } on a {", AfterSecret::Separate),
+            ("}on a {", AfterSecret::Separate),
+            (" } }", AfterSecret::Separate),
+            ("#Lm0", AfterSecret::Touches('#')),
+            ("}#Lm0", AfterSecret::Touches('}')),
+            ("}Lm0", AfterSecret::PartOfSecret),
+            (" } Lm0", AfterSecret::PartOfSecret),
+            ("{Lm0", AfterSecret::PartOfSecret),
+            ("\"Lm0\"", AfterSecret::PartOfSecret),
+            (" key", AfterSecret::PartOfSecret),
+            (" on the table", AfterSecret::PartOfSecret),
         ] {
-            assert_eq!(rest_of(rest, true, true), expected, "{rest}");
+            assert_eq!(classify_rest(rest, true, true), expected, "{rest}");
         }
-        assert_eq!(rest_of("}", true, false), Rest::Touches('}'));
-        assert_eq!(rest_of("}", false, false), Rest::Separate);
-        assert_eq!(rest_of("# new", false, true), Rest::Separate);
+        assert_eq!(classify_rest("}", true, false), AfterSecret::Touches('}'));
+        assert_eq!(classify_rest("}", false, false), AfterSecret::Separate);
+        assert_eq!(classify_rest("# new", false, true), AfterSecret::Separate);
     }
 
     #[test]
-    fn a_slip_of_the_keyboard_leaves_the_word_known() {
+    fn misspelled_secret_and_algorithm_are_recognized() {
         assert!(["secret", "Secret", "secert", "secret:", "scret", "secrets"].into_iter().all(is_like_secret));
         assert!(["MD4", "sha256", "SHA-512", "RIPEMD-160"].into_iter().all(is_like_algorithm));
         assert!(["hunter2", "Wq8ZkT3u", ""].into_iter().all(|word| !is_like_algorithm(word)));

@@ -15,15 +15,15 @@ use sha2::{Digest as _, Sha256};
 
 use super::Resource;
 use super::dump;
-use super::params::{Kind, Name, PARAMETERS, Parameter, Place};
+use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
 use super::program::Program;
-use super::words::show_duration;
+use super::words::format_duration;
 use crate::time::Duration;
 
 /// The maximum number of compared settings of one resource. Further ones from a peer are ignored.
 pub const MAX_SHARED: usize = 32;
 /// Longer values, such as lists of friends, are sent as a digest. Nobody would compare them by eye anyway.
-const MAX_VALUE: usize = 80;
+const MAX_VALUE_LEN: usize = 80;
 
 /// The prefix of a value that was replaced by its digest.
 pub(crate) const DIGEST: &str = "digest ";
@@ -37,38 +37,38 @@ const REVISED: &str = ".2";
 /// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
 /// each resource and node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Shared(Arc<str>);
+pub struct SharedSettings(Arc<str>);
 
 /// The terminator. No name or value contains it.
 const END: &str = "\0";
 
-impl Shared {
+impl SharedSettings {
     fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
-        let words = pairs.into_iter().map(|(name, value)| name + END + &value + END);
-        Self(words.collect::<String>().into())
+        let fields = pairs.into_iter().map(|(name, value)| name + END + &value + END);
+        Self(fields.collect::<String>().into())
     }
 
-    /// The settings of a resource that was resolved without `on NODE` sections. `follows` selects settings that differ
+    /// The settings of a resource that was resolved without `on NODE` sections. `is_derived` selects settings that differ
     /// per node and are not compared. `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
-    pub(super) fn of(resource: &Resource, beta_lease: Duration, follows: impl Fn(Name) -> bool) -> Self {
-        let counted = PARAMETERS.iter().filter(|parameter| is_counted(parameter) && !follows(parameter.name));
-        let mut pairs: Vec<(String, String)> = counted
+    pub(super) fn of(resource: &Resource, beta_lease: Duration, is_derived: impl Fn(Name) -> bool) -> Self {
+        let compared = PARAMETERS.iter().filter(|parameter| is_compared(parameter) && !is_derived(parameter.name));
+        let mut pairs: Vec<(String, String)> = compared
             .map(|parameter| {
                 let value = match parameter.name {
-                    Name::Lease => show_duration(beta_lease),
+                    Name::Lease => format_duration(beta_lease),
                     name => dump::value(resource, name).unwrap_or_else(|| "none".to_owned()),
                 };
-                (parameter.word.to_owned(), shorten(value))
+                (parameter.keyword.to_owned(), shorten(value))
             })
             .collect();
         let mut nodes: Vec<&str> = resource.nodes.iter().map(String::as_str).collect();
         nodes.sort_unstable();
         pairs.push(("nodes".to_owned(), shorten(nodes.join(" "))));
-        pairs.push((format!("lease{REVISED}"), show_duration(resource.lease)));
+        pairs.push((format!("lease{REVISED}"), format_duration(resource.lease)));
         if let Program::Parts(_) = &resource.exec {
             let shown = resource.exec.to_string();
             // The other form would reveal a password.
-            if shown == resource.exec.as_beta_shows_it() {
+            if shown == resource.exec.beta_display() {
                 pairs.push((PARTS.to_owned(), shorten(shown.clone())));
             }
             pairs.push((format!("{PARTS}{REVISED}"), shorten(shown)));
@@ -77,16 +77,16 @@ impl Shared {
     }
 
     /// The settings received from a peer. Names and values that are too long or contain control characters are dropped.
-    pub fn told(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
-        let is_sound = |text: &str| text.len() <= MAX_VALUE && !text.contains(char::is_control);
-        let sound = pairs.into_iter().filter(|(name, value)| is_sound(name) && is_sound(value));
-        Self::new(sound.take(MAX_SHARED))
+    pub fn from_peer(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
+        let is_valid = |text: &str| text.len() <= MAX_VALUE_LEN && !text.contains(char::is_control);
+        let valid = pairs.into_iter().filter(|(name, value)| is_valid(name) && is_valid(value));
+        Self::new(valid.take(MAX_SHARED))
     }
 
     /// All name-value pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut words = self.0.split(END);
-        core::iter::from_fn(move || words.next().zip(words.next()))
+        let mut fields = self.0.split(END);
+        core::iter::from_fn(move || fields.next().zip(fields.next()))
     }
 
     /// The settings that differ: name, local value and peer's value. Settings that only one side knows, because
@@ -107,15 +107,15 @@ impl Shared {
 
 /// Whether a parameter must be equal on all nodes: any that is allowed both in a resource and in its `on` sections,
 /// except paths and `inherit_locale`. Parts and nodes are compared separately, each as one value.
-pub(super) fn is_counted(parameter: &Parameter) -> bool {
-    parameter.is_allowed(Place::Resource)
-        && parameter.is_allowed(Place::ResourceNode)
-        && parameter.kind != Kind::Path
+pub(super) fn is_compared(parameter: &Parameter) -> bool {
+    parameter.is_allowed(Scope::Resource)
+        && parameter.is_allowed(Scope::ResourceNode)
+        && parameter.kind != ValueKind::Path
         && parameter.name != Name::InheritLocale
 }
 
 fn shorten(value: String) -> String {
-    if value.len() <= MAX_VALUE {
+    if value.len() <= MAX_VALUE_LEN {
         return value;
     }
     let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(&value));
@@ -128,7 +128,7 @@ mod tests {
     use crate::config::{Config, NodeName, load};
     use alloc::vec;
 
-    fn shared(text: &str, node: &str) -> Shared {
+    fn shared(text: &str, node: &str) -> SharedSettings {
         let outcome = load(text, &NodeName::new(node).unwrap());
         let Config { mut resources, .. } = outcome.config.unwrap();
         resources.remove(0).shared
@@ -138,12 +138,12 @@ mod tests {
         on a { timeout 3 }\nresource r { exec /r\n on a { remote none heartbeat_interval 1 }\n on b { remote none } }";
 
     #[test]
-    fn one_file_is_the_same_on_all_nodes_whatever_stands_inside_of_on() {
+    fn on_sections_do_not_affect_shared_settings() {
         assert_eq!(shared(FILE, "a"), shared(FILE, "b"));
     }
 
     #[test]
-    fn a_setting_that_differs_is_named_with_both_values() {
+    fn differing_setting_is_reported_with_both_values() {
         let here = shared(FILE, "a");
         let there = shared(&FILE.replace("heartbeat_interval 2", "heartbeat_interval 4\ncomplaint_interval 90"), "b");
         let found: Vec<_> = here.differences(&there).collect();
@@ -156,12 +156,12 @@ mod tests {
         assert_eq!(found, expected);
     }
 
-    fn of_beta(pairs: &[(&str, &str)]) -> Shared {
-        Shared::told(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
+    fn of_beta(pairs: &[(&str, &str)]) -> SharedSettings {
+        SharedSettings::from_peer(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
     }
 
     #[test]
-    fn a_beta_node_with_the_same_file_sees_no_difference_in_the_default_lease() {
+    fn beta_node_with_same_file_sees_same_default_lease() {
         let file = "heartbeat_interval 1 complaint_count 12\nresource r { exec /r\n on a { remote b }\n on b { remote a }\n\
             on w { remote a b }\n on x { remote a b } }";
         let here = shared(file, "a");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_password_of_a_mount_is_not_sent_and_makes_no_difference_to_a_beta_node() {
+    fn mount_password_is_not_sent_and_causes_no_difference_with_beta() {
         let of = |part: &str| shared(&format!("node a 192.0.2.1\nresource r {{\n{part}\n}}"), "a");
         let here = of("filesystem //n/s /srv cifs pass=hunter2");
         assert!(here.iter().all(|(_, value)| !value.contains("hunter2")), "{here:?}");
@@ -185,28 +185,28 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_leaves_no_trace() {
+    fn secret_does_not_affect_shared_settings() {
         let text = format!("{:?}", shared(FILE, "a"));
         assert!(!text.contains("hunter2") && !text.contains("key"), "{text}");
         assert_eq!(shared(FILE, "a"), shared(&FILE.replace("hunter2", "hunter3"), "a"));
     }
 
     #[test]
-    fn a_long_value_is_told_by_a_digest_and_differs_still() {
+    fn long_values_are_compared_by_digest() {
         let list = |last: u8| {
             let friends: Vec<String> = (1..40).chain([last]).map(|n| format!("tcp4://192.0.2.{n}")).collect();
             FILE.replace("exec /r", &format!("exec /r\nfriends {}", friends.join(" ")))
         };
         let (here, there) = (shared(&list(40), "a"), shared(&list(41), "a"));
-        assert!(here.iter().all(|(_, value)| value.len() <= MAX_VALUE), "{here:?}");
+        assert!(here.iter().all(|(_, value)| value.len() <= MAX_VALUE_LEN), "{here:?}");
         assert_eq!(here.differences(&there).map(|(name, ..)| name).collect::<Vec<_>>(), ["friends"]);
     }
 
     #[test]
-    fn what_a_peer_tells_is_bounded_and_printable() {
+    fn peer_settings_are_bounded_and_printable() {
         let pairs = (0..100).map(|n| (format!("n{n}"), "1".to_owned()));
-        assert_eq!(Shared::told(pairs).iter().count(), MAX_SHARED);
+        assert_eq!(SharedSettings::from_peer(pairs).iter().count(), MAX_SHARED);
         let pairs = [("lease", "\u{1b}[31m"), ("timeout", "5s")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-        assert_eq!(Shared::told(pairs).iter().collect::<Vec<_>>(), [("timeout", "5s")]);
+        assert_eq!(SharedSettings::from_peer(pairs).iter().collect::<Vec<_>>(), [("timeout", "5s")]);
     }
 }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Resource;
-use super::limits::{CLEAN_STOP_TIMEOUT, KILL_PARTS, LEAST_KILL_TIMEOUT};
+use super::limits::{CLEAN_STOP_TIMEOUT, KILL_TIMEOUT_DIVISOR, MIN_DEFAULT_KILL_TIMEOUT};
 use super::program::{Part, Program};
 use crate::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) fn resolve(
     (stop, kill): (Option<Duration>, Option<Duration>),
     heartbeat: Duration,
 ) -> (Duration, Option<Duration>, StopDefaults) {
-    let ends_at_once = exec.ends_at_once();
+    let ends_at_once = exec.can_kill_at_once();
     let stop_or = |default| stop.unwrap_or(default);
     let Program::Parts(parts) = exec else {
         return (stop_or(if kill.is_some() { CLEAN_STOP_TIMEOUT } else { heartbeat }), kill, StopDefaults::default());
@@ -57,8 +57,8 @@ pub(super) fn resolve(
 
 /// Rounded to milliseconds, so that it can be written in a file.
 fn default_kill_timeout(heartbeat: Duration) -> Duration {
-    let ms = u64::try_from((heartbeat / KILL_PARTS).as_millis()).unwrap_or(u64::MAX);
-    Duration::from_millis(ms).max(LEAST_KILL_TIMEOUT)
+    let ms = u64::try_from((heartbeat / KILL_TIMEOUT_DIVISOR).as_millis()).unwrap_or(u64::MAX);
+    Duration::from_millis(ms).max(MIN_DEFAULT_KILL_TIMEOUT)
 }
 
 impl Resource {
@@ -77,7 +77,7 @@ impl Resource {
         if self.stop_defaults.least_for_agent.is_some() { LONGEST_ADVISED_STOP } else { self.stop_timeout }
     }
 
-    /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same [`last_budget`](Self::last_budget).
+    /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same [`stop_budget`](Self::stop_budget).
     pub(crate) fn without_stop_defaults(&self) -> Self {
         Self {
             stop_timeout: self.stop_defaults.kill.unwrap_or(self.stop_timeout),
@@ -94,9 +94,9 @@ mod tests {
 
     use super::*;
     use crate::config::{NodeName, load};
-    use crate::hooks::{Hook, Limits};
-    use crate::lease::Terms;
-    use crate::started::Started;
+    use crate::hooks::{Hook, HookTimeouts};
+    use crate::lease::LeaseTerms;
+    use crate::started::StartedBy;
     use crate::testing::s;
     use crate::timing;
 
@@ -120,9 +120,9 @@ mod tests {
     fn parts_get_a_minute_to_stop_and_the_hold_stays_short() {
         for lines in [DISK, AGENT, MIX] {
             let resource = resource(lines);
-            let limits = Limits::of(&resource);
-            assert_eq!((limits.of_hook(Hook::Stop), limits.of_hook(Hook::Kill)), (s(60), s(1)), "{lines}");
-            assert_eq!(timing::terms(&resource), Terms::with_stop(s(3), s(1)), "{lines}");
+            let limits = HookTimeouts::of(&resource);
+            assert_eq!((limits.for_hook(Hook::Stop), limits.for_hook(Hook::Kill)), (s(60), s(1)), "{lines}");
+            assert_eq!(timing::terms(&resource), LeaseTerms::with_stop(s(3), s(1)), "{lines}");
         }
     }
 
@@ -130,7 +130,7 @@ mod tests {
     fn scripts_and_explicit_limits_get_no_defaults() {
         for (lines, stop) in [("exec /x".into(), s(1)), (format!("{AGENT}\nstop_timeout 9"), s(9))] {
             let resource = resource(&lines);
-            assert_eq!((resource.longest_stop(), resource.kill_limit(), resource.last_budget()), (stop, None, stop));
+            assert_eq!((resource.longest_stop(), resource.kill_limit(), resource.stop_budget()), (stop, None, stop));
         }
     }
 
@@ -151,22 +151,22 @@ mod tests {
     fn nothing_tells_an_earlier_release_that_a_script_knows_kill() {
         let resource = resource(MIX);
         assert_eq!(resource.kill_timeout, None);
-        let noted = Started::from_lines(&Started::by(&resource).lines().unwrap()).unwrap().in_place_of(&resource);
-        assert_eq!((noted.kill_limit(), noted.last_budget()), (None, s(1)));
+        let noted = StartedBy::from_lines(&StartedBy::of(&resource).lines().unwrap()).unwrap().applied_to(&resource);
+        assert_eq!((noted.kill_limit(), noted.stop_budget()), (None, s(1)));
     }
 
     #[test]
     fn replaced_parts_keep_their_defaults_until_they_are_stopped() {
         let old = resource("ocf a:b\nexec /check");
         let today = resource("exec /new");
-        assert_eq!(Limits::of(&Started::by(&old).settings(&today)), Limits::of(&old));
+        assert_eq!(HookTimeouts::of(&StartedBy::of(&old).settings(&today)), HookTimeouts::of(&old));
     }
 
     #[test]
     fn a_dump_reads_back_with_the_same_defaults() {
         for lines in [DISK, AGENT, MIX, "ocf a:b\nkill_timeout 2"] {
             let config = load(&text(lines), &NodeName::new("a").unwrap()).config.unwrap();
-            assert_eq!(Limits::of(&read(&config.dump())), Limits::of(&resource(lines)), "{lines}");
+            assert_eq!(HookTimeouts::of(&read(&config.dump())), HookTimeouts::of(&resource(lines)), "{lines}");
         }
     }
 }

@@ -10,12 +10,12 @@ use core::mem;
 use core::ops::Range;
 
 use super::diagnostic::Problems;
-use super::files::{Files, Joined};
+use super::files::{ConfigFiles, JoinedText};
 use super::habits;
-use super::lexer::{Fault, Lexeme, Lexer, Token};
-use super::params::{self, Kind, Name, Parameter, Place};
+use super::lexer::{LexError, Lexeme, Lexer, Token};
+use super::params::{self, Name, Parameter, Scope, ValueKind};
 use super::problem::Problem;
-use super::secret::{self, Rest};
+use super::secret::{self, AfterSecret};
 use super::value::{self, NodeLine, Value, Word};
 use part::PartLine;
 
@@ -26,7 +26,7 @@ mod part;
 /// The whole file, or a keyword with the contents of its braces.
 #[derive(Debug, Default)]
 pub(super) struct Section {
-    pub(super) place: Place,
+    pub(super) scope: Scope,
     /// The span of the keyword; 0..0 for the whole file.
     pub(super) keyword: Range<usize>,
     /// The section name; empty if there is none.
@@ -41,7 +41,7 @@ pub(super) struct Section {
     /// The keys inside, in the order of the file.
     pub(super) keys: Vec<Section>,
     /// The `node` and `witness` lines, in order.
-    pub(super) lines: Vec<NodeLine>,
+    pub(super) node_lines: Vec<NodeLine>,
     /// There is at least one `node` or `witness` line, possibly an invalid one.
     pub(super) has_lines: bool,
     /// The parts of the resource, except scripts, in file order.
@@ -69,20 +69,20 @@ impl Section {
     }
 
     /// The sections of one kind inside this one.
-    pub(super) fn sections(&self, place: Place) -> impl Iterator<Item = &Self> {
-        let sections = if place == Place::Resource { &self.resources } else { &self.node_sections };
-        sections.iter().filter(move |section| section.place == place)
+    pub(super) fn sections(&self, scope: Scope) -> impl Iterator<Item = &Self> {
+        let sections = if scope == Scope::Resource { &self.resources } else { &self.node_sections };
+        sections.iter().filter(move |section| section.scope == scope)
     }
 }
 
 /// Parses the files and discards all problems, for callers that only look something up.
-pub(super) fn tree(files: &Files) -> Section {
+pub(super) fn tree(files: &ConfigFiles) -> Section {
     let joined = files.join();
     parse(&joined, &mut Problems::new(&joined.text, &[]))
 }
 
 /// Parses all files. Ranges that may contain secrets are marked as hidden in `problems`.
-pub(super) fn parse(files: &Joined, problems: &mut Problems) -> Section {
+pub(super) fn parse(files: &JoinedText, problems: &mut Problems) -> Section {
     let mut as_alpha = problems.clone();
     let file = parse_with(files, problems, false);
     if problems.has_errors() && !alpha::has_later_syntax(&file) {
@@ -95,16 +95,16 @@ pub(super) fn parse(files: &Joined, problems: &mut Problems) -> Section {
     file
 }
 
-fn parse_with(files: &Joined, problems: &mut Problems, later_keywords_are_hosts: bool) -> Section {
+fn parse_with(files: &JoinedText, problems: &mut Problems, later_keywords_are_hosts: bool) -> Section {
     let mut parser = Parser {
         files,
         text: &files.text,
-        tokens: Lexer::part(&files.text, files.first.clone()).peekable(),
+        tokens: Lexer::for_range(&files.text, files.first.clone()).peekable(),
         includers: Vec::new(),
         problems,
         top: Section::default(),
         open: Vec::new(),
-        braces_are_lost: false,
+        braces_unbalanced: false,
         after_secret: false,
         list_ended_at: None,
         later_keywords_are_hosts,
@@ -115,7 +115,7 @@ fn parse_with(files: &Joined, problems: &mut Problems, later_keywords_are_hosts:
 }
 
 struct Parser<'t, 'p> {
-    files: &'t Joined,
+    files: &'t JoinedText,
     text: &'t str,
     /// The tokens of the current file.
     tokens: Peekable<Lexer<'t>>,
@@ -127,7 +127,7 @@ struct Parser<'t, 'p> {
     /// The sections that are not yet closed, innermost last.
     open: Vec<Section>,
     /// A missing brace has been reported, so follow-up errors are suppressed.
-    braces_are_lost: bool,
+    braces_unbalanced: bool,
     /// The last token was the word `secret` or a typo of it.
     after_secret: bool,
     /// Where a list was ended by what is probably a misspelt keyword.
@@ -156,17 +156,17 @@ impl<'t> Parser<'t, '_> {
                 Lexeme::Word => self.statement(&token),
                 Lexeme::Close => self.close(&token),
                 Lexeme::Open => {
-                    self.lost(token.span.clone(), &Problem::StrayOpen);
+                    self.report_damage(token.span.clone(), &Problem::StrayOpen);
                     self.skip_block();
                 }
                 Lexeme::Quoted => {
                     self.hide_in_key(&token);
-                    self.lost(token.span, &Problem::NoParameter);
+                    self.report_damage(token.span, &Problem::NoParameter);
                     self.skip_statement();
                 }
-                Lexeme::Faulty(..) => {
+                Lexeme::Invalid(..) => {
                     self.hide_in_key(&token);
-                    self.fault(&token);
+                    self.report_invalid(&token);
                     self.current().damaged = true;
                     self.skip_statement();
                 }
@@ -176,31 +176,31 @@ impl<'t> Parser<'t, '_> {
 
     /// Parses a statement that begins with an unquoted word.
     fn statement(&mut self, token: &Token) {
-        let place = self.place();
+        let scope = self.scope();
         let word = raw(self.text, token);
         let known = params::find(word);
-        let meant = known.or_else(|| params::suggest_first(word, place));
+        let suggestion = known.or_else(|| params::suggest_first(word, scope));
         if known.is_none() {
             let in_list = self.list_ended_at == Some(token.span.start);
-            let problem = match meant {
-                None if place == Place::Key => Problem::UnknownInKey,
+            let problem = match suggestion {
+                None if scope == Scope::Key => Problem::UnknownInKey,
                 None if !looks_like_keyword(word) => Problem::NoParameter,
-                meant => Problem::Unknown { word, meant, place, in_list },
+                suggestion => Problem::Unknown { word, suggestion, scope, in_list },
             };
             self.problems.report(token.span.clone(), &problem);
         }
         // Parse a misspelt parameter as the suggested one, so that its values cause no further errors.
-        match meant {
+        match suggestion {
             None => {
                 self.hide_in_key(token);
                 self.current().damaged = true;
                 self.skip_statement();
             }
-            Some(parameter) if parameter.is_allowed(place) => match parameter.kind {
-                Kind::Section { named } => self.section(parameter, named, token),
-                Kind::Node => self.node_line(parameter, token),
-                Kind::Include => self.include(parameter, token),
-                Kind::Part => self.part(parameter, token),
+            Some(parameter) if parameter.is_allowed(scope) => match parameter.kind {
+                ValueKind::Section { named } => self.section(parameter, named, token),
+                ValueKind::Node => self.node_line(parameter, token),
+                ValueKind::Include => self.include(parameter, token),
+                ValueKind::Part => self.part(parameter, token),
                 _ => self.setting(parameter, token),
             },
             Some(parameter) if matches!(parameter.name, Name::On | Name::Resource) => {
@@ -209,7 +209,7 @@ impl<'t> Parser<'t, '_> {
             }
             Some(parameter) => {
                 if known.is_some() {
-                    self.problems.report(token.span.clone(), &Problem::Misplaced { parameter, place });
+                    self.problems.report(token.span.clone(), &Problem::Misplaced { parameter, scope });
                 }
                 self.next_if(|next, word| !next.first_on_line && parameter.kind.takes_keyword(word));
                 self.skip_statement();
@@ -221,13 +221,13 @@ impl<'t> Parser<'t, '_> {
     fn node_line(&mut self, parameter: &'static Parameter, token: &Token) {
         self.current().has_lines = true;
         let mut words = Vec::new();
-        let mut is_sound = true;
+        let mut is_valid = true;
         // A name may be spelt like a parameter, an address may not.
         while let Some(item) = self
             .next_if(|next, _| words.is_empty() && next.is_word() && !next.first_on_line)
             .or_else(|| self.next_value(parameter))
         {
-            is_sound &= !self.fault(&item);
+            is_valid &= !self.report_invalid(&item);
             self.warn_if_cut(&item.span);
             if words.is_empty() {
                 self.warn_of_colon(&item);
@@ -239,9 +239,9 @@ impl<'t> Parser<'t, '_> {
             self.problems.report(brace.span, &Problem::NodeBlock { name });
             self.skip_block();
         }
-        let line = if is_sound { value::node_line(parameter, token.span.clone(), words, self.problems) } else { None };
+        let line = if is_valid { value::node_line(parameter, token.span.clone(), words, self.problems) } else { None };
         match line {
-            Some(line) => self.current().lines.push(line),
+            Some(line) => self.current().node_lines.push(line),
             None => self.current().damaged = true,
         }
     }
@@ -252,7 +252,7 @@ impl<'t> Parser<'t, '_> {
             return self.problems.report(token.span.clone(), &Problem::NoValue { parameter, next: None });
         };
         let Some(text) = path.path(self.text) else {
-            self.fault(&path);
+            self.report_invalid(&path);
             return;
         };
         self.warn_if_cut(&path.span);
@@ -262,25 +262,25 @@ impl<'t> Parser<'t, '_> {
         }
         match self.files.includes.get(&token.span.start) {
             Some(Ok(files)) => {
-                let files = files.iter().rev().map(|file| Lexer::part(self.text, file.clone()).peekable());
-                let ended = Lexer::part(self.text, 0..0).peekable();
+                let files = files.iter().rev().map(|file| Lexer::for_range(self.text, file.clone()).peekable());
+                let ended = Lexer::for_range(self.text, 0..0).peekable();
                 self.includers.push(mem::replace(&mut self.tokens, ended));
                 self.includers.extend(files);
             }
             Some(Err(why)) => self.problems.report(path.span, &Problem::CannotInclude { path: &text, why }),
             // The scan for includes did not see this as a top-level statement, because a brace is missing before it.
-            None if self.braces_are_lost => {}
+            None if self.braces_unbalanced => {}
             None => self.problems.report(path.span, &Problem::NothingToInclude),
         }
     }
 
     /// Parses a parameter with its values.
     fn setting(&mut self, parameter: &'static Parameter, token: &Token) {
-        let most = if parameter.kind.is_list() { usize::MAX } else { 1 };
+        let max_values = if parameter.kind.is_list() { usize::MAX } else { 1 };
         let mut words = Vec::new();
         let mut given = 0;
         let mut last = token.span.clone();
-        while given < most
+        while given < max_values
             && let Some(item) = self.next_value(parameter)
         {
             given += 1;
@@ -291,24 +291,24 @@ impl<'t> Parser<'t, '_> {
                 Name::Algorithm => !secret::is_like_algorithm(&item.text(self.text)),
                 _ => false,
             };
-            let is_faulty = matches!(item.kind, Lexeme::Faulty(..));
+            let is_faulty = matches!(item.kind, Lexeme::Invalid(..));
             if may_be_secret || is_faulty {
                 self.hide_in_key(&item);
             }
-            if !self.fault(&item) {
+            if !self.report_invalid(&item) {
                 words.push(Word { text: item.text(self.text), span: item.span });
             }
         }
-        let is_sound = given > 0 && words.len() == given;
+        let is_valid = given > 0 && words.len() == given;
         if given == 0 {
             let next = self
                 .next_keyword()
-                .map(|next| next.word)
+                .map(|next| next.keyword)
                 .filter(|_| self.tokens.peek().is_some_and(|next| !next.first_on_line));
             self.problems.report(token.span.clone(), &Problem::NoValue { parameter, next });
         }
         let doubts = self.doubts(parameter, &words);
-        let value = if is_sound { value::parse(parameter, words, self.problems) } else { None };
+        let value = if is_valid { value::parse(parameter, words, self.problems) } else { None };
         for (span, problem) in doubts.into_iter().filter(|_| value.is_some()) {
             self.problems.report(span, &problem);
         }
@@ -320,10 +320,10 @@ impl<'t> Parser<'t, '_> {
         self.set(Setting { parameter, span: token.span.clone(), value });
     }
 
-    /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if `tell` is
+    /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if `should_report` is
     /// set.
-    fn extra_values(&mut self, parameter: &'static Parameter, mut tell: bool) {
-        let place = self.place();
+    fn extra_values(&mut self, parameter: &'static Parameter, mut should_report: bool) {
+        let scope = self.scope();
         let mut found = false;
         while let Some(next) = self.next_if(|next, word| {
             !next.first_on_line
@@ -332,9 +332,9 @@ impl<'t> Parser<'t, '_> {
                     Lexeme::Close => false,
                     // The parameter has its value, so the next word may be any parameter that is allowed here.
                     Lexeme::Word => {
-                        params::find_next(word, true, place).or_else(|| params::suggest(word, place)).is_none()
+                        params::find_next(word, true, scope).or_else(|| params::suggest(word, scope)).is_none()
                     }
-                    Lexeme::Quoted | Lexeme::Faulty(..) => true,
+                    Lexeme::Quoted | Lexeme::Invalid(..) => true,
                 }
         }) {
             if next.kind == Lexeme::Open {
@@ -342,40 +342,40 @@ impl<'t> Parser<'t, '_> {
             }
             self.hide_in_key(&next);
             found = true;
-            if tell {
-                let unit = matches!(parameter.kind, Kind::Duration { .. })
+            if should_report {
+                let unit = matches!(parameter.kind, ValueKind::Duration { .. })
                     && matches!(raw(self.text, &next), "ms" | "s" | "m" | "h");
-                self.lost(next.span, &Problem::ExtraValue { parameter, unit });
+                self.report_damage(next.span, &Problem::ExtraValue { parameter, unit });
             }
-            tell = false;
+            should_report = false;
         }
     }
 
     /// Checks the rest of the line after a secret or its keyword, where an unquoted secret may have continued. Reports
-    /// a problem only if `tell` is set.
-    fn rest_of_secret(&mut self, secret: Range<usize>, tell: bool) {
+    /// a problem only if `should_report` is set.
+    fn rest_of_secret(&mut self, secret: Range<usize>, should_report: bool) {
         let line_end = self.problems.line_end(secret.end);
         let rest = self.text.get(secret.end..line_end).unwrap_or_default();
         let bare = !self.text.get(secret.clone()).unwrap_or_default().starts_with('"');
         let line = self.problems.line(secret.start);
         let opened_here = |section: &&Section| self.problems.line(section.keyword.start) == line;
         let opened = self.open.iter().filter(opened_here).count();
-        match secret::rest_of(rest, bare, opened > 0) {
-            Rest::Separate => {}
-            Rest::Touches(character) => {
-                if tell {
+        match secret::classify_rest(rest, bare, opened > 0) {
+            AfterSecret::Separate => {}
+            AfterSecret::Touches(character) => {
+                if should_report {
                     let at = secret.end;
                     self.problems.report(at..at + character.len_utf8(), &Problem::SecretTouches(character));
                 }
             }
-            Rest::OfSecret => {
+            AfterSecret::PartOfSecret => {
                 let start = line_end - rest.trim_start().len();
                 // The sections that began on this line end on it, too.
                 let of_secret =
                     (0..opened).fold(rest.trim_end(), |rest, _| rest.strip_suffix('}').unwrap_or(rest).trim_end());
                 let end = secret.end + of_secret.len();
-                if tell {
-                    self.lost(start..end, &Problem::SecretGoesOn);
+                if should_report {
+                    self.report_damage(start..end, &Problem::TextAfterSecret);
                 }
                 while self.next_if(|next, _| next.span.start < end).is_some() {}
             }
@@ -384,11 +384,11 @@ impl<'t> Parser<'t, '_> {
 
     fn set(&mut self, setting: Setting) {
         let current = self.open.last_mut().unwrap_or(&mut self.top);
-        let word = setting.parameter.word;
-        match current.settings.iter_mut().find(|known| known.parameter.word == word) {
+        let word = setting.parameter.keyword;
+        match current.settings.iter_mut().find(|known| known.parameter.keyword == word) {
             Some(known) => {
                 let line = self.problems.line(known.span.start);
-                let list = matches!(setting.parameter.kind, Kind::Addresses { .. });
+                let list = matches!(setting.parameter.kind, ValueKind::Addresses { .. });
                 self.problems.report(setting.span.clone(), &Problem::Twice { word, list, line });
                 *known = setting;
             }
@@ -398,9 +398,9 @@ impl<'t> Parser<'t, '_> {
 
     /// Parses a section header, from the name to the opening brace.
     fn section(&mut self, parameter: &'static Parameter, named: bool, token: &Token) {
-        let Some(place) = self.place().inside(parameter.name) else { return };
+        let Some(scope) = self.scope().inside(parameter.name) else { return };
         let (keyword, name_span) = (token.span.clone(), token.span.clone());
-        let mut section = Section { place, keyword, name_span, ..Section::default() };
+        let mut section = Section { scope, keyword, name_span, ..Section::default() };
         if named {
             self.name(parameter, &mut section);
         }
@@ -419,7 +419,7 @@ impl<'t> Parser<'t, '_> {
         let is_name = |next: &Token, _: &str| !matches!(next.kind, Lexeme::Open | Lexeme::Close);
         if let Some(name) = self.next_if(is_name) {
             section.name_span = name.span.clone();
-            if !self.fault(&name) {
+            if !self.report_invalid(&name) {
                 self.warn_if_cut(&name.span);
                 if self.tokens.peek().is_some_and(|next| next.kind == Lexeme::Open) {
                     self.warn_of_colon(&name);
@@ -442,13 +442,13 @@ impl<'t> Parser<'t, '_> {
         if let Some(brace) = self.next_if(is_open) {
             return Some(brace.span);
         }
-        let is_key = section.place == Place::Key;
+        let is_key = section.scope == Scope::Key;
         while let Some(next) = self.next_if(|next, word| {
             !next.first_on_line
                 && match next.kind {
                     Lexeme::Open | Lexeme::Close => false,
-                    Lexeme::Word => params::find_next(word, false, Place::Top).is_none(),
-                    Lexeme::Quoted | Lexeme::Faulty(..) => true,
+                    Lexeme::Word => params::find_next(word, false, Scope::Top).is_none(),
+                    Lexeme::Quoted | Lexeme::Invalid(..) => true,
                 }
         }) {
             if is_key {
@@ -459,40 +459,40 @@ impl<'t> Parser<'t, '_> {
         // A missing or invalid name has already been reported, and may have consumed the brace.
         if is_key || !section.name.is_empty() {
             let name_has_blanks = brace.is_some() && !is_key;
-            self.lost(section.name_span.clone(), &Problem::MissingOpen { name_has_blanks });
+            self.report_damage(section.name_span.clone(), &Problem::MissingOpen { name_has_blanks });
         }
         section.damaged |= brace.is_none();
-        self.braces_are_lost |= brace.is_none();
+        self.braces_unbalanced |= brace.is_none();
         brace
     }
 
     /// Closes open sections until `parameter` is allowed, and reports the missing closing brace.
     fn close_missing(&mut self, parameter: &'static Parameter, token: &Token) {
-        let mut is_told = false;
-        while self.place().inside(parameter.name).is_none() {
+        let mut is_reported = false;
+        while self.scope().inside(parameter.name).is_none() {
             let Some(mut section) = self.open.pop() else { return };
-            if !is_told && section.brace.is_some() {
+            if !is_reported && section.brace.is_some() {
                 let line = self.problems.line(section.keyword.start);
-                self.problems.report(token.span.clone(), &Problem::MissingClose { word: parameter.word, line });
+                self.problems.report(token.span.clone(), &Problem::MissingClose { word: parameter.keyword, line });
             }
-            is_told = true;
+            is_reported = true;
             section.damaged = true;
             self.attach(section);
         }
-        self.braces_are_lost = true;
+        self.braces_unbalanced = true;
     }
 
     fn close(&mut self, token: &Token) {
         match self.open.pop() {
             Some(section) => self.attach(section),
-            None if self.braces_are_lost => {}
+            None if self.braces_unbalanced => {}
             None => self.problems.report(token.span.clone(), &Problem::StrayClose),
         }
     }
 
     fn end(&mut self) {
         while let Some(mut section) = self.open.pop() {
-            if let Some(brace) = section.brace.clone().filter(|_| !self.braces_are_lost) {
+            if let Some(brace) = section.brace.clone().filter(|_| !self.braces_unbalanced) {
                 self.problems.report(brace, &Problem::Unclosed);
             }
             section.damaged = true;
@@ -502,11 +502,11 @@ impl<'t> Parser<'t, '_> {
 
     /// Adds a finished section to its parent.
     fn attach(&mut self, section: Section) {
-        let around = self.current();
-        let list = match section.place {
-            Place::Key => &mut around.keys,
-            Place::Resource => &mut around.resources,
-            _ => &mut around.node_sections,
+        let parent = self.current();
+        let list = match section.scope {
+            Scope::Key => &mut parent.keys,
+            Scope::Resource => &mut parent.resources,
+            _ => &mut parent.node_sections,
         };
         list.push(section);
     }
@@ -544,7 +544,7 @@ impl<'t> Parser<'t, '_> {
                     _ => self.hide_in_key(&token),
                 },
                 None => {
-                    self.braces_are_lost = true;
+                    self.braces_unbalanced = true;
                     return;
                 }
             }
@@ -576,24 +576,24 @@ impl<'t> Parser<'t, '_> {
     /// Takes the next token if it can be a value. Excluded are braces, keywords that this parameter does not accept,
     /// and a word at the start of a line that looks like a misspelt keyword.
     fn next_value(&mut self, parameter: &Parameter) -> Option<Token> {
-        let place = self.place();
+        let scope = self.scope();
         if self.later_keywords_are_hosts && self.next_is_alpha_host(parameter) {
             return self.next();
         }
         // A contextual keyword alone on a line may be a host name in a list.
-        let is_keyword = self.next_keyword().is_some_and(|keyword| !(keyword.is_late && self.next_is_alone()));
+        let is_keyword = self.next_keyword().is_some_and(|keyword| !(keyword.is_contextual && self.next_is_alone()));
         let next = self.tokens.peek()?;
         let word = raw(self.text, next);
         match next.kind {
             Lexeme::Open | Lexeme::Close => None,
-            _ if next.first_on_line && parameter.is_late => None,
+            _ if next.first_on_line && parameter.is_contextual => None,
             Lexeme::Word if !next.first_on_line && parameter.kind.takes_keyword(word) => self.next(),
             Lexeme::Word if is_keyword => None,
             Lexeme::Word
                 if next.first_on_line
                     && word.len() > 3
                     && looks_like_keyword(word)
-                    && params::suggest(word, place).is_some() =>
+                    && params::suggest(word, scope).is_some() =>
             {
                 self.list_ended_at = Some(next.span.start);
                 None
@@ -612,7 +612,7 @@ impl<'t> Parser<'t, '_> {
     /// The parameter that `token` begins, given that it follows other tokens.
     fn keyword(&self, token: &Token) -> Option<&'static Parameter> {
         let is_word = token.kind == Lexeme::Word;
-        params::find_next(raw(self.text, token), token.first_on_line, self.place()).filter(|_| is_word)
+        params::find_next(raw(self.text, token), token.first_on_line, self.scope()).filter(|_| is_word)
     }
 
     /// The parameter that the next token begins.
@@ -622,32 +622,32 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// Reports the token's lexical error, if any. Returns whether it has one.
-    fn fault(&mut self, token: &Token) -> bool {
-        let Lexeme::Faulty(fault, span) = &token.kind else { return false };
+    fn report_invalid(&mut self, token: &Token) -> bool {
+        let Lexeme::Invalid(fault, span) = &token.kind else { return false };
         let is_secret = self.problems.is_hidden(&token.span);
         let problem = match fault {
-            Fault::Character(_) if is_secret => Problem::Character(None),
+            LexError::Character(_) if is_secret => Problem::Character(None),
             _ => Problem::from(*fault),
         };
         self.problems.report(span.clone(), &problem);
-        self.braces_are_lost |= *fault == Fault::Unterminated && raw(self.text, token).contains(['{', '}']);
+        self.braces_unbalanced |= *fault == LexError::Unterminated && raw(self.text, token).contains(['{', '}']);
         true
     }
 
     /// Reports a problem and marks the current section as damaged.
-    fn lost(&mut self, span: Range<usize>, problem: &Problem<'_>) {
+    fn report_damage(&mut self, span: Range<usize>, problem: &Problem<'_>) {
         self.problems.report(span, problem);
         self.current().damaged = true;
     }
 
     fn hide_in_key(&mut self, token: &Token) {
-        if self.place() == Place::Key {
+        if self.scope() == Scope::Key {
             self.problems.hide_line(token.span.start);
         }
     }
 
-    fn place(&self) -> Place {
-        self.open.last().map_or(Place::Top, |section| section.place)
+    fn scope(&self) -> Scope {
+        self.open.last().map_or(Scope::Top, |section| section.scope)
     }
 
     fn current(&mut self) -> &mut Section {

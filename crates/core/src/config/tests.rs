@@ -3,7 +3,7 @@
 
 extern crate std;
 
-use super::params::{Kind, Name, PARAMETERS, Parameter, Place};
+use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
 use super::*;
 use alloc::format;
 use alloc::string::ToString as _;
@@ -28,7 +28,7 @@ fn rendered(text: &str, name: &str) -> String {
 
 /// After changing a message on purpose, run `BLESS=1 cargo test -p hastmon-core config` and review the diff.
 #[test]
-fn every_message_is_worded_and_placed_as_recorded() {
+fn every_message_matches_the_golden_file() {
     let mut actual = String::new();
     for case in MESSAGES.split("=== ").skip(1) {
         let (title, rest) = case.split_once('\n').unwrap();
@@ -53,7 +53,7 @@ fn config_of(text: &str, name: &str) -> Config {
 }
 
 #[test]
-fn the_recorded_files_of_the_original_are_read_without_a_word_on_every_node() {
+fn recorded_legacy_files_load_without_diagnostics_on_every_node() {
     for (text, key) in [
         (include_str!("recorded/nokey.conf"), None),
         (include_str!("recorded/errors.conf"), None),
@@ -82,7 +82,7 @@ fn the_recorded_files_of_the_original_are_read_without_a_word_on_every_node() {
 }
 
 #[test]
-fn what_is_not_set_has_the_default_of_the_manual() {
+fn unset_parameters_have_the_documented_defaults() {
     let config = config_of("resource r { exec /x on a { remote none } }", "a");
     assert_eq!(
         config.dump(),
@@ -129,8 +129,8 @@ resource r {
 /// Loads one resource with these top-level settings. Returns it and the diagnostic messages.
 fn timed(settings: &str) -> (Resource, Vec<String>) {
     let outcome = load(&format!("{settings}\nresource r {{ exec /x on a {{ remote b }} }}"), &node("a"));
-    let told = outcome.diagnostics.into_iter().map(|found| found.message).collect();
-    (outcome.config.unwrap().resources.remove(0), told)
+    let messages = outcome.diagnostics.into_iter().map(|found| found.message).collect();
+    (outcome.config.unwrap().resources.remove(0), messages)
 }
 
 #[test]
@@ -144,11 +144,11 @@ fn lease_and_stop_timeout_follow_the_heartbeat() {
         ("heartbeat_interval 2 complaint_count 5 stop_timeout 7", 10_000, 7_000),
         ("heartbeat_interval 2 lease 10 complaint_count 7", 10_000, 2_000),
     ] {
-        let (resource, told) = timed(settings);
+        let (resource, messages) = timed(settings);
         assert_eq!(resource.lease, Duration::from_millis(lease_ms), "{settings}");
         assert_eq!(resource.stop_timeout, Duration::from_millis(stop_ms), "{settings}");
         // The default `timeout` of 5 s causes a warning when the lease is 4 s.
-        assert_eq!(told.len(), usize::from(lease_ms == 4_000), "{settings}: {told:?}");
+        assert_eq!(messages.len(), usize::from(lease_ms == 4_000), "{settings}: {messages:?}");
     }
 }
 
@@ -179,7 +179,7 @@ fn a_file_that_needs_the_complaints_of_several_witnesses_divides_the_default_lea
 }
 
 #[test]
-fn only_scripts_of_a_file_without_node_lines_inherit_the_locale_by_default() {
+fn only_scripts_without_node_lines_inherit_locale_by_default() {
     let inherits = |text: &str| config_of(text, "a").resources[0].inherit_locale;
     assert!(inherits("resource r { exec /x on a { remote b } }"));
     assert!(!inherits("inherit_locale off\nresource r { exec /x on a { remote b } }"));
@@ -189,16 +189,16 @@ fn only_scripts_of_a_file_without_node_lines_inherit_the_locale_by_default() {
 }
 
 #[test]
-fn a_file_of_the_original_with_the_longest_waits_is_not_refused() {
-    let (resource, told) =
+fn legacy_file_with_maximum_durations_is_accepted() {
+    let (resource, messages) =
         timed("heartbeat_interval 86400 complaint_count 10000 timeout 86400 complaint_interval 2592000");
     assert_eq!(resource.lease + resource.stop_timeout, Duration::from_secs(2_592_000 * 100 / 101));
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].starts_with("complaint_interval 720h is shorter than"), "{told:?}");
+    assert_eq!(messages.len(), 1, "{messages:?}");
+    assert!(messages[0].starts_with("complaint_interval 720h is shorter than"), "{messages:?}");
 }
 
 #[test]
-fn a_heartbeat_of_a_part_of_a_second_is_shown_as_it_was_written() {
+fn subsecond_durations_are_dumped_as_written() {
     let config = config_of(
         "heartbeat_interval 25ms timeout 40ms complaint_interval 100ms lease 60ms stop_timeout 5ms
         resource r { exec /x on a { remote b } }",
@@ -216,14 +216,14 @@ fn a_heartbeat_of_a_part_of_a_second_is_shown_as_it_was_written() {
 /// Clears the fields derived from the whole file, which a dump of one node cannot reproduce.
 fn unshared(mut config: Config) -> Config {
     for resource in &mut config.resources {
-        (resource.shared, resource.called) = (Shared::default(), Vec::new());
-        resource.others.clear();
+        (resource.shared, resource.own_addresses) = (SharedSettings::default(), Vec::new());
+        resource.peer_names.clear();
     }
     config
 }
 
 #[test]
-fn the_daemon_and_the_script_that_fences_are_set_where_they_may_be() {
+fn daemon_and_fence_settings_are_inherited_correctly() {
     let config = config_of(
         "statedir /var/state realtime off fence /top on_stop_failure reboot
         on a { realtime on statedir \"/own state\" } on b { statedir /other }
@@ -239,7 +239,7 @@ fn the_daemon_and_the_script_that_fences_are_set_where_they_may_be() {
 }
 
 #[test]
-fn what_tells_of_events_is_set_where_it_may_be_and_a_metrics_address_is_checked() {
+fn history_notify_and_metrics_settings_are_resolved_and_checked() {
     let config = config_of(
         "history 1G notify /top metrics 9459 on a { history 512k }
         resource r { exec /x on a { remote b notify /own } }
@@ -251,15 +251,15 @@ fn what_tells_of_events_is_set_where_it_may_be_and_a_metrics_address_is_checked(
     let notified: Vec<_> = config.resources.iter().map(|resource| resource.notify.as_deref()).collect();
     assert_eq!(notified, [Some("/own"), Some("/top")]);
     assert_eq!(load(&config.dump(), &node("a")).config, Some(config));
-    let told = rendered("metrics [::1 resource r { exec /x on a { remote b } }", "a");
-    assert!(told.contains("is not an address") && told.contains("without a port it is 9458"), "{told}");
+    let messages = rendered("metrics [::1 resource r { exec /x on a { remote b } }", "a");
+    assert!(messages.contains("is not an address") && messages.contains("without a port it is 9458"), "{messages}");
 }
 
 /// A minimal file for node `a` that sets a parameter to the given value in each given scope.
-fn file_with(parameter: &Parameter, values: &[(Place, String)], inner_first: bool) -> String {
-    let set = |place| {
-        let value = values.iter().find(|(set, _)| *set == place);
-        value.map_or(String::new(), |(_, value)| format!("{} {value}\n", parameter.word))
+fn file_with(parameter: &Parameter, values: &[(Scope, String)], inner_first: bool) -> String {
+    let set = |scope| {
+        let value = values.iter().find(|(set, _)| *set == scope);
+        value.map_or(String::new(), |(_, value)| format!("{} {value}\n", parameter.keyword))
     };
     let exec = if parameter.name == Name::Exec { "" } else { "exec /base\n" };
     let remote = if parameter.name == Name::Remote { "" } else { "remote base\n" };
@@ -268,58 +268,58 @@ fn file_with(parameter: &Parameter, values: &[(Place, String)], inner_first: boo
         Name::StopTimeout | Name::KillTimeout => "exec /base lease 1h\n",
         _ => exec,
     };
-    let own = format!("on a {{ {remote}{} }}\non b {{ remote none }}\n", set(Place::ResourceNode));
-    let outer = format!("on a {{\n{} }}\non b {{ }}\n", set(Place::TopNode));
-    let inner = set(Place::Resource);
+    let own = format!("on a {{ {remote}{} }}\non b {{ remote none }}\n", set(Scope::ResourceNode));
+    let outer = format!("on a {{\n{} }}\non b {{ }}\n", set(Scope::TopNode));
+    let inner = set(Scope::Resource);
     if inner_first {
-        let top = set(Place::Top);
+        let top = set(Scope::Top);
         format!("resource r {{ {own}{inner}{exec} }}\n{outer}{top}")
     } else {
-        let top = set(Place::Top);
+        let top = set(Scope::Top);
         format!("{top}{outer}resource r {{ {exec}{inner}{own} }}\n")
     }
 }
 
 /// A different value for each of the four scopes, as the dump writes it.
-fn sample(kind: Kind, index: usize) -> String {
+fn sample(kind: ValueKind, index: usize) -> String {
     match kind {
-        Kind::Path => format!("/script{index}"),
-        Kind::Control => format!("uds:///socket{index}"),
-        Kind::Address => format!("host{index}"),
-        Kind::MetricsAddress => format!("192.0.2.{}:9458", 1 + index),
-        Kind::Size { .. } => format!("{}M", 1 + index),
-        Kind::Addresses { .. } => format!("host{index} other{index}:1"),
-        Kind::Duration { .. } => format!("{}s", 61 + index),
-        Kind::Count { .. } => format!("{}", 1 + index),
-        Kind::Priority => format!("{index}"),
-        Kind::Weight => format!("-{}", 1 + index),
-        Kind::Role => Role::ALL[index].to_string(),
-        Kind::Switch => ["off", "on"][index % 2].to_owned(),
-        Kind::Device => ["on", "off", "/dev/watchdog1"][index % 3].to_owned(),
-        Kind::StopFailure => StopFailure::ALL[index % 3].as_str().to_owned(),
-        Kind::Secret => format!("\"secret number {index}\""),
-        Kind::Algorithm | Kind::Section { .. } | Kind::Node | Kind::Names => unreachable!(),
-        Kind::Include | Kind::Part => unreachable!(),
+        ValueKind::Path => format!("/script{index}"),
+        ValueKind::Control => format!("uds:///socket{index}"),
+        ValueKind::Address => format!("host{index}"),
+        ValueKind::MetricsAddress => format!("192.0.2.{}:9458", 1 + index),
+        ValueKind::Size { .. } => format!("{}M", 1 + index),
+        ValueKind::Addresses { .. } => format!("host{index} other{index}:1"),
+        ValueKind::Duration { .. } => format!("{}s", 61 + index),
+        ValueKind::Count { .. } => format!("{}", 1 + index),
+        ValueKind::Priority => format!("{index}"),
+        ValueKind::Weight => format!("-{}", 1 + index),
+        ValueKind::Role => Role::ALL[index].to_string(),
+        ValueKind::Switch => ["off", "on"][index % 2].to_owned(),
+        ValueKind::Device => ["on", "off", "/dev/watchdog1"][index % 3].to_owned(),
+        ValueKind::StopFailure => StopFailure::ALL[index % 3].as_str().to_owned(),
+        ValueKind::Secret => format!("\"secret number {index}\""),
+        ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
+        ValueKind::Include | ValueKind::Part => unreachable!(),
     }
 }
 
 #[test]
-fn the_innermost_section_of_this_node_wins_for_every_parameter_wherever_it_stands_in_the_file() {
-    let inner_to_outer = [Place::ResourceNode, Place::Resource, Place::TopNode, Place::Top];
+fn innermost_section_wins_regardless_of_file_order() {
+    let inner_to_outer = [Scope::ResourceNode, Scope::Resource, Scope::TopNode, Scope::Top];
     for parameter in PARAMETERS
         .iter()
-        .filter(|parameter| parameter.is_allowed(Place::ResourceNode) || parameter.is_allowed(Place::Top))
+        .filter(|parameter| parameter.is_allowed(Scope::ResourceNode) || parameter.is_allowed(Scope::Top))
     {
         // A secret is never shown, and has a test of its own.
-        if is_of_lines(parameter) || parameter.kind == Kind::Secret {
+        if is_structural(parameter) || parameter.kind == ValueKind::Secret {
             continue;
         }
         for chosen in 1_u8..16 {
             let values: Vec<_> = inner_to_outer
                 .into_iter()
                 .enumerate()
-                .filter(|(index, place)| chosen & (1 << index) != 0 && parameter.is_allowed(*place))
-                .map(|(index, place)| (place, sample(parameter.kind, index)))
+                .filter(|(index, scope)| chosen & (1 << index) != 0 && parameter.is_allowed(*scope))
+                .map(|(index, scope)| (scope, sample(parameter.kind, index)))
                 .collect();
             let Some((_, expected)) = values.first() else { continue };
             for inner_first in [true, false] {
@@ -335,7 +335,7 @@ fn the_innermost_section_of_this_node_wins_for_every_parameter_wherever_it_stand
 }
 
 #[test]
-fn friends_of_all_resources_are_those_of_the_file_and_each_resource_inherits_them() {
+fn resources_inherit_top_level_friends() {
     let config = config_of(
         "friends f\non a { friends g }\nresource r { exec /x on a { remote b friends h } }\nresource s { exec /x on a { remote b } }",
         "a",
@@ -347,7 +347,7 @@ fn friends_of_all_resources_are_those_of_the_file_and_each_resource_inherits_the
 }
 
 #[test]
-fn the_key_of_a_resource_wins_over_that_of_the_file() {
+fn resource_key_overrides_top_level_key() {
     let config = config_of(
         "resource r { exec /x key { secret \"a\\\"b\" algorithm SHA1 } on a { remote b } }
         resource s { exec /x on a { remote b } }
@@ -361,7 +361,7 @@ fn the_key_of_a_resource_wins_over_that_of_the_file() {
 }
 
 #[test]
-fn a_node_is_known_by_its_full_name_or_else_by_the_part_before_the_first_dot() {
+fn node_matches_by_full_name_or_else_short_name() {
     let text = "resource r { exec /x on a { remote short } on a.b { remote full } on a.c { remote none } }";
     for (name, remote) in
         [("a", Some("short")), ("a.x", Some("short")), ("a.b", Some("full")), ("b", None), ("a.b.c", Some("short"))]
@@ -376,15 +376,15 @@ fn a_node_is_known_by_its_full_name_or_else_by_the_part_before_the_first_dot() {
 }
 
 #[test]
-fn what_cannot_name_a_node_is_refused() {
+fn invalid_node_names_are_rejected() {
     for name in ["", "a\nb", &"a".repeat(MAX_NAME_LEN + 1)] {
-        assert_eq!(NodeName::new(name), Err(NotANodeName));
+        assert_eq!(NodeName::new(name), Err(InvalidNodeName));
     }
     assert_eq!(NodeName::new("a.example.org").map(|name| name.as_str().to_owned()), Ok("a.example.org".to_owned()));
 }
 
 #[test]
-fn words_that_mean_something_can_be_names_and_in_quotes_values_too() {
+fn keywords_can_be_names_and_quoted_values() {
     let text = "resource exec { exec /x on on\n{ remote \"on\" b friends \"exec\" } }resource\n\"on\"{exec /y on \"on\"{remote b}}";
     let config = config_of(text, "on");
     let names: Vec<_> = config.resources.iter().map(|resource| resource.name.as_str()).collect();
@@ -394,7 +394,7 @@ fn words_that_mean_something_can_be_names_and_in_quotes_values_too() {
 }
 
 #[test]
-fn every_limit_holds_and_what_is_just_inside_is_taken() {
+fn limits_accept_the_maximum_and_reject_one_more() {
     let list = |count: usize| (0..count).map(|index| format!(" h{index}")).collect::<String>();
     let errors =
         |text: &str| load(text, &node("a")).diagnostics.iter().map(|found| found.message.clone()).collect::<Vec<_>>();
@@ -427,7 +427,7 @@ fn every_limit_holds_and_what_is_just_inside_is_taken() {
 }
 
 #[test]
-fn after_enough_errors_the_rest_is_only_counted() {
+fn errors_beyond_the_limit_are_only_counted() {
     let text = "timeout x\n".repeat(MAX_SHOWN + 2);
     let outcome = load(&text, &node("a"));
     let errors = outcome.diagnostics.iter().filter(|found| found.severity == Severity::Error).count();
@@ -438,7 +438,7 @@ fn after_enough_errors_the_rest_is_only_counted() {
 }
 
 #[test]
-fn a_hostile_text_costs_no_stack_and_little_time() {
+fn hostile_text_needs_little_stack_and_time() {
     for piece in [
         "{",
         "}",
@@ -468,7 +468,7 @@ fn a_hostile_text_costs_no_stack_and_little_time() {
 }
 
 #[test]
-fn the_worker_gets_its_resource_whole() {
+fn config_round_trips_through_json() {
     let config = config_of(include_str!("recorded/key-SHA256.conf"), "b");
     let text = serde_json::to_string(&config).unwrap();
     assert_eq!(serde_json::from_str::<Config>(&text).unwrap(), config);
@@ -493,81 +493,85 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         prop_oneof!["(tcp4?://)?h[a-z]{1,5}(:[1-9][0-9]{0,3})?", "tcp6://\\[::[1-9a-f]\\]", "\"(exec|on|key)\""];
     match parameter.kind {
         // The lease must be in range whatever the other values are.
-        Kind::Duration { .. } if parameter.name == Name::Lease => "2[0-3]h|2[0-9]{3}m".boxed(),
-        Kind::Duration { .. } if parameter.name == Name::HeartbeatInterval => {
+        ValueKind::Duration { .. } if parameter.name == Name::Lease => "2[0-3]h|2[0-9]{3}m".boxed(),
+        ValueKind::Duration { .. } if parameter.name == Name::HeartbeatInterval => {
             "[1-9][0-9]?(\\.5)?(s|m)?|[1-9][0-9]{1,6}ms".boxed()
         }
         // The stop budget must not exceed the shortest lease.
-        Kind::Duration { .. } if matches!(parameter.name, Name::StopTimeout | Name::KillTimeout) => {
+        ValueKind::Duration { .. } if matches!(parameter.name, Name::StopTimeout | Name::KillTimeout) => {
             "1?[1-9]ms|20ms".boxed()
         }
-        Kind::Path => prop_oneof!["/[a-z/.]{1,9}", any_string().prop_map(|text| text.replacen('"', "\"/", 1))].boxed(),
-        Kind::Control => "(uds://|unix://)?/[a-z/.]{1,9}".boxed(),
-        Kind::Address => address.boxed(),
-        Kind::Addresses { most } if most == MAX_REMOTES => {
+        ValueKind::Path => {
+            prop_oneof!["/[a-z/.]{1,9}", any_string().prop_map(|text| text.replacen('"', "\"/", 1))].boxed()
+        }
+        ValueKind::Control => "(uds://|unix://)?/[a-z/.]{1,9}".boxed(),
+        ValueKind::Address => address.boxed(),
+        ValueKind::Addresses { max } if max == MAX_REMOTES => {
             prop_oneof![Just("none".into()), vec(address, 1..5).prop_map(|list| list.join("\n"))].boxed()
         }
-        Kind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
-        Kind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
-        Kind::MetricsAddress => prop_oneof![
+        ValueKind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
+        ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
+        ValueKind::MetricsAddress => prop_oneof![
             "(tcp4://)?127\\.0\\.0\\.[1-9](:[1-9][0-9]{0,3})?",
             ":?[1-9][0-9]{0,3}",
             "tcp6://\\[::[1-9a-f]\\]"
         ]
         .boxed(),
-        Kind::Size { .. } => "0|[1-9][0-9]{2,4}[kK]|[1-9][0-9]{0,2}[mM]|[1-9][gG]".boxed(),
-        Kind::Count { least, most } => (least..=most).prop_map(|number| number.to_string()).boxed(),
-        Kind::Device => "on|off|/dev/[a-z]{1,9}".boxed(),
-        Kind::Priority => (0..=i32::MAX).prop_map(|number| number.to_string()).boxed(),
-        Kind::Weight => (-MAX_WEIGHT..=MAX_WEIGHT).prop_map(|number| number.to_string()).boxed(),
-        Kind::Role => proptest::sample::select(&Role::ALL[..]).prop_map(|role| role.to_string()).boxed(),
-        Kind::Switch => proptest::sample::select(&["on", "off", "\"on\""][..]).prop_map(str::to_owned).boxed(),
-        Kind::StopFailure => {
+        ValueKind::Size { .. } => "0|[1-9][0-9]{2,4}[kK]|[1-9][0-9]{0,2}[mM]|[1-9][gG]".boxed(),
+        ValueKind::Count { min, max } => (min..=max).prop_map(|number| number.to_string()).boxed(),
+        ValueKind::Device => "on|off|/dev/[a-z]{1,9}".boxed(),
+        ValueKind::Priority => (0..=i32::MAX).prop_map(|number| number.to_string()).boxed(),
+        ValueKind::Weight => (-MAX_WEIGHT..=MAX_WEIGHT).prop_map(|number| number.to_string()).boxed(),
+        ValueKind::Role => proptest::sample::select(&Role::ALL[..]).prop_map(|role| role.to_string()).boxed(),
+        ValueKind::Switch => proptest::sample::select(&["on", "off", "\"on\""][..]).prop_map(str::to_owned).boxed(),
+        ValueKind::StopFailure => {
             proptest::sample::select(&StopFailure::ALL[..]).prop_map(|what| what.as_str().to_owned()).boxed()
         }
-        Kind::Algorithm => proptest::sample::select(&Algorithm::ALL[..]).prop_map(|name| name.to_string()).boxed(),
-        Kind::Secret => any_string().boxed(),
+        ValueKind::Algorithm => proptest::sample::select(&Algorithm::ALL[..]).prop_map(|name| name.to_string()).boxed(),
+        ValueKind::Secret => any_string().boxed(),
         // Each part has its own syntax, which the tests in `program` cover.
-        Kind::Section { .. } | Kind::Node | Kind::Names | Kind::Include | Kind::Part => Just(String::new()).boxed(),
+        ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names | ValueKind::Include | ValueKind::Part => {
+            Just(String::new()).boxed()
+        }
     }
 }
 
 /// Whether a parameter has no simple value, or is only valid with `node` lines.
-fn is_of_lines(parameter: &Parameter) -> bool {
+fn is_structural(parameter: &Parameter) -> bool {
     let is_of_lines = matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback);
-    is_of_lines || matches!(parameter.kind, Kind::Section { .. } | Kind::Include | Kind::Part)
+    is_of_lines || matches!(parameter.kind, ValueKind::Section { .. } | ValueKind::Include | ValueKind::Part)
 }
 
 /// A random subset of the parameters allowed in a scope, always including `needed`.
-fn any_settings(place: Place, needed: &'static [Name]) -> impl Strategy<Value = String> {
+fn any_settings(scope: Scope, needed: &'static [Name]) -> impl Strategy<Value = String> {
     let allowed = PARAMETERS
         .iter()
-        .filter(|parameter| parameter.is_allowed(place) && !is_of_lines(parameter))
+        .filter(|parameter| parameter.is_allowed(scope) && !is_structural(parameter))
         // `secret` would conflict with a `key` in the same section.
-        .filter(|parameter| place == Place::Key || parameter.name != Name::Secret);
+        .filter(|parameter| scope == Scope::Key || parameter.name != Name::Secret);
     let lines: Vec<_> = allowed
         .map(|parameter| {
             let set = needed.contains(&parameter.name);
-            let line = any_value(parameter).prop_map(|value| format!("{} {value}\n", parameter.word));
+            let line = any_value(parameter).prop_map(|value| format!("{} {value}\n", parameter.keyword));
             if set { line.boxed() } else { prop_oneof![Just(String::new()), line].boxed() }
         })
         .collect();
     lines.prop_shuffle().prop_map(|lines| lines.join(""))
 }
 
-fn any_block(head: &'static str, place: Place, needed: &'static [Name]) -> impl Strategy<Value = String> {
-    any_settings(place, needed).prop_map(move |settings| format!("{head} {{\n{settings}}}\n"))
+fn any_block(head: &'static str, scope: Scope, needed: &'static [Name]) -> impl Strategy<Value = String> {
+    any_settings(scope, needed).prop_map(move |settings| format!("{head} {{\n{settings}}}\n"))
 }
 
 /// A file without an error on node `a`.
 fn any_file() -> impl Strategy<Value = String> {
-    let key = || prop_oneof![Just(String::new()), any_block("key", Place::Key, &[Name::Algorithm, Name::Secret])];
+    let key = || prop_oneof![Just(String::new()), any_block("key", Scope::Key, &[Name::Algorithm, Name::Secret])];
     let resource = (
         any_string(),
-        any_settings(Place::Resource, &[Name::Exec, Name::Fence]),
+        any_settings(Scope::Resource, &[Name::Exec, Name::Fence]),
         key(),
-        any_block("on a", Place::ResourceNode, &[Name::Remote]),
-        any_block("on \"b c\"", Place::ResourceNode, &[Name::Remote]),
+        any_block("on a", Scope::ResourceNode, &[Name::Remote]),
+        any_block("on \"b c\"", Scope::ResourceNode, &[Name::Remote]),
     )
         .prop_map(|(name, settings, key, a, b)| (name, [settings, key, a, b].concat()));
     let resources = vec(resource, 0..4).prop_map(|list| {
@@ -577,18 +581,18 @@ fn any_file() -> impl Strategy<Value = String> {
         named.collect::<String>()
     });
     (
-        any_settings(Place::Top, &[]),
+        any_settings(Scope::Top, &[]),
         key(),
-        any_block("on a", Place::TopNode, &[]),
-        any_block("on b", Place::TopNode, &[]),
+        any_block("on a", Scope::TopNode, &[]),
+        any_block("on b", Scope::TopNode, &[]),
         resources,
     )
         .prop_map(|(settings, key, a, b, resources)| [resources, settings, key, a, b].concat())
 }
 
 /// Random sequences of configuration fragments.
-fn any_soup(strings: bool) -> impl Strategy<Value = String> {
-    let mut pieces: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.word).collect();
+fn any_fragments(strings: bool) -> impl Strategy<Value = String> {
+    let mut pieces: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.keyword).collect();
     pieces.extend([
         "{",
         "}",
@@ -635,26 +639,26 @@ proptest! {
     }
 
     #[test]
-    fn any_pieces_of_files_give_a_configuration_or_an_error(text in any_soup(true)) {
+    fn any_fragments_give_a_configuration_or_an_error(text in any_fragments(true)) {
         check_any(&text);
     }
 
     #[test]
-    fn no_secret_is_shown_whatever_is_wrong(text in any_soup(false)) {
+    fn diagnostics_never_show_a_secret(text in any_fragments(false)) {
         prop_assert!(!check_any(&text).contains("hunter2"));
     }
 
     #[test]
-    fn any_file_has_a_short_form_that_means_the_same(text in any_file()) {
-        match short(&Files::new("", text.clone().into())) {
+    fn any_file_has_an_equivalent_short_form(text in any_file()) {
+        match short(&ConfigFiles::new("", text.clone().into())) {
             Ok(short) => prop_assert!(short.with_secrets.lines().count() <= text.lines().count() + 20),
-            Err(NotShort::Faulty(node, _)) => prop_assert_eq!(node, "b c", "{}", text),
-            Err(NotShort::Unlike) => prop_assert!(false, "{}", text),
+            Err(ShortenError::Invalid(node, _)) => prop_assert_eq!(node, "b c", "{}", text),
+            Err(ShortenError::NotEquivalent) => prop_assert!(false, "{}", text),
         }
     }
 
     #[test]
-    fn a_dump_reads_as_what_was_dumped(text in any_file()) {
+    fn dump_loads_as_the_same_config(text in any_file()) {
         let outcome = load(&text, &node("a"));
         let config = outcome.config.ok_or_else(|| TestCaseError::fail(rendered(&text, "a")))?;
         let dump = config.dump();

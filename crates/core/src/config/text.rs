@@ -15,9 +15,9 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 pub fn decode(bytes: &[u8]) -> Zeroizing<String> {
     match *bytes {
         // A NUL in the first two bytes indicates UTF-16 without a byte order mark.
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => clean(utf16(bytes, u16::from_le_bytes)),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => clean(utf16(bytes, u16::from_be_bytes)),
-        _ => clean(utf8(bytes)),
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => normalize(utf16(bytes, u16::from_le_bytes)),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => normalize(utf16(bytes, u16::from_be_bytes)),
+        _ => normalize(utf8(bytes)),
     }
 }
 
@@ -30,14 +30,14 @@ fn utf8(bytes: &[u8]) -> impl Iterator<Item = char> + Clone {
 
 fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> impl Iterator<Item = char> + Clone {
     // An odd byte at the end of a truncated file becomes a lone surrogate, which is invalid too.
-    const HALF_A_PAIR: u16 = 0xd800;
-    let units = bytes.chunks(2).map(move |unit| unit.try_into().map_or(HALF_A_PAIR, number));
+    const LONE_SURROGATE: u16 = 0xd800;
+    let units = bytes.chunks(2).map(move |unit| unit.try_into().map_or(LONE_SURROGATE, number));
     char::decode_utf16(units).map(|character| character.unwrap_or(NOT_TEXT))
 }
 
 /// Converts each line ending to `\n` and drops byte order marks. A carriage return ends a line if a newline follows it,
 /// or if the text has no newlines at all.
-fn clean(characters: impl Iterator<Item = char> + Clone) -> Zeroizing<String> {
+fn normalize(characters: impl Iterator<Item = char> + Clone) -> Zeroizing<String> {
     let has_newlines = characters.clone().any(|character| character == '\n');
     // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
     let mut text = Zeroizing::new(String::with_capacity(characters.clone().map(char::len_utf8).sum()));
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_the_clean_one_however_it_was_saved() {
+    fn all_encodings_and_line_endings_decode_to_the_same_text() {
         let windows = CLEAN.replace('\n', "\r\n");
         let marked = ["\u{feff}", &windows].concat();
         for (how, bytes) in [
@@ -85,12 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_between_two_files_that_became_one_is_left_out_and_any_other_stays() {
+    fn byte_order_mark_is_dropped_only_at_line_start() {
         assert_eq!(*decode("\u{feff}a\n\u{feff}b\u{feff}\n".as_bytes()), "a\nb\u{feff}\n");
     }
 
     #[test]
-    fn what_is_no_text_is_marked_and_takes_no_line_end_with_it() {
+    fn invalid_bytes_are_marked_and_line_endings_kept() {
         assert_eq!(*decode(b"# caf\xe9\nx \xe4\xf6 y"), "# caf\u{fdd0}\nx \u{fdd0}\u{fdd0} y");
         let cut = in_utf16("\u{feff}a\n", u16::to_le_bytes);
         assert_eq!(*decode(cut.get(..cut.len() - 1).unwrap()), "a\u{fdd0}");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_carriage_return_within_a_line_is_no_line_end() {
+    fn carriage_return_inside_a_line_is_kept() {
         assert_eq!(*decode(b"a\rb\r\r\nc\n"), "a\rb\r\nc\n");
     }
 }

@@ -12,10 +12,12 @@ use super::StopFailure;
 use super::address::{Address, Host};
 use super::diagnostic::Problems;
 use super::key::{Algorithm, Secret};
-use super::limits::{HARDWARE_WATCHDOG, MAX_DURATION, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN, MAX_WAYS, MAX_WEIGHT};
-use super::params::{self, Kind, Name, Parameter};
+use super::limits::{
+    HARDWARE_WATCHDOG, MAX_DURATION, MAX_NODE_ADDRESSES, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN, MAX_WEIGHT,
+};
+use super::params::{self, Name, Parameter, ValueKind};
 use super::problem::Problem;
-use super::words::{show_duration, show_size};
+use super::words::{format_duration, format_size};
 use crate::time::Duration;
 use crate::types::Role;
 
@@ -27,7 +29,7 @@ pub(super) struct NodeLine {
     pub(super) name_span: Range<usize>,
     pub(super) address: Address,
     /// The span of each address.
-    pub(super) ways: Vec<Range<usize>>,
+    pub(super) address_spans: Vec<Range<usize>>,
 }
 
 /// A word or a string of the file.
@@ -62,35 +64,39 @@ pub(super) enum Value {
 
 /// Parses the value of a parameter. Reports the problem and returns `None` if it is invalid.
 pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problems: &mut Problems) -> Option<Value> {
-    if let Kind::Addresses { most } = parameter.kind {
-        return addresses(parameter.word, most, &words, problems).map(Value::Addresses);
+    if let ValueKind::Addresses { max } = parameter.kind {
+        return addresses(parameter.keyword, max, &words, problems).map(Value::Addresses);
     }
-    if parameter.kind == Kind::Names {
+    if parameter.kind == ValueKind::Names {
         return Some(Value::Names(words.into_iter().map(|word| (word.text.into_owned(), word.span)).collect()));
     }
     let Word { text, span } = words.into_iter().next()?;
     let text_ref: &str = &text;
     let value = match parameter.kind {
-        Kind::Path => path(text_ref, MAX_PATH_LEN).map(Value::Path),
-        Kind::Control => control(text_ref).map(Value::Path),
-        Kind::Address => single_address(text_ref).map(Value::Address),
-        Kind::MetricsAddress => Address::of_metrics(text_ref)
+        ValueKind::Path => path(text_ref, MAX_PATH_LEN).map(Value::Path),
+        ValueKind::Control => control(text_ref).map(Value::Path),
+        ValueKind::Address => single_address(text_ref).map(Value::Address),
+        ValueKind::MetricsAddress => Address::parse_metrics(text_ref)
             .map(Value::Address)
             .map_err(|error| Problem::MetricsAddress { word: text_ref, error }),
-        Kind::Size { least, most } => size(parameter.word, text_ref, least, most).map(Value::Size),
-        Kind::Duration { least } => duration(parameter.word, text_ref, least).map(Value::Duration),
-        Kind::Count { least, most } => count(parameter.word, text_ref, least, most).map(Value::Count),
-        Kind::Priority => priority(parameter.word, text_ref).map(Value::Priority),
-        Kind::Weight => weight(parameter.word, text_ref).map(Value::Weight),
-        Kind::Role => text_ref.parse().map(Value::Role).map_err(|_| Problem::NotARole(text_ref)),
-        Kind::Switch => switch(text_ref).map(Value::Switch),
-        Kind::Device => device(text_ref).map(Value::Device),
-        Kind::StopFailure => text_ref.parse().map(Value::StopFailure).map_err(|_| Problem::NotAStopFailure(text_ref)),
-        Kind::Algorithm => text_ref.parse().map(Value::Algorithm).map_err(|_| Problem::Algorithm(text_ref)),
-        Kind::Secret if text.is_empty() => Err(Problem::EmptySecret),
-        Kind::Secret => return Some(Value::Secret(Secret::new(Zeroizing::new(text.into_owned())))),
-        Kind::Addresses { .. } | Kind::Names | Kind::Node | Kind::Part | Kind::Include => return None,
-        Kind::Section { .. } => return None,
+        ValueKind::Size { min, max } => size(parameter.keyword, text_ref, min, max).map(Value::Size),
+        ValueKind::Duration { min } => duration(parameter.keyword, text_ref, min).map(Value::Duration),
+        ValueKind::Count { min, max } => count(parameter.keyword, text_ref, min, max).map(Value::Count),
+        ValueKind::Priority => priority(parameter.keyword, text_ref).map(Value::Priority),
+        ValueKind::Weight => weight(parameter.keyword, text_ref).map(Value::Weight),
+        ValueKind::Role => text_ref.parse().map(Value::Role).map_err(|_| Problem::NotARole(text_ref)),
+        ValueKind::Switch => switch(text_ref).map(Value::Switch),
+        ValueKind::Device => device(text_ref).map(Value::Device),
+        ValueKind::StopFailure => {
+            text_ref.parse().map(Value::StopFailure).map_err(|_| Problem::NotAStopFailure(text_ref))
+        }
+        ValueKind::Algorithm => text_ref.parse().map(Value::Algorithm).map_err(|_| Problem::Algorithm(text_ref)),
+        ValueKind::Secret if text.is_empty() => Err(Problem::EmptySecret),
+        ValueKind::Secret => return Some(Value::Secret(Secret::new(Zeroizing::new(text.into_owned())))),
+        ValueKind::Addresses { .. } | ValueKind::Names | ValueKind::Node | ValueKind::Part | ValueKind::Include => {
+            return None;
+        }
+        ValueKind::Section { .. } => return None,
     };
     if let Ok(Value::Path(path)) = &value
         && !path.starts_with('/')
@@ -123,48 +129,52 @@ pub(super) fn node_line(
     }
     let rest: Vec<Word<'_>> = words.collect();
     if let Some(stray) = rest.iter().skip(1).find(|word| params::find(&word.text).is_some()) {
-        problems.report(stray.span.clone(), &Problem::LineGoesOn { name: &name.text });
+        problems.report(stray.span.clone(), &Problem::TextAfterNodeLine { name: &name.text });
         return None;
     }
-    let (address, ways) = ways(&name, rest, problems)?;
+    let (address, address_spans) = node_addresses(&name, rest, problems)?;
     Some(NodeLine {
         is_witness: parameter.name == Name::Witness,
         name: name.text.clone().into_owned(),
         name_span: name.span,
         address,
-        ways,
+        address_spans,
     })
 }
 
 /// Parses the addresses of a node and returns them with their spans.
-fn ways(name: &Word<'_>, words: Vec<Word<'_>>, problems: &mut Problems) -> Option<(Address, Vec<Range<usize>>)> {
+fn node_addresses(
+    name: &Word<'_>,
+    words: Vec<Word<'_>>,
+    problems: &mut Problems,
+) -> Option<(Address, Vec<Range<usize>>)> {
     let mut found: Option<Address> = None;
     let mut spans = Vec::new();
     for Word { text, span } in words {
-        if spans.len() == MAX_WAYS {
-            problems.report(span, &Problem::TooManyWays { name: &name.text });
+        if spans.len() == MAX_NODE_ADDRESSES {
+            problems.report(span, &Problem::TooManyNodeAddresses { name: &name.text });
             return None;
         }
-        let way = match &found {
+        let parsed = match &found {
             None => single_address(&text),
-            Some(first) => first.another(&text).map_err(|error| Problem::Address { word: &text, error }),
+            Some(first) => first.parse_alternate(&text).map_err(|error| Problem::Address { word: &text, error }),
         };
-        let way = way.and_then(|way| match way.host {
-            Host::Ip(ip) if ip.is_unspecified() => Err(Problem::NoHostsAddress(&text)),
-            _ => Ok(way),
+        let parsed = parsed.and_then(|parsed| match parsed.host {
+            Host::Ip(ip) if ip.is_unspecified() => Err(Problem::NotAHostAddress(&text)),
+            _ => Ok(parsed),
         });
-        let way = way.map_err(|problem| problems.report(span.clone(), &problem)).ok()?;
+        let parsed = parsed.map_err(|problem| problems.report(span.clone(), &problem)).ok()?;
         match &mut found {
-            None => found = Some(way),
-            Some(first) if first.ways().any(|known| known.is_same_host(&way)) => {
+            None => found = Some(parsed),
+            Some(first) if first.paths().any(|known| known.is_same_host(&parsed)) => {
                 problems.report(span, &Problem::AddressTwice(&text));
                 continue;
             }
             Some(first) => {
-                if way.port != first.port {
-                    problems.report(span.clone(), &Problem::TwoPorts { first: first.port, port: way.port });
+                if parsed.port != first.port {
+                    problems.report(span.clone(), &Problem::TwoPorts { first: first.port, port: parsed.port });
                 }
-                first.also.push(way);
+                first.alternates.push(parsed);
             }
         }
         spans.push(span);
@@ -175,11 +185,11 @@ fn ways(name: &Word<'_>, words: Vec<Word<'_>>, problems: &mut Problems) -> Optio
     found.map(|found| (found, spans))
 }
 
-fn path(text: &str, longest: usize) -> Result<String, Problem<'_>> {
+fn path(text: &str, max_len: usize) -> Result<String, Problem<'_>> {
     if text.is_empty() {
         Err(Problem::EmptyPath)
-    } else if text.len() > longest {
-        Err(Problem::LongPath(longest))
+    } else if text.len() > max_len {
+        Err(Problem::LongPath(max_len))
     } else {
         Ok(text.to_owned())
     }
@@ -200,7 +210,7 @@ fn address(text: &str) -> Result<Address, Problem<'_>> {
 
 /// Parses exactly one address.
 fn single_address(text: &str) -> Result<Address, Problem<'_>> {
-    Address::single(text).map_err(|error| Problem::Address { word: text, error })
+    Address::parse_single(text).map_err(|error| Problem::Address { word: text, error })
 }
 
 fn switch(text: &str) -> Result<bool, Problem<'_>> {
@@ -220,7 +230,7 @@ fn device(text: &str) -> Result<Option<String>, Problem<'_>> {
 }
 
 /// Parses a list of addresses and drops duplicates. `remote none` is the empty list.
-fn addresses(word: &'static str, most: usize, words: &[Word<'_>], problems: &mut Problems) -> Option<Vec<Address>> {
+fn addresses(word: &'static str, max: usize, words: &[Word<'_>], problems: &mut Problems) -> Option<Vec<Address>> {
     let is_none = |item: &Word<'_>| word == "remote" && item.text == "none";
     if let Some(none) = words.iter().find(|item| is_none(item)) {
         if words.len() > 1 {
@@ -228,15 +238,15 @@ fn addresses(word: &'static str, most: usize, words: &[Word<'_>], problems: &mut
         }
         return (words.len() == 1).then(Vec::new);
     }
-    if let Some(first_too_many) = words.get(most) {
-        problems.report(first_too_many.span.clone(), &Problem::TooManyAddresses { word, most });
+    if let Some(first_too_many) = words.get(max) {
+        problems.report(first_too_many.span.clone(), &Problem::TooManyAddresses { word, max });
         return None;
     }
     let mut list: Vec<Address> = Vec::with_capacity(words.len());
     let mut all_valid = true;
     for item in words {
         match address(&item.text) {
-            Ok(address) if list.iter().any(|known| known.same_place(&address)) => {
+            Ok(address) if list.iter().any(|known| known.shares_endpoint(&address)) => {
                 problems.report(item.span.clone(), &Problem::AddressTwice(&item.text));
             }
             Ok(address) => list.push(address),
@@ -249,8 +259,8 @@ fn addresses(word: &'static str, most: usize, words: &[Word<'_>], problems: &mut
     all_valid.then_some(list)
 }
 
-fn out_of_range<'t>(word: &'static str, least: impl ToString, most: impl ToString) -> Problem<'t> {
-    Problem::OutOfRange { word, least: least.to_string(), most: most.to_string() }
+fn out_of_range<'t>(word: &'static str, min: impl ToString, max: impl ToString) -> Problem<'t> {
+    Problem::OutOfRange { word, min: min.to_string(), max: max.to_string() }
 }
 
 /// Parses an integer; `Ok(None)` if it does not fit in 64 bits.
@@ -263,7 +273,7 @@ fn whole_number(text: &str) -> Result<Option<i64>, Problem<'_>> {
 }
 
 /// Parses `65536`, `512k`, `16M` or `1G`, in either case. 0 is always allowed and means none.
-fn size<'t>(word: &'static str, text: &'t str, least: u64, most: u64) -> Result<u64, Problem<'t>> {
+fn size<'t>(word: &'static str, text: &'t str, min: u64, max: u64) -> Result<u64, Problem<'t>> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let shift = match unit {
         "" => 0,
@@ -276,15 +286,15 @@ fn size<'t>(word: &'static str, text: &'t str, least: u64, most: u64) -> Result<
         return Err(Problem::NotASize(text));
     }
     let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
-    let bytes = bytes.filter(|bytes| *bytes == 0 || (least..=most).contains(bytes));
-    bytes.ok_or_else(|| out_of_range(word, show_size(least), show_size(most)))
+    let bytes = bytes.filter(|bytes| *bytes == 0 || (min..=max).contains(bytes));
+    bytes.ok_or_else(|| out_of_range(word, format_size(min), format_size(max)))
 }
 
-fn count<'t>(word: &'static str, text: &'t str, least: u32, most: u32) -> Result<u32, Problem<'t>> {
+fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {
     whole_number(text)?
         .and_then(|number| u32::try_from(number).ok())
-        .filter(|number| (least..=most).contains(number))
-        .ok_or_else(|| out_of_range(word, least, most))
+        .filter(|number| (min..=max).contains(number))
+        .ok_or_else(|| out_of_range(word, min, max))
 }
 
 fn priority<'t>(word: &'static str, text: &'t str) -> Result<i32, Problem<'t>> {
@@ -302,12 +312,12 @@ fn weight<'t>(word: &'static str, text: &'t str) -> Result<i32, Problem<'t>> {
 }
 
 /// Parses `5`, `500ms`, `1.5s`, `2m` or `1h`. The value must be a whole number of milliseconds.
-fn duration<'t>(word: &'static str, text: &'t str, least: Duration) -> Result<Duration, Problem<'t>> {
-    let out_of_range = || out_of_range(word, show_duration(least), show_duration(MAX_DURATION));
+fn duration<'t>(word: &'static str, text: &'t str, min: Duration) -> Result<Duration, Problem<'t>> {
+    let out_of_range = || out_of_range(word, format_duration(min), format_duration(MAX_DURATION));
     let (number, unit) = text.split_at(text.find(|c: char| c != '.' && !c.is_ascii_digit()).unwrap_or(text.len()));
     if number.is_empty() {
         // A sign is not part of the number: -5 is a number, and out of range.
-        let negative = text.strip_prefix('-').is_some_and(|rest| duration(word, rest, least).is_ok());
+        let negative = text.strip_prefix('-').is_some_and(|rest| duration(word, rest, min).is_ok());
         return Err(if negative { out_of_range() } else { Problem::NotADuration(text) });
     }
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
@@ -331,7 +341,7 @@ fn duration<'t>(word: &'static str, text: &'t str, least: Duration) -> Result<Du
         return Err(Problem::TooFine(text));
     }
     let value = Duration::from_millis(whole_ms.saturating_add(parts * unit_ms / scale));
-    if (least..=MAX_DURATION).contains(&value) { Ok(value) } else { Err(out_of_range()) }
+    if (min..=MAX_DURATION).contains(&value) { Ok(value) } else { Err(out_of_range()) }
 }
 
 #[cfg(test)]
@@ -342,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_of_time_carry_units_and_fractions() {
+    fn durations_accept_units_and_fractions() {
         for (text, ms) in [
             ("5", 5000),
             ("1.5", 1500),
@@ -359,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_length_of_time_is_refused_with_the_reason() {
+    fn invalid_duration_is_rejected_with_reason() {
         let range = "`timeout` must be from 1ms to 720h";
         for (text, message) in [
             ("soon", "`soon` is not a length of time"),
@@ -388,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_carry_units_and_zero_is_none() {
+    fn sizes_accept_units_and_zero() {
         let read = |text| size("history", text, 1 << 16, 1 << 34).map_err(|problem| problem.to_string());
         for (text, bytes) in
             [("0", 0), ("65536", 1 << 16), ("64k", 1 << 16), ("16M", 16 << 20), ("16m", 16 << 20), ("16G", 1 << 34)]
@@ -402,13 +412,13 @@ mod tests {
             assert_eq!(read(text), Err(format!("`{text}` is not a number of bytes")), "{text}");
         }
         for text in ["0", "64k", "16M", "3G", "65537"] {
-            assert_eq!(size("history", text, 1, u64::MAX).map(show_size).unwrap_or_default(), text);
+            assert_eq!(size("history", text, 1, u64::MAX).map(format_size).unwrap_or_default(), text);
         }
     }
 
     #[test]
-    fn metrics_of_a_port_alone_are_for_this_host() {
-        let read = |text| Address::of_metrics(text).map(|address| (address.host, address.port));
+    fn metrics_port_alone_means_loopback() {
+        let read = |text| Address::parse_metrics(text).map(|address| (address.host, address.port));
         let ip = |text: &str| super::super::address::Host::Ip(text.parse().unwrap());
         assert_eq!(read("9458"), Ok((ip("127.0.0.1"), 9458)));
         assert_eq!(read(":80"), Ok((ip("127.0.0.1"), 80)));
@@ -420,9 +430,9 @@ mod tests {
     }
 
     #[test]
-    fn a_length_of_time_is_shown_as_it_can_be_read() {
+    fn formatted_duration_round_trips() {
         for text in ["1ms", "25ms", "999ms", "1.5s", "33.33s", "1.001s", "90s", "2m", "1h", "720h"] {
-            assert_eq!(show_duration(duration("timeout", text, MIN_DURATION).unwrap_or_default()), text);
+            assert_eq!(format_duration(duration("timeout", text, MIN_DURATION).unwrap_or_default()), text);
         }
     }
 }

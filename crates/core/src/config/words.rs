@@ -5,13 +5,13 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::lexer::is_bare;
-use super::params::{self, Place};
+use super::params::{self, Scope};
 use super::text::NOT_TEXT;
 use crate::time::Duration;
 
 /// Quotes a word if that is needed for it to be parsed as a value.
 pub fn quote(word: &str) -> Cow<'_, str> {
-    if !word.is_empty() && word.chars().all(is_bare) && params::find_next(word, false, Place::Top).is_none() {
+    if !word.is_empty() && word.chars().all(is_bare) && params::find_next(word, false, Scope::Top).is_none() {
         return Cow::Borrowed(word);
     }
     Cow::Owned(in_quotes(word))
@@ -23,7 +23,7 @@ pub(super) fn in_quotes(word: &str) -> String {
 
 /// Formats a duration in the largest unit that gives a whole number: `500ms`, `90s`, `2m`, `1h`. Above one second it
 /// uses a fraction instead of milliseconds: `1.5s`. Anything below a millisecond is dropped.
-pub(super) fn show_duration(duration: Duration) -> String {
+pub(super) fn format_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     let (unit_ms, unit) = match ms {
         0 => (1000, "s"),
@@ -40,13 +40,13 @@ pub(super) fn show_duration(duration: Duration) -> String {
 }
 
 /// Formats a number of bytes in the largest unit that gives a whole number.
-pub(super) fn show_size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "k")];
     let whole = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.is_multiple_of(1 << shift));
     whole.map_or_else(|| bytes.to_string(), |(shift, unit)| format!("{}{unit}", bytes >> shift))
 }
 
 /// Replaces a control character or invalid text with U+FFFD, so that it is safe to print on a terminal.
-pub(super) fn visible(character: char) -> char {
+pub(super) fn printable(character: char) -> char {
     if character.is_control() || character == NOT_TEXT { char::REPLACEMENT_CHARACTER } else { character }
 }

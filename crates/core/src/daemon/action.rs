@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Address, Key, Program};
 use crate::event::Event;
-use crate::guardian::charge::Charge;
-use crate::guardian::words::Brief;
-use crate::lease::record::Record;
-use crate::originals::action::OriginalAction;
+use crate::guardian::charge::WorkerSetup;
+use crate::guardian::words::WorkerRequest;
+use crate::lease::record::VoteRecord;
+use crate::originals::action::LegacyAction;
 use crate::pause::PauseRecord;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
@@ -44,24 +44,24 @@ pub enum Action {
         key: Option<Key>,
     },
     /// Sends a message over an inbound protocol 1 connection.
-    Tell {
+    Send {
         /// The connection.
         conn: ConnId,
         /// The message to send.
         message: List,
     },
     /// Loads this node's vote record for a resource. The result arrives as
-    /// [`Input::RecordFound`](super::Input::RecordFound).
-    FindRecord(String),
-    /// Writes this node's vote record. The result arrives as [`Input::Recorded`](super::Input::Recorded). The records
+    /// [`Input::VoteRecordLoaded`](super::Input::VoteRecordLoaded).
+    LoadVoteRecord(String),
+    /// Writes this node's vote record. The result arrives as [`Input::VoteRecorded`](super::Input::VoteRecorded). The records
     /// of one resource are written in order.
-    Record {
+    RecordVote {
         /// An increasing ID for this write.
         id: u64,
         /// The name of the resource.
         resource: String,
         /// The record to write.
-        record: Record,
+        record: VoteRecord,
     },
     /// Writes a pause record. The result arrives as [`Input::PauseRecorded`](super::Input::PauseRecorded). The records
     /// of one resource are written in order.
@@ -72,10 +72,10 @@ pub enum Action {
         record: PauseRecord,
     },
     /// Writes the DNS cache for the next daemon. The result arrives as
-    /// [`Input::NamesRecorded`](super::Input::NamesRecorded).
-    RecordNames(String),
+    /// [`Input::DnsCacheSaved`](super::Input::DnsCacheSaved).
+    SaveDnsCache(String),
     /// Runs the fence script of a resource for a node, limited by `fence_timeout`, unless this host is itself cut off.
-    /// The result of that network check arrives as [`Input::FenceLooked`](super::Input::FenceLooked), and the script's
+    /// The result of that network check arrives as [`Input::FencePrechecked`](super::Input::FencePrechecked), and the script's
     /// exit as [`Input::FenceExited`](super::Input::FenceExited).
     Fence {
         /// The name of the resource.
@@ -84,7 +84,7 @@ pub enum Action {
         node: String,
     },
     /// Terminates a running fence script because its target is reachable again. The exit is reported as usual.
-    EndFence {
+    CancelFence {
         /// The name of the resource.
         resource: String,
         /// The node that was being fenced.
@@ -95,41 +95,41 @@ pub enum Action {
         /// The ID of the new worker.
         id: WorkerId,
         /// The worker's start parameters.
-        charge: Box<Charge>,
+        setup: Box<WorkerSetup>,
     },
     /// Adopts the worker that was found waiting for this resource. The result is reported as for
     /// [`StartWorker`](Self::StartWorker).
     AdoptWorker(WorkerId, String),
     /// Sends a request to a worker. It must be sent before any later action takes effect, because it may shorten the
     /// permit.
-    Brief(WorkerId, Brief),
+    SendToWorker(WorkerId, WorkerRequest),
     /// Declares that a worker's permit lasts at least until this time, replacing the previous deadline. The worker does
     /// not need to wake up for this.
     Deadline(WorkerId, Instant),
     /// Connects to a peer's daemon. The result arrives as [`Input::LinkUp`](super::Input::LinkUp) or
     /// [`Input::LinkLost`](super::Input::LinkLost).
-    OpenLink(LinkId, Box<LinkCall>),
+    OpenLink(LinkId, Box<LinkParams>),
     /// Sends a message over an established outbound link.
-    SayOnLink(LinkId, List),
+    SendOnLink(LinkId, List),
     /// Closes a link. Its pending messages are sent first, even if the daemon is exiting.
     CloseLink(LinkId),
     /// Communicates with a legacy node for the resource of this worker. These connections are closed when the worker
     /// exits.
-    Original(WorkerId, OriginalAction),
+    Legacy(WorkerId, LegacyAction),
     /// Counts a `status` call of this duration for a resource. Its result was unchanged, so there is no event.
     CountStatus(String, Duration),
     /// Runs the `status` hook of a resource on behalf of its worker. The result arrives as
-    /// [`Input::Checked`](super::Input::Checked). The number is an increasing ID for the run.
-    Check(u64, Arc<Probe>),
+    /// [`Input::StatusFinished`](super::Input::StatusFinished). The number is an increasing ID for the run.
+    RunStatus(u64, Arc<StatusProbe>),
     /// Terminates the `status` run with this ID immediately.
-    EndCheck(u64),
-    /// Delivers all pending messages from a worker, followed by [`Input::HeardOut`](super::Input::HeardOut).
-    HearOut(WorkerId),
+    CancelStatus(u64),
+    /// Delivers all pending messages from a worker, followed by [`Input::WorkerDrained`](super::Input::WorkerDrained).
+    DrainWorker(WorkerId),
     /// Kills a worker process that does not exit by itself.
     KillWorker(WorkerId),
-    /// Serves a legacy primary over its two connections. The result arrives as `OriginalInput::PrimaryConnected` or
+    /// Serves a legacy primary over its two connections. The result arrives as `LegacyInput::PrimaryConnected` or
     /// `PrimaryLost`.
-    Serve {
+    ServeLegacyPrimary {
         /// The worker of the resource.
         worker: WorkerId,
         /// The session ID for the two connections.
@@ -137,9 +137,9 @@ pub enum Action {
         /// The address of the primary.
         from: Address,
         /// The connection on which the primary sends requests.
-        asks: ConnId,
+        request_conn: ConnId,
         /// The connection on which this node replies.
-        answers: ConnId,
+        reply_conn: ConnId,
         /// The value to echo on the first connection, which completes the handshake.
         resuid: u64,
     },
@@ -148,7 +148,7 @@ pub enum Action {
     LoadConfig,
     /// The loaded configuration is now in effect, including its daemon-wide settings. The process switches to its
     /// sockets.
-    Adopt,
+    CommitConfig,
     /// Logs an event of the named resource, or of the daemon as a whole.
     Event(Option<String>, Event),
     /// Exits, because all resources have been shut down.
@@ -159,11 +159,11 @@ pub enum Action {
 
 /// The parameters for opening a link.
 #[derive(Clone, Debug)]
-pub struct LinkCall {
+pub struct LinkParams {
     /// The peer's address.
     pub address: Address,
     /// The node names that must not answer at this address.
-    pub not_there: Vec<String>,
+    pub excluded_nodes: Vec<String>,
     /// The key that both sides must prove they have.
     pub key: Option<Key>,
     /// The timeout for the whole handshake.
@@ -171,12 +171,12 @@ pub struct LinkCall {
     /// The first message.
     pub hello: List,
     /// This node's own addresses, according to its configuration.
-    pub called: Vec<Address>,
+    pub own_addresses: Vec<Address>,
 }
 
 /// The parameters for the `status` runs of a resource, valid as long as it is steady.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Probe {
+pub struct StatusProbe {
     /// The name of the resource.
     pub resource: String,
     /// The script or parts that check the resource.
@@ -194,12 +194,12 @@ pub struct Probe {
 
 /// Why a link could not be opened or was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum LinkError {
     /// The peer refused the first message with this error text.
     Refused(String),
     /// The peer is reachable, but closed the connection or has a different key. This may apply only to the resource
     /// named in the first message.
-    Unwelcome(String),
+    HandshakeFailed(String),
     /// Its host is up, and nothing listens on the port.
     NotListening(String),
     /// The peer is unreachable, or the connection broke.

@@ -9,37 +9,39 @@ use crate::time::{Duration, Instant};
 
 /// Up to this many pending runs do not count as a backlog. Any host can start that many within a heartbeat and can
 /// afford to wake their workers.
-const FEW: usize = 32;
+const BACKLOG_THRESHOLD: usize = 32;
 /// If no run has finished for this long, all runs count as hanging.
-const STALL: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct StatusBacklog {
     /// The worker of each pending run, by its increasing run ID.
-    calls: HashMap<u64, WorkerId>,
-    last: u64,
+    pending: HashMap<u64, WorkerId>,
+    last_id: u64,
     /// The highest run ID that has finished. All runs with lower IDs have started.
-    reached: u64,
-    ended_at: Instant,
+    highest_finished: u64,
+    last_finished_at: Instant,
 }
 
-impl Backlog {
+impl StatusBacklog {
     /// Adds a run and returns its ID.
     pub(crate) fn add(&mut self, worker: WorkerId) -> u64 {
-        self.last += 1;
-        self.calls.insert(self.last, worker);
-        self.last
+        self.last_id += 1;
+        self.pending.insert(self.last_id, worker);
+        self.last_id
     }
 
     /// Records that a run has finished and returns its worker.
-    pub(crate) fn end(&mut self, now: Instant, call: u64) -> Option<WorkerId> {
-        (self.reached, self.ended_at) = (self.reached.max(call), now);
-        self.calls.remove(&call)
+    pub(crate) fn finish(&mut self, now: Instant, run_id: u64) -> Option<WorkerId> {
+        (self.highest_finished, self.last_finished_at) = (self.highest_finished.max(run_id), now);
+        self.pending.remove(&run_id)
     }
 
     /// Whether a run is still queued behind many others that are making progress.
-    pub(crate) fn holds_up(&self, now: Instant, call: u64) -> bool {
-        self.calls.len() > FEW && call > self.reached && now.since(self.ended_at) < STALL
+    pub(crate) fn is_queued(&self, now: Instant, run_id: u64) -> bool {
+        self.pending.len() > BACKLOG_THRESHOLD
+            && run_id > self.highest_finished
+            && now.since(self.last_finished_at) < STALL_TIMEOUT
     }
 }
 
@@ -49,14 +51,14 @@ mod tests {
     use crate::testing::{START, s};
 
     #[test]
-    fn a_call_waits_for_the_machine_while_many_before_it_get_on() {
-        let mut backlog = Backlog::default();
-        (1..=100).for_each(|call| assert_eq!(backlog.add(WorkerId(call)), call));
-        assert_eq!(backlog.end(START, 2), Some(WorkerId(2)));
-        assert!(backlog.holds_up(START + s(9), 100));
-        assert!(!backlog.holds_up(START, 1), "a later one has ended");
-        assert!(!backlog.holds_up(START + s(10), 100), "none gets on");
-        (3..80).for_each(|call| _ = backlog.end(START, call));
-        assert!(!backlog.holds_up(START, 100), "few are left");
+    fn run_counts_as_queued_while_many_earlier_runs_make_progress() {
+        let mut backlog = StatusBacklog::default();
+        (1..=100).for_each(|run_id| assert_eq!(backlog.add(WorkerId(run_id)), run_id));
+        assert_eq!(backlog.finish(START, 2), Some(WorkerId(2)));
+        assert!(backlog.is_queued(START + s(9), 100));
+        assert!(!backlog.is_queued(START, 1), "a later one has ended");
+        assert!(!backlog.is_queued(START + s(10), 100), "none gets on");
+        (3..80).for_each(|run_id| _ = backlog.finish(START, run_id));
+        assert!(!backlog.is_queued(START, 100), "few are left");
     }
 }

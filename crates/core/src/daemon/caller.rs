@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 
 use crate::config::Key;
-use crate::wire::session::Refusal;
+use crate::wire::session::HandshakeRefusal;
 use crate::wire::signature::Signature;
 
 /// The process of an operator, as identified by the operating system.
@@ -17,7 +17,7 @@ pub struct Operator {
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub enum Client {
     /// A local client with access to the control socket, normally hastmonctl.
     ControlSocket(Option<Operator>),
     /// A client on the network.
@@ -29,13 +29,13 @@ pub enum Caller {
     },
 }
 
-impl Caller {
+impl Client {
     pub(super) const fn is_local(self) -> bool {
         matches!(self, Self::ControlSocket(_))
     }
 }
 
-impl core::fmt::Display for Caller {
+impl core::fmt::Display for Client {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::ControlSocket(None) => f.write_str("hastmonctl"),
@@ -49,18 +49,18 @@ impl core::fmt::Display for Caller {
 }
 
 /// The credentials of a client.
-pub(super) struct Proof {
-    pub(super) caller: Caller,
+pub(super) struct Credentials {
+    pub(super) client: Client,
     pub(super) signature: Option<Signature>,
     pub(super) unix_now_s: u64,
 }
 
-impl Proof {
+impl Credentials {
     /// Verifies the signature of a network client if a key is configured. Without a key, every client with a permitted
     /// address is trusted.
-    pub(super) fn verify(&self, key: Option<&Key>) -> Result<(), Refusal> {
-        let (Some(key), Caller::Network { peer, local }) = (key, self.caller) else { return Ok(()) };
-        let signature = self.signature.as_ref().ok_or(Refusal::NotSigned)?;
+    pub(super) fn verify(&self, key: Option<&Key>) -> Result<(), HandshakeRefusal> {
+        let (Some(key), Client::Network { peer, local }) = (key, self.client) else { return Ok(()) };
+        let signature = self.signature.as_ref().ok_or(HandshakeRefusal::NotSigned)?;
         Ok(signature.verify(key.algorithm, key.secret.as_bytes(), self.unix_now_s, peer, local)?)
     }
 }

@@ -4,21 +4,21 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Action, Daemon, MAX_NAMES, Pass, PeerProtocol};
+use super::{Action, Daemon, DaemonStep, MAX_NAMES, PeerProtocol};
 use crate::config::{Config, Resource, StopDefaults, StopFailure};
-use crate::daemon::renames::Leavers;
+use crate::daemon::renames::RemovedResources;
 use crate::daemon::resources::Resources;
 use crate::event::Event;
-use crate::guardian::words::Waiting;
+use crate::guardian::words::WaitingWorker;
 use crate::lease::Voters;
 use crate::pause::PauseRecord;
-use crate::started::Started;
-use crate::succession::Earlier;
+use crate::started::StartedBy;
+use crate::succession::RecoveredResource;
 use crate::supervisor::{Context, Supervisor};
 
 /// What a new configuration changes.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct ConfigChanges {
     added: Vec<String>,
     removed: Vec<String>,
     changed: Vec<String>,
@@ -28,24 +28,24 @@ pub(super) struct Changes {
     /// The resources that run here and are restarted.
     restarted: Vec<String>,
     /// The resources that keep running here although the configuration no longer allows that.
-    stays: Vec<String>,
+    to_be_moved: Vec<String>,
     /// The state directory in use and the configured one, if they differ.
     statedir: Option<(String, String)>,
 }
 
-impl core::fmt::Display for Changes {
+impl core::fmt::Display for ConfigChanges {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         for (what, names) in [("added", &self.added), ("removed", &self.removed), ("changed", &self.changed)] {
             if !names.is_empty() {
-                write!(f, "{} {what} ({}), ", names.len(), some_of(names))?;
+                write!(f, "{} {what} ({}), ", names.len(), list_names(names))?;
             }
         }
         write!(f, "{} as before", self.unchanged)?;
         // An operator who only renamed a resource or moved a script may not expect these effects.
-        let stays = ("Stays here until hastmonctl switchover moves it", &self.stays);
+        let stays = ("Stays here until hastmonctl switchover moves it", &self.to_be_moved);
         for (what, names) in [("Stops here", &self.stopped), ("Stops here and starts anew", &self.restarted), stays] {
             if !names.is_empty() {
-                write!(f, ". {what}: {}", some_of(names))?;
+                write!(f, ". {what}: {}", list_names(names))?;
             }
         }
         match &self.statedir {
@@ -59,7 +59,7 @@ impl core::fmt::Display for Changes {
 }
 
 /// Lists the first few names, followed by "..." if there are more.
-fn some_of(names: &[String]) -> String {
+fn list_names(names: &[String]) -> String {
     let more = if names.len() > MAX_NAMES { ", ..." } else { "" };
     let shown: Vec<&str> = names.iter().take(MAX_NAMES).map(String::as_str).collect();
     shown.join(", ") + more
@@ -67,8 +67,8 @@ fn some_of(names: &[String]) -> String {
 
 impl Daemon {
     /// Applies a configuration. Unchanged resources are not affected.
-    pub(super) fn apply(&mut self, pass: &mut Pass<'_>, mut config: Config) -> Changes {
-        let mut changes = Changes::default();
+    pub(super) fn apply(&mut self, step: &mut DaemonStep<'_>, mut config: Config) -> ConfigChanges {
+        let mut changes = ConfigChanges::default();
         self.digest = config.digest();
         let wanted = core::mem::take(&mut config.resources);
         (self.common.resources, self.common.has_hardware_watchdog) = (wanted.len(), config.hardware_watchdog.is_some());
@@ -81,13 +81,13 @@ impl Daemon {
         self.config = config;
         let old = self.resources.take();
         let names: BTreeSet<&str> = wanted.iter().map(|settings| settings.name.as_str()).collect();
-        let leavers = Leavers::of(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
-        let before: Vec<_> = wanted.iter().map(|new| leavers.name_before(new).map(String::from)).collect();
+        let removed = RemovedResources::new(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
+        let before: Vec<_> = wanted.iter().map(|new| removed.old_name(new).map(String::from)).collect();
         let mut list = Vec::new();
         let mut old: BTreeMap<String, Supervisor> =
             old.into_iter().map(|supervisor| (supervisor.settings().name.clone(), supervisor)).collect();
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
-        for (mut settings, follows) in wanted.into_iter().zip(before) {
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
+        for (mut settings, old_name) in wanted.into_iter().zip(before) {
             let name = settings.name.clone();
             let supervisor = match old.remove(&name) {
                 Some(mut supervisor) => {
@@ -101,17 +101,17 @@ impl Daemon {
                         (false, false) => changes.changed.push(name),
                     }
                     supervisor.reconfigure(&mut cx, settings);
-                    changes.stays.extend(supervisor.is_to_be_moved().then(|| supervisor.settings().name.clone()));
+                    changes.to_be_moved.extend(supervisor.must_move_away().then(|| supervisor.settings().name.clone()));
                     supervisor
                 }
                 None => {
                     changes.added.push(name);
-                    let earlier = self.earlier.remove(&settings.name).unwrap_or_default();
-                    let legacy = self.peers == PeerProtocol::Legacy;
+                    let recovered = self.recovered.remove(&settings.name).unwrap_or_default();
+                    let legacy = self.protocol == PeerProtocol::Legacy;
                     let mut supervisor = Supervisor::new(cx.now, settings, &self.config.node, legacy);
-                    supervisor.vote_after(&mut cx, follows.filter(|_| !legacy));
-                    supervisor.set_room(&self.room);
-                    supervisor.take_up(&mut cx, earlier);
+                    supervisor.vote_after(&mut cx, old_name.filter(|_| !legacy));
+                    supervisor.set_state_dir_writable(&self.state_dir_writable);
+                    supervisor.recover(&mut cx, recovered);
                     supervisor.update_adopted();
                     supervisor
                 }
@@ -129,34 +129,34 @@ impl Daemon {
             list.push(supervisor);
         }
         self.resources = Resources::new(list);
-        self.mind_renames(pass, &[]);
-        self.common.links.set_times(|id| self.resources.of_worker(id).map(Supervisor::link_times));
+        self.check_renames(step, &[]);
+        self.common.links.set_times(|id| self.resources.of_worker(id).map(Supervisor::link_timing));
         // Drop the cached addresses of unused host names. A name that is needed again later is looked up like a new
         // one.
         let needed = self.names_to_resolve();
-        self.common.names.keep(&needed);
-        self.ways.keep(self.resources.iter().map(Supervisor::settings));
+        self.common.dns.retain(&needed);
+        self.path_health.retain_configured(self.resources.iter().map(Supervisor::settings));
         // Log failed lookups again, because an operator who changes the configuration wants to see its problems.
-        self.unknown.clear();
+        self.unresolved_names.clear();
         changes
     }
 
     /// Adopts the waiting workers of resources that were removed from the configuration while there was no daemon. They
     /// are then removed as in a reload, which releases their votes. The peer addresses are borrowed from a resource
     /// with the same voters. If there is none, the resource is stopped like any other leftover.
-    pub(super) fn adopt_removed(&mut self, pass: &mut Pass<'_>, config: &Config) {
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+    pub(super) fn adopt_removed(&mut self, step: &mut DaemonStep<'_>, config: &Config) {
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         let mut list = Vec::new();
         let names: BTreeSet<&String> = config.resources.iter().map(|settings| &settings.name).collect();
-        for (name, earlier) in self.earlier.iter_mut().filter(|(name, _)| !names.contains(name)) {
-            let Some(Waiting { heritage, runs, .. }) = &earlier.waiting else { continue };
-            let voters = Voters::new(heritage.voters.iter().cloned());
-            let Some(like) = config.resources.iter().find(|other| Voters::of(other) == voters) else { continue };
-            let lease = heritage.terms.map_or(like.lease, |terms| terms.lease);
-            let settings = Resource { lease, ..borrowed_for(name, &runs.in_place_of(like)) };
+        for (name, recovered) in self.recovered.iter_mut().filter(|(name, _)| !names.contains(name)) {
+            let Some(WaitingWorker { snapshot, started_by, .. }) = &recovered.waiting else { continue };
+            let voters = Voters::new(snapshot.voters.iter().cloned());
+            let Some(template) = config.resources.iter().find(|other| Voters::of(other) == voters) else { continue };
+            let lease = snapshot.terms.map_or(template.lease, |terms| terms.lease);
+            let settings = Resource { lease, ..borrow_settings(name, &started_by.applied_to(template)) };
             let mut supervisor = Supervisor::new(cx.now, settings, &config.node, false);
             supervisor.vote_after(&mut cx, None);
-            supervisor.take_up(&mut cx, core::mem::take(earlier));
+            supervisor.recover(&mut cx, core::mem::take(recovered));
             list.push(supervisor);
         }
         self.resources = Resources::new(list);
@@ -164,42 +164,45 @@ impl Daemon {
 
     /// Stops the resources that were removed from the configuration while there was no daemon, and that were left
     /// running by a pause or by a killed worker.
-    pub(super) fn end_forgotten(&mut self, pass: &mut Pass<'_>) {
+    pub(super) fn stop_removed(&mut self, step: &mut DaemonStep<'_>) {
         // A resource that has kept running may consist of the same parts as a removed one, under a new name.
-        let runs_on = self.resources.iter().any(|other| other.has_run_on() && !other.is_leaving());
+        let runs_on = self.resources.iter().any(|other| other.survived_restart() && !other.is_leaving());
         let mut forgotten = Vec::new();
-        for (resource, Earlier { pause, left, .. }) in core::mem::take(&mut self.earlier) {
-            let is_spared = runs_on && left.as_ref().is_some_and(|left| !left.is_in_hand);
-            match (pause, left.map(|left| left.runs)) {
-                (Some(record), left) if record.kept && record.pause.paused.is_some() => {
+        for (resource, RecoveredResource { pause, leftover, .. }) in core::mem::take(&mut self.recovered) {
+            let is_spared = runs_on && leftover.as_ref().is_some_and(|leftover| !leftover.is_being_stopped);
+            match (pause, leftover.map(|leftover| leftover.started_by)) {
+                (Some(record), leftover) if record.pinned && record.pause.paused.is_some() => {
                     // The votes are pinned, so there is time for a clean `stop`.
-                    let runs = record.runs.or(left.filter(|_| !is_spared)).map(Started::without_kill);
-                    forgotten.push(PauseRecord { runs, ..record });
+                    let started_by = record.started_by.or(leftover.filter(|_| !is_spared)).map(StartedBy::without_kill);
+                    forgotten.push(PauseRecord { started_by, ..record });
                 }
-                (_, Some(left)) if is_spared => {
-                    pass.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: left.exec.to_string() }));
+                (_, Some(leftover)) if is_spared => {
+                    step.out.push(Action::Event(Some(resource), Event::LeftBehind { runs: leftover.exec.to_string() }));
                 }
-                (_, runs @ Some(_)) => forgotten.push(PauseRecord { runs, ..PauseRecord::none(resource) }),
+                (_, started_by @ Some(_)) => forgotten.push(PauseRecord { started_by, ..PauseRecord::none(resource) }),
                 // Keep the pause record, because a reload may bring the resource back. The other recovered state would
                 // be stale by then.
-                (pause, None) => _ = self.earlier.insert(resource, Earlier { pause, ..Earlier::default() }),
+                (pause, None) => {
+                    _ = self.recovered.insert(resource, RecoveredResource { pause, ..RecoveredResource::default() })
+                }
             }
         }
         let all = self.resources.iter().map(Supervisor::settings);
         // Only the script or parts of such a resource are known, and it exists only to be stopped. If it has no
         // timeouts of its own, it gets the longest configured stop timeout.
         let longest = all.max_by_key(|settings| settings.stop_timeout).cloned();
-        let Some(like) = longest.filter(|_| !forgotten.is_empty()) else { return };
+        let Some(template) = longest.filter(|_| !forgotten.is_empty()) else { return };
         let mut list = self.resources.take();
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         for record in forgotten {
-            let settings = borrowed_for(&record.resource, &like);
+            let settings = borrow_settings(&record.resource, &template);
             let settings = Resource { kill_timeout: None, stop_defaults: StopDefaults::default(), ..settings };
-            let settings = record.runs.as_ref().map(|runs| runs.in_place_of(&settings)).unwrap_or(settings);
+            let settings =
+                record.started_by.as_ref().map(|started_by| started_by.applied_to(&settings)).unwrap_or(settings);
             let mut supervisor =
-                Supervisor::new(cx.now, settings, &self.config.node, self.peers == PeerProtocol::Legacy);
+                Supervisor::new(cx.now, settings, &self.config.node, self.protocol == PeerProtocol::Legacy);
             supervisor.vote_after(&mut cx, None);
-            supervisor.end_forgotten(&mut cx, record);
+            supervisor.stop_removed_while_paused(&mut cx, record);
             list.push(supervisor);
         }
         self.resources = Resources::new(list);
@@ -208,6 +211,6 @@ impl Daemon {
 
 /// Builds the settings of a removed resource from those of another. `on_stop_failure` is reset, so that a failed `stop`
 /// does not reboot the host because the other resource is configured that way.
-fn borrowed_for(name: &str, like: &Resource) -> Resource {
-    Resource { name: name.to_string(), pidfile: None, on_stop_failure: StopFailure::Log, ..like.clone() }
+fn borrow_settings(name: &str, template: &Resource) -> Resource {
+    Resource { name: name.to_string(), pidfile: None, on_stop_failure: StopFailure::Log, ..template.clone() }
 }

@@ -9,9 +9,9 @@ use core::net::IpAddr;
 
 use super::action::Action;
 use super::ids::ConnId;
-use crate::config::{Key, Theirs};
+use crate::config::{Key, SecretMatch};
 use crate::time::Instant;
-use crate::wire::bundle::{self, Bundle, Item};
+use crate::wire::bundle::{self, Bundle, BundleItem};
 use hashbrown::HashMap;
 
 /// The first connection ID used for sessions within links. No process accepts this many connections, so the IDs cannot
@@ -19,9 +19,9 @@ use hashbrown::HashMap;
 const FIRST_IN_LINK: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
-pub(super) struct Connections {
-    pub(super) sessions: HashMap<ConnId, Session>,
-    pub(super) links: BTreeMap<ConnId, Link>,
+pub(super) struct InboundLinks {
+    pub(super) sessions: HashMap<ConnId, InboundSession>,
+    pub(super) links: BTreeMap<ConnId, InboundLink>,
     pub(super) unknown_calls: UnknownCalls,
     count: u64,
 }
@@ -35,67 +35,67 @@ pub(super) struct UnknownCalls {
 
 /// An inbound protocol 1 session.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct InboundSession {
     pub(super) resource: String,
     /// The last known index of the resource in the resource list.
-    pub(super) at: usize,
+    pub(super) index: usize,
     /// The link and the session's number in it; `None` if the session has its own connection.
-    pub(super) place: Option<(ConnId, u64)>,
+    pub(super) link_slot: Option<(ConnId, u64)>,
 }
 
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct InboundLink {
     pub(super) node: String,
     pub(super) from: IpAddr,
     /// The key that the link's handshake required; `theirs` says which secret the peer had. The link carries only
     /// resources with this key.
     pub(super) key: Option<Key>,
-    pub(super) theirs: Theirs,
+    pub(super) theirs: SecretMatch,
     pub(super) sessions: BTreeMap<u64, ConnId>,
-    is_welcome: bool,
+    is_welcomed: bool,
     /// The reply for the current round, with the sessions whose heartbeat replies have changed.
-    pub(super) answer: Option<Bundle>,
-    pub(super) items: VecDeque<(u64, Item)>,
+    pub(super) reply: Option<Bundle>,
+    pub(super) items: VecDeque<(u64, BundleItem)>,
 }
 
-impl Link {
+impl InboundLink {
     pub(super) const fn new(node: String, from: IpAddr, key: Option<Key>) -> Self {
         Self {
             node,
             from,
             key,
-            theirs: Theirs::Same,
+            theirs: SecretMatch::Same,
             sessions: BTreeMap::new(),
-            is_welcome: false,
-            answer: None,
+            is_welcomed: false,
+            reply: None,
             items: VecDeque::new(),
         }
     }
 
     /// Whether the peer has proved that it has this key. The previous secret is accepted only during a key rotation,
     /// while a peer may not have the new one.
-    pub(super) fn has(&self, key: Option<&Key>) -> bool {
-        Key::is_same(key, self.key.as_ref()) && (self.theirs == Theirs::Same || key == self.key.as_ref())
+    pub(super) fn has_key(&self, key: Option<&Key>) -> bool {
+        Key::is_same(key, self.key.as_ref()) && (self.theirs == SecretMatch::Same || key == self.key.as_ref())
     }
 }
 
-impl Connections {
+impl InboundLinks {
     /// Allocates a connection ID for a session within a link.
     pub(super) const fn new_id(&mut self) -> ConnId {
         self.count += 1;
         ConnId(FIRST_IN_LINK + self.count)
     }
 
-    pub(super) fn add(&mut self, conn: ConnId, session: Session) {
-        if let Some((link, number)) = session.place {
+    pub(super) fn add(&mut self, conn: ConnId, session: InboundSession) {
+        if let Some((link, number)) = session.link_slot {
             self.links.entry(link).and_modify(|link| _ = link.sessions.insert(number, conn));
         }
         self.sessions.insert(conn, session);
     }
 
-    pub(super) fn remove(&mut self, conn: ConnId) -> Option<Session> {
+    pub(super) fn remove(&mut self, conn: ConnId) -> Option<InboundSession> {
         let session = self.sessions.remove(&conn)?;
-        if let Some((link, number)) = session.place {
+        if let Some((link, number)) = session.link_slot {
             self.links.entry(link).and_modify(|link| _ = link.sessions.remove(&number));
         }
         Some(session)
@@ -113,12 +113,12 @@ impl Connections {
     /// At the end of a step, packs the actions for sessions into the bundles of their links. A link is closed with its
     /// last session.
     pub(super) fn pack(&mut self, is_stopping: bool, out: &mut Vec<Action>) {
-        out.retain_mut(|action| self.keeps(action));
+        out.retain_mut(|action| self.route_action(action));
         self.links.retain(|conn, link| {
-            while link.answer.is_some() || !link.items.is_empty() {
-                let message = link.answer.take().unwrap_or_default().fill(&mut link.items).encode();
-                let message = if is_stopping { bundle::of_one_that_ends(message) } else { message };
-                out.push(Action::Tell { conn: *conn, message });
+            while link.reply.is_some() || !link.items.is_empty() {
+                let message = link.reply.take().unwrap_or_default().fill(&mut link.items).encode();
+                let message = if is_stopping { bundle::with_shutdown_flag(message) } else { message };
+                out.push(Action::Send { conn: *conn, message });
             }
             out.extend(link.sessions.is_empty().then_some(Action::Close(*conn)));
             !link.sessions.is_empty()
@@ -126,25 +126,27 @@ impl Connections {
     }
 
     /// Moves an action for a session into its link. Returns whether the action must stay in the list.
-    fn keeps(&mut self, action: &mut Action) -> bool {
-        let (conn, place) = match action {
-            Action::Close(conn) => (*conn, self.remove(*conn).and_then(|session| session.place)),
-            Action::Welcome { conn, .. } | Action::Tell { conn, .. } => {
-                (*conn, self.sessions.get(conn).and_then(|session| session.place))
+    fn route_action(&mut self, action: &mut Action) -> bool {
+        let (conn, slot) = match action {
+            Action::Close(conn) => (*conn, self.remove(*conn).and_then(|session| session.link_slot)),
+            Action::Welcome { conn, .. } | Action::Send { conn, .. } => {
+                (*conn, self.sessions.get(conn).and_then(|session| session.link_slot))
             }
             _ => return true,
         };
-        let Some(((id, number), link)) = place.and_then(|place| Some((place, self.links.get_mut(&place.0)?))) else {
+        let Some(((id, number), link)) = slot.and_then(|slot| Some((slot, self.links.get_mut(&slot.0)?))) else {
             return conn.0 < FIRST_IN_LINK;
         };
         let item = match action {
-            Action::Welcome { conn, answer, .. } if !link.is_welcome => {
-                (*conn, *answer, link.is_welcome) =
+            Action::Welcome { conn, answer, .. } if !link.is_welcomed => {
+                (*conn, *answer, link.is_welcomed) =
                     (id, bundle::with_first_session(core::mem::take(answer), number), true);
                 return true;
             }
-            Action::Welcome { answer: message, .. } | Action::Tell { message, .. } => Item::Say(message.encode()),
-            _ => Item::Close,
+            Action::Welcome { answer: message, .. } | Action::Send { message, .. } => {
+                BundleItem::Message(message.encode())
+            }
+            _ => BundleItem::Close,
         };
         link.items.push_back((number, item));
         false

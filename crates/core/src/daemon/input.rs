@@ -7,14 +7,14 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::action::Loss;
-use super::caller::Caller;
+use super::action::LinkError;
+use super::caller::Client;
 use super::ids::{ConnId, LinkId, WorkerId};
-use crate::config::{Config, Theirs};
-use crate::guardian::words::Account;
+use crate::config::{Config, SecretMatch};
+use crate::guardian::words::WorkerReport;
 use crate::hooks::Exit;
-use crate::lease::record::{NotFound, Record};
-use crate::originals::OriginalInput;
+use crate::lease::record::{RecordLoadError, VoteRecord};
+use crate::originals::LegacyInput;
 use crate::tenure::farewell::WorkerExit;
 use crate::time::Duration;
 use crate::ways;
@@ -30,7 +30,7 @@ pub enum Input {
         /// The connection. It stays open until an action closes it.
         conn: ConnId,
         /// The sender.
-        caller: Caller,
+        client: Client,
         /// The content of the message.
         message: List,
         /// The wall-clock time in seconds since 1970, used for signatures and timestamps.
@@ -43,46 +43,46 @@ pub enum Input {
         /// The connection.
         conn: ConnId,
         /// The sender.
-        caller: Caller,
+        client: Client,
         /// The content of the message.
         message: List,
     },
     /// A later message of a protocol 1 connection. If a key is configured, the sender has proved that it has the key.
-    Said(ConnId, List),
+    PeerMessage(ConnId, List),
     /// The peer has proved that it has the key; the value says which secret it used. This input precedes the peer's
     /// messages.
-    Proved(ConnId, Theirs),
+    KeyProved(ConnId, SecretMatch),
     /// A protocol 1 connection has closed.
-    Gone {
+    PeerClosed {
         /// The closed connection.
         conn: ConnId,
         /// The reason; `None` if there is nothing to log.
         why: Option<String>,
     },
     /// The result of loading this node's vote record.
-    RecordFound {
+    VoteRecordLoaded {
         /// The name of the resource.
         resource: String,
         /// The record, or why it could not be loaded.
-        found: Result<Option<Record>, NotFound>,
+        found: Result<Option<VoteRecord>, RecordLoadError>,
     },
     /// The result of writing a vote record.
-    Recorded {
+    VoteRecorded {
         /// The name of the resource.
         resource: String,
-        /// The ID from [`Action::Record`](super::Action::Record).
+        /// The ID from [`Action::RecordVote`](super::Action::RecordVote).
         id: u64,
         /// Success, or why the write failed.
         result: Result<(), String>,
     },
     /// Whether records can be written to the state directory. Sent on every change; initially they are assumed to be
     /// writable.
-    Room(Result<(), String>),
+    StateDirWritable(Result<(), String>),
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),
     /// The result of checking whether the parts of a resource can work on this node.
-    Looked {
+    PartsChecked {
         /// The name of the resource.
         resource: String,
         /// Success, or the faulty part followed by the reason.
@@ -98,15 +98,15 @@ pub enum Input {
         result: Result<(), String>,
     },
     /// The result of writing the DNS cache.
-    NamesRecorded(Result<(), String>),
+    DnsCacheSaved(Result<(), String>),
     /// A report from a worker.
-    Account(WorkerId, Account),
+    WorkerReport(WorkerId, WorkerReport),
     /// An input from a legacy node, for the resource of this worker.
-    Original(WorkerId, OriginalInput),
-    /// All pending messages of this worker have been read, as requested by [`Action::HearOut`](super::Action::HearOut).
-    HeardOut(WorkerId),
+    Legacy(WorkerId, LegacyInput),
+    /// All pending messages of this worker have been read, as requested by [`Action::DrainWorker`](super::Action::DrainWorker).
+    WorkerDrained(WorkerId),
     /// The result of checking this host's own network before running the fence script.
-    FenceLooked {
+    FencePrechecked {
         /// The name of the resource.
         resource: String,
         /// The node that is to be fenced.
@@ -131,19 +131,19 @@ pub enum Input {
     /// An outbound link is up. The value is the reply to its first message.
     LinkUp(LinkId, List),
     /// A reply from the peer on an outbound link.
-    LinkSaid(LinkId, List),
+    LinkReply(LinkId, List),
     /// An outbound link could not be opened or was lost.
-    LinkLost(LinkId, Loss),
+    LinkLost(LinkId, LinkError),
     /// One of several network paths to a peer has failed or recovered.
-    Way(LinkId, ways::Report),
+    PathReport(LinkId, ways::PathReport),
     /// `status` runs for steady resources have finished.
-    Checked(Vec<Checked>),
+    StatusFinished(Vec<StatusResult>),
     /// A worker process has exited or could not be started.
     WorkerExited(WorkerId, WorkerExit),
     /// The result of looking up a configured host name.
     Resolved(String, Result<Vec<IpAddr>, String>),
-    /// A connection was refused because [`Daemon::knows`](super::Daemon::knows) does not know its address.
-    Stranger(IpAddr),
+    /// A connection was refused because [`Daemon::is_known_address`](super::Daemon::is_known_address) does not know its address.
+    UnknownClient(IpAddr),
     /// A connection from a known address was refused before its message was processed.
     Refused(IpAddr, String),
     /// A signal requests a reload of the configuration.
@@ -163,9 +163,9 @@ pub enum Input {
     Stop,
 }
 
-/// The result of an [`Action::Check`](super::Action::Check).
+/// The result of an [`Action::RunStatus`](super::Action::RunStatus).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checked {
+pub struct StatusResult {
     /// The ID of the run.
     pub id: u64,
     /// How the hook ended.

@@ -6,7 +6,7 @@ use core::net::SocketAddr;
 
 use super::action::Action;
 use super::ids::ConnId;
-use super::{Daemon, Pass};
+use super::{Daemon, DaemonStep};
 use crate::wire::inquiry::Inquiry;
 use crate::wire::nv::List;
 use crate::wire::reply::{Entry, Reply, ResourceStatus};
@@ -14,25 +14,25 @@ use crate::wire::reply::{Entry, Reply, ResourceStatus};
 impl Daemon {
     pub(super) fn on_inquiry(
         &self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         conn: ConnId,
-        caller: SocketAddr,
+        client: SocketAddr,
         inquiry: &Inquiry,
         first: &List,
     ) {
         let Inquiry { node, resource, .. } = inquiry;
-        match self.greeted(resource, node, caller.ip(), first) {
+        match self.authorize_inquiry(resource, node, client.ip(), first) {
             Ok(supervisor) => {
-                let mut status = self.status_of(pass.now, supervisor);
+                let mut status = self.status_of(step.now, supervisor);
                 // Omit the script's output: the peer does not need it, and it may be long.
                 status.lines = Vec::new();
-                status.detail.iter_mut().for_each(|detail| detail.script = Vec::new());
+                status.detail.iter_mut().for_each(|detail| detail.script_failures = Vec::new());
                 let key = supervisor.settings().key.clone();
                 let entry: Entry<ResourceStatus> = Entry { resource: resource.clone(), outcome: Ok(status) };
                 let answer = Reply::Entries(Vec::from([entry])).encode();
-                pass.out.push(Action::Welcome { conn, answer, key });
+                step.out.push(Action::Welcome { conn, answer, key });
             }
-            Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("question about {resource}: "), why),
+            Err(why) => step.refuse_hello(conn, &client, &alloc::format!("question about {resource}: "), why),
         }
     }
 }
@@ -47,11 +47,11 @@ mod tests {
     use alloc::string::ToString;
 
     /// Sends a status request from the given address and returns the reply, or `None` if it is refused.
-    fn ask(bench: &mut DaemonBench, from: &str, node: &str) -> Option<ResourceStatus> {
+    fn request_status(bench: &mut DaemonBench, from: &str, node: &str) -> Option<ResourceStatus> {
         let [version, node, resource] = ["1", node, RESOURCE].map(ToString::to_string);
-        let (conn, caller) = (ConnId(900), DaemonBench::caller(from));
+        let (conn, client) = (ConnId(900), DaemonBench::client_at(from));
         let before = bench.actions.len();
-        bench.give(Input::Hello { conn, caller, message: Inquiry { version, node, resource }.encode() });
+        bench.give(Input::Hello { conn, client, message: Inquiry { version, node, resource }.encode() });
         let answer = bench.actions.drain(before..).find_map(|action| match action {
             Action::Welcome { answer, .. } => Some(answer),
             _ => None,
@@ -61,16 +61,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_hears_what_is_known_here_and_counts_for_nothing_by_that() {
+    fn inquiry_returns_the_status_and_does_not_count_as_contact() {
         let mut bench = DaemonBench::with_lease("", "");
         bench.peer("b", Role::Primary, 1, State::Run);
-        let status = ask(&mut bench, "10.0.0.3", "c").unwrap();
+        let status = request_status(&mut bench, "10.0.0.3", "c").unwrap();
         assert_eq!(status.role, Role::Init);
         let detail = status.detail.unwrap();
         assert_eq!((detail.node.as_str(), detail.runs_on.as_deref()), ("a", Some("b")));
-        assert!(bench.daemon.resources()[0].peers().state_on("c").is_none());
+        assert!(bench.daemon.resources()[0].inbound().state_on("c").is_none());
         for (from, node) in [("10.0.0.99", "c"), ("10.0.0.3", "stranger"), ("10.0.0.3", "a")] {
-            assert_eq!(ask(&mut bench, from, node), None, "{node} at {from}");
+            assert_eq!(request_status(&mut bench, from, node), None, "{node} at {from}");
         }
     }
 }

@@ -5,45 +5,45 @@ mod units;
 use alloc::string::{String, ToString};
 use core::net::IpAddr;
 
-use super::connections::{Link, Session};
-use super::pass::Pass;
-use super::{Caller, ConnId, Daemon};
-use crate::config::{Address, Host, Theirs};
+use super::connections::{InboundLink, InboundSession};
+use super::pass::DaemonStep;
+use super::{Client, ConnId, Daemon};
+use crate::config::{Address, Host, SecretMatch};
 use crate::supervisor::Context;
 use crate::wire::VERSION;
-use crate::wire::bundle::Echo;
-use crate::wire::bundle::{self, Bundle, Item};
+use crate::wire::bundle::RepeatOutcome;
+use crate::wire::bundle::{self, Bundle, BundleItem};
 use crate::wire::inquiry::Inquiry;
 use crate::wire::nv::List;
-use crate::wire::peer::{Hello, Said};
+use crate::wire::peer::{Hello, PeerMessage};
 
 impl Daemon {
     /// Handles the first message of a connection.
-    pub(super) fn on_hello(&mut self, pass: &mut Pass<'_>, conn: ConnId, caller: Caller, message: &List) {
-        if let Caller::Network { peer, .. } = caller {
-            if self.asks_for_tag(pass, conn, peer, message) {
+    pub(super) fn on_hello(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, client: Client, message: &List) {
+        if let Client::Network { peer, .. } = client {
+            if self.request_tag_if_needed(step, conn, peer, message) {
                 return;
             }
             if let Some(inquiry) = Inquiry::decode(message) {
-                return self.on_inquiry(pass, conn, peer, &inquiry, message);
+                return self.on_inquiry(step, conn, peer, &inquiry, message);
             }
         }
         let hello = match Hello::decode(message) {
             Ok(hello) => hello,
-            Err(error) => return pass.refuse_hello(conn, &caller, "", error.to_string()),
+            Err(error) => return step.refuse_hello(conn, &client, "", error.to_string()),
         };
-        let Caller::Network { peer, .. } = caller else { return pass.close(conn) };
-        self.note_call(pass.now, &hello);
-        let (resource, place) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
+        let Client::Network { peer, .. } = client else { return step.close(conn) };
+        self.note_call(step.now, &hello);
+        let (resource, slot) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
         let node = hello.node.clone();
-        let session = if place.is_some() { self.connections.new_id() } else { conn };
-        match self.admit(pass, session, peer.ip(), hello, message, self.has_tag(message)) {
-            Ok(at) => {
-                let key = self.resources.get(at).and_then(|supervisor| supervisor.settings().key.clone());
-                self.connections.links.extend(place.map(|_| (conn, Link::new(node, peer.ip(), key))));
-                self.connections.add(session, Session { resource, at, place });
+        let session = if slot.is_some() { self.connections.new_id() } else { conn };
+        match self.admit(step, session, peer.ip(), hello, message, self.has_tag(message)) {
+            Ok(index) => {
+                let key = self.resources.get(index).and_then(|supervisor| supervisor.settings().key.clone());
+                self.connections.links.extend(slot.map(|_| (conn, InboundLink::new(node, peer.ip(), key))));
+                self.connections.add(session, InboundSession { resource, index, link_slot: slot });
             }
-            Err(why) => pass.refuse_hello(conn, &caller, &alloc::format!("connection for {resource}: "), why),
+            Err(why) => step.refuse_hello(conn, &client, &alloc::format!("connection for {resource}: "), why),
         }
     }
 
@@ -51,136 +51,140 @@ impl Daemon {
     /// that resource.
     fn admit(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         session: ConnId,
         from: IpAddr,
         hello: Hello,
         first: &List,
         has_key: bool,
     ) -> Result<usize, String> {
-        let (at, remote) = self.known_worker(pass.now, &hello, from, first, has_key)?;
-        let mut cx = Context { now: pass.now, common: &mut self.common, out: pass.out };
+        let (at, remote) = self.authorize_session(step.now, &hello, from, first, has_key)?;
+        let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
         self.resources.touch(at).ok_or("it is being removed")?.on_hello(&mut cx, session, remote, hello, VERSION)?;
         Ok(at)
     }
 
     /// Opens another session in an existing link, with the same checks as for the first.
-    fn on_open(&mut self, pass: &mut Pass<'_>, conn: ConnId, number: u64, first: &[u8]) -> Option<()> {
+    fn on_open(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, number: u64, first: &[u8]) -> Option<()> {
         let first = List::decode(first).ok()?;
         let hello = Hello::decode(&first).ok()?;
-        self.note_call(pass.now, &hello);
+        self.note_call(step.now, &hello);
         let key = self.find(&hello.resource)?.1.settings().key.as_ref();
-        let &Link { from, theirs, .. } = self.connections.links.get(&conn).filter(|link| link.has(key))?;
+        let &InboundLink { from, theirs, .. } = self.connections.links.get(&conn).filter(|link| link.has_key(key))?;
         let (has_key, resource, session) = (key.is_some(), hello.resource.clone(), self.connections.new_id());
-        let at = self.admit(pass, session, from, hello, &first, has_key).ok()?;
-        self.connections.add(session, Session { resource, at, place: Some((conn, number)) });
-        self.note_secret(pass, session, theirs);
+        let index = self.admit(step, session, from, hello, &first, has_key).ok()?;
+        self.connections.add(session, InboundSession { resource, index, link_slot: Some((conn, number)) });
+        self.report_secret(step, session, theirs);
         Some(())
     }
 
     /// Handles the proof that the peer of a connection has the key.
-    pub(super) fn on_proved(&mut self, pass: &mut Pass<'_>, conn: ConnId, theirs: Theirs) {
+    pub(super) fn on_key_proved(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, theirs: SecretMatch) {
         self.connections.links.entry(conn).and_modify(|link| link.theirs = theirs);
         for session in self.connections.carried_by(conn) {
-            let Some(supervisor) = self.place_of(session).and_then(|at| self.resources.get(at)) else { continue };
+            let Some(supervisor) = self.resource_index(session).and_then(|at| self.resources.get(at)) else { continue };
             if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =
-                (supervisor.node_of(session), supervisor.peers().address(session))
+                (supervisor.node_of(session), supervisor.inbound().address(session))
             {
-                self.tell_if_elsewhere(pass, node, *from, &supervisor.settings().name);
+                self.log_if_accepted_by_key(step, node, *from, &supervisor.settings().name);
             }
-            self.note_secret(pass, session, theirs);
+            self.report_secret(step, session, theirs);
         }
     }
 
-    fn note_secret(&mut self, pass: &mut Pass<'_>, session: ConnId, theirs: Theirs) {
-        if let Some(at) = self.place_of(session) {
-            self.on(pass, at, |supervisor, cx| supervisor.on_proved(cx, session, theirs));
+    fn report_secret(&mut self, step: &mut DaemonStep<'_>, session: ConnId, theirs: SecretMatch) {
+        if let Some(at) = self.resource_index(session) {
+            self.with_resource(step, at, |supervisor, cx| supervisor.on_key_proved(cx, session, theirs));
         }
     }
 
     /// Returns the index of a session's resource. The cached index is usually still valid.
-    fn place_of(&mut self, conn: ConnId) -> Option<usize> {
+    fn resource_index(&mut self, conn: ConnId) -> Option<usize> {
         let session = self.connections.sessions.get_mut(&conn)?;
-        if self.resources.get(session.at).is_none_or(|supervisor| supervisor.node_of(conn).is_none()) {
-            session.at = self.resources.find(&session.resource)?.0;
+        if self.resources.get(session.index).is_none_or(|supervisor| supervisor.node_of(conn).is_none()) {
+            session.index = self.resources.find(&session.resource)?.0;
         }
-        Some(session.at)
+        Some(session.index)
     }
 
     /// Handles a later message of a connection.
-    pub(super) fn on_said(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
-        let Some(link) = self.connections.links.get(&conn) else { return self.hear_session(pass, conn, message) };
-        let Bundle { round, again, items, .. } = match Bundle::decode(message) {
+    pub(super) fn on_peer_message(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, message: &List) {
+        let Some(link) = self.connections.links.get(&conn) else { return self.on_session_message(step, conn, message) };
+        let Bundle { round, repeated, items, .. } = match Bundle::decode(message) {
             Ok(bundle) => bundle,
             Err(error) => {
-                pass.refused(&link.from, alloc::format!("message over a link: {error}"));
-                pass.close(conn);
-                return self.on_gone(pass, conn, None);
+                step.log_refusal(&link.from, alloc::format!("message over a link: {error}"));
+                step.close(conn);
+                return self.on_peer_closed(step, conn, None);
             }
         };
         // A new link may come from a restarted daemon, which is no longer shutting down.
-        self.common.rivals.note_heard(pass.now, &link.node, (round == 1).then_some(false));
+        self.common.shared_fence.note_heard(step.now, &link.node, (round == 1).then_some(false));
         let mut answer = Bundle { round, ..Bundle::default() };
-        for number in again {
-            let echo = self.echo(pass, conn, number).unwrap_or(Echo::Other);
-            answer.again.extend((echo != Echo::Same).then_some(number));
-            answer.voted.extend((echo == Echo::Voted).then_some(number));
+        for number in repeated {
+            let outcome = self.repeat_heartbeat(step, conn, number).unwrap_or(RepeatOutcome::Changed);
+            answer.repeated.extend((outcome != RepeatOutcome::Unchanged).then_some(number));
+            answer.voted.extend((outcome == RepeatOutcome::ChangedWithVote).then_some(number));
         }
-        self.connections.links.entry(conn).and_modify(|link| link.answer = Some(answer));
+        self.connections.links.entry(conn).and_modify(|link| link.reply = Some(answer));
         for (number, item) in items {
             match (item, self.connections.in_link(conn, number)) {
-                (Item::Open(first), None) if self.on_open(pass, conn, number, &first).is_none() => {
-                    self.connections.links.entry(conn).and_modify(|link| link.items.push_back((number, Item::Close)));
+                (BundleItem::Open(first), None) if self.on_open(step, conn, number, &first).is_none() => {
+                    self.connections
+                        .links
+                        .entry(conn)
+                        .and_modify(|link| link.items.push_back((number, BundleItem::Close)));
                 }
-                (Item::Say(message), Some(session)) => {
-                    self.hear_session(pass, session, &List::decode(&message).unwrap_or_default())
+                (BundleItem::Message(message), Some(session)) => {
+                    self.on_session_message(step, session, &List::decode(&message).unwrap_or_default())
                 }
-                (Item::Close, Some(session)) => self.on_gone(pass, session, None),
+                (BundleItem::Close, Some(session)) => self.on_peer_closed(step, session, None),
                 _ => {}
             }
         }
     }
 
     /// Processes a repeat of a session's last heartbeat.
-    fn echo(&mut self, pass: &mut Pass<'_>, link: ConnId, number: u64) -> Option<Echo> {
+    fn repeat_heartbeat(&mut self, step: &mut DaemonStep<'_>, link: ConnId, number: u64) -> Option<RepeatOutcome> {
         let session = self.connections.in_link(link, number)?;
-        let at = self.place_of(session)?;
-        if self.resources.prolong(at)?.goes_on(pass.now, session) {
-            return Some(Echo::Same);
+        let at = self.resource_index(session)?;
+        if self.resources.get_untracked(at)?.try_fast_repeat(step.now, session) {
+            return Some(RepeatOutcome::Unchanged);
         }
         Some(
             self.resources
                 .touch(at)?
-                .on_again(&mut Context { now: pass.now, common: &mut self.common, out: pass.out }, session),
+                .on_repeat(&mut Context { now: step.now, common: &mut self.common, out: step.out }, session),
         )
     }
 
-    fn hear_session(&mut self, pass: &mut Pass<'_>, conn: ConnId, message: &List) {
-        let Some((at, supervisor)) = self.place_of(conn).and_then(|at| Some((at, self.resources.get(at)?))) else {
-            return pass.close(conn);
+    fn on_session_message(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, message: &List) {
+        let Some((at, supervisor)) = self.resource_index(conn).and_then(|at| Some((at, self.resources.get(at)?)))
+        else {
+            return step.close(conn);
         };
-        let Some(node) = supervisor.node_of(conn) else { return pass.close(conn) };
-        match Said::decode(message, node) {
-            Ok(said) => self.on(pass, at, |supervisor, cx| supervisor.on_said(cx, conn, said)),
+        let Some(node) = supervisor.node_of(conn) else { return step.close(conn) };
+        match PeerMessage::decode(message, node) {
+            Ok(decoded) => self.with_resource(step, at, |supervisor, cx| supervisor.on_peer_message(cx, conn, decoded)),
             Err(error) => {
-                pass.refused(&node, alloc::format!("message for {}: {error}", supervisor.settings().name));
-                pass.close(conn);
-                self.on(pass, at, |supervisor, cx| supervisor.on_peer_gone(cx, conn, None));
+                step.log_refusal(&node, alloc::format!("message for {}: {error}", supervisor.settings().name));
+                step.close(conn);
+                self.with_resource(step, at, |supervisor, cx| supervisor.on_peer_gone(cx, conn, None));
             }
         }
     }
 
     /// Handles the end of a connection or of one of its sessions.
-    pub(super) fn on_gone(&mut self, pass: &mut Pass<'_>, conn: ConnId, why: Option<String>) {
-        let mut untold = why.as_ref();
+    pub(super) fn on_peer_closed(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, why: Option<String>) {
+        let mut unlogged = why.as_ref();
         for session in self.connections.carried_by(conn) {
-            let Some(Session { resource: name, .. }) = self.connections.remove(session) else { continue };
+            let Some(InboundSession { resource: name, .. }) = self.connections.remove(session) else { continue };
             if let (Some(why), Some(node)) =
-                (untold.take(), self.find(&name).and_then(|(_, supervisor)| supervisor.node_of(session)))
+                (unlogged.take(), self.find(&name).and_then(|(_, supervisor)| supervisor.node_of(session)))
             {
-                pass.refused(&node, alloc::format!("connection for {name}: {why}"));
+                step.log_refusal(&node, alloc::format!("connection for {name}: {why}"));
             }
-            self.named(pass, &name, |supervisor, cx| supervisor.on_peer_gone(cx, session, why.clone()));
+            self.with_named(step, &name, |supervisor, cx| supervisor.on_peer_gone(cx, session, why.clone()));
         }
         self.connections.links.remove(&conn);
     }

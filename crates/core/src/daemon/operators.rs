@@ -4,15 +4,15 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::caller::Proof;
-use super::{Caller, ConnId, Daemon, Pass, STOPPING};
+use super::caller::Credentials;
+use super::{Client, ConnId, Daemon, DaemonStep, STOPPING};
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
 use crate::supervisor::Supervisor;
 use crate::tenure::session::RemoteReport;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
-use crate::wire::detail::LostWay;
+use crate::wire::detail::LostPath;
 use crate::wire::nv::List;
 use crate::wire::reply::{
     Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
@@ -21,41 +21,41 @@ use crate::wire::request::ALL_RESOURCES;
 
 /// Maximum number of resources in one network request. The status of each takes more than 300 bytes, so more would not
 /// fit into a message. The limit stops clients from keeping the daemon busy with replies that cannot be sent.
-pub const MAX_ASKED: usize = 200;
+pub const MAX_REQUESTED_RESOURCES: usize = 200;
 
 impl Daemon {
     pub(super) fn on_set_role(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         conn: ConnId,
-        proof: &Proof,
+        auth: &Credentials,
         (role, force): (Role, bool),
         names: &[String],
     ) {
-        let asked_by = proof.caller.to_string();
+        let asked_by = auth.client.to_string();
         let mut entries = Vec::new();
-        let Some(selected) = self.select(pass, conn, proof, names) else { return };
+        let Some(selected) = self.select(step, conn, auth, names) else { return };
         for (name, found) in selected {
             let outcome = match found {
                 None => Err(ErrorCode::NoEntry),
-                Some(at) => self.set_role(pass, at, proof, (role, force), &asked_by),
+                Some(at) => self.set_role(step, at, auth, (role, force), &asked_by),
             };
             if outcome == Err(ErrorCode::Authentication) {
                 let why = alloc::format!("set role {role} for {name}: not signed with a configured key");
-                pass.refused(&proof.caller, why);
+                step.log_refusal(&auth.client, why);
             }
             entries.push(Entry { resource: name, outcome: outcome.map_err(ErrorCode::to_wire) });
         }
-        pass.reply(conn, Reply::Entries(entries).encode());
+        step.reply(conn, Reply::Entries(entries).encode());
     }
 
     /// Sets the role of a resource and returns the previous one. A network client must prove that it has the key,
     /// because an address alone is too easy to spoof.
     pub(super) fn set_role(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         at: usize,
-        proof: &Proof,
+        auth: &Credentials,
         (role, force): (Role, bool),
         who: &str,
     ) -> Result<Role, ErrorCode> {
@@ -67,14 +67,14 @@ impl Daemon {
             return Err(ErrorCode::NoEntry);
         }
         let settings = supervisor.settings();
-        let may = match proof.caller {
-            Caller::ControlSocket(_) => true,
-            Caller::Network { peer, .. } => {
+        let is_allowed = match auth.client {
+            Client::ControlSocket(_) => true,
+            Client::Network { peer, .. } => {
                 self.is_friend(peer.ip(), supervisor)
-                    && settings.key.as_ref().is_some_and(|key| proof.verify(Some(key)).is_ok())
+                    && settings.key.as_ref().is_some_and(|key| auth.verify(Some(key)).is_ok())
             }
         };
-        if !may {
+        if !is_allowed {
             return Err(ErrorCode::Authentication);
         }
         if supervisor.is_paused() {
@@ -82,17 +82,17 @@ impl Daemon {
         }
         let before = supervisor.role();
         let command = alloc::format!("role {role}{}", if force { " --force" } else { "" });
-        pass.commanded(Some(&settings.name), &command, &proof.caller);
+        step.log_command(Some(&settings.name), &command, &auth.client);
         let reason = RoleReason::Operator(who.to_string());
         if force && role == Role::Primary {
-            self.on(pass, at, |supervisor, cx| supervisor.force(cx, reason));
+            self.with_resource(step, at, |supervisor, cx| supervisor.force(cx, reason));
         } else {
-            self.on(pass, at, |supervisor, cx| supervisor.give_role(cx, role, reason));
+            self.with_resource(step, at, |supervisor, cx| supervisor.assign_role(cx, role, reason));
         }
         Ok(before)
     }
 
-    pub(super) fn on_status(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, names: &[String]) {
+    pub(super) fn on_status(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, auth: &Credentials, names: &[String]) {
         // Encode each entry immediately. Holding a thousand at once would take memory that this process would never
         // return.
         let (mut reply, mut count) = (List::new(), 0);
@@ -101,46 +101,46 @@ impl Daemon {
             count += 1;
         };
         let mut unproven = None;
-        let Some(selected) = self.select(pass, conn, proof, names) else { return };
+        let Some(selected) = self.select(step, conn, auth, names) else { return };
         for (resource, found) in selected {
             let Some((at, supervisor)) = found.and_then(|at| Some((at, self.resources.get(at)?))) else {
-                if proof.caller.is_local() {
+                if auth.client.is_local() {
                     add(Entry { resource, outcome: Err(ErrorCode::NoEntry.to_wire()) });
                 }
                 continue;
             };
-            if let Caller::Network { peer, .. } = proof.caller {
+            if let Client::Network { peer, .. } = auth.client {
                 if !self.is_friend(peer.ip(), supervisor) {
                     continue;
                 }
-                if let Err(why) = proof.verify(supervisor.settings().key.as_ref()) {
+                if let Err(why) = auth.verify(supervisor.settings().key.as_ref()) {
                     unproven = Some((resource, why));
                     continue;
                 }
             }
-            let mut status = self.status_of(pass.now, supervisor);
-            if !proof.caller.is_local() {
+            let mut status = self.status_of(step.now, supervisor);
+            if !auth.client.is_local() {
                 // A network client is a legacy node, so send only the fields that it expects.
                 (status.lines, status.detail) = (Vec::new(), None);
             }
             add(Entry { resource, outcome: Ok(status) });
-            if !proof.caller.is_local() {
-                self.on(pass, at, |supervisor, cx| supervisor.on_polled(cx));
+            if !auth.client.is_local() {
+                self.with_resource(step, at, |supervisor, cx| supervisor.on_polled(cx));
             }
         }
         match unproven {
             Some((resource, why)) if count == 0 => {
-                pass.refused(&proof.caller, alloc::format!("status of {resource}: {why}"));
-                pass.reply(conn, StatusReply::Failed(ErrorCode::Authentication.to_wire()).encode());
+                step.log_refusal(&auth.client, alloc::format!("status of {resource}: {why}"));
+                step.reply(conn, StatusReply::Failed(ErrorCode::Authentication.to_wire()).encode());
             }
-            None if count == 0 && !proof.caller.is_local() => {
-                pass.refused(
-                    &proof.caller,
+            None if count == 0 && !auth.client.is_local() => {
+                step.log_refusal(
+                    &auth.client,
                     alloc::format!("status of {}: no such resource, or not its friend", names.join(" ")),
                 );
-                pass.close(conn);
+                step.close(conn);
             }
-            Some(_) | None => pass.reply(conn, reply),
+            Some(_) | None => step.reply(conn, reply),
         }
     }
 
@@ -148,9 +148,9 @@ impl Daemon {
     /// returns `None`.
     pub(super) fn select(
         &self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         conn: ConnId,
-        proof: &Proof,
+        auth: &Credentials,
         names: &[String],
     ) -> Option<Vec<(String, Option<usize>)>> {
         let selected: Vec<_> = if names.iter().any(|name| name == ALL_RESOURCES) {
@@ -160,21 +160,22 @@ impl Daemon {
             // hastmonctl gets one entry for each name, including duplicates, as in hastmon 0.3. For network clients,
             // duplicates are removed.
             let mut seen = BTreeSet::new();
-            let names = names.iter().filter(|name| proof.caller.is_local() || seen.insert(*name));
+            let names = names.iter().filter(|name| auth.client.is_local() || seen.insert(*name));
             names.map(|name| (name.clone(), self.find(name).map(|(at, _)| at))).collect()
         };
-        if proof.caller.is_local() || selected.len() <= MAX_ASKED {
+        if auth.client.is_local() || selected.len() <= MAX_REQUESTED_RESOURCES {
             return Some(selected);
         }
-        let why = alloc::format!("it asks for {} resources at once; {MAX_ASKED} are allowed", selected.len());
-        pass.refused(&proof.caller, why);
-        pass.reply(conn, RoleReply::Failed(ErrorCode::Invalid.to_wire()).encode());
+        let why =
+            alloc::format!("it asks for {} resources at once; {MAX_REQUESTED_RESOURCES} are allowed", selected.len());
+        step.log_refusal(&auth.client, why);
+        step.reply(conn, RoleReply::Failed(ErrorCode::Invalid.to_wire()).encode());
         None
     }
 
     pub(super) fn status_of(&self, now: Instant, supervisor: &Supervisor) -> ResourceStatus {
         let settings = supervisor.settings();
-        let remotes = supervisor.tenure().map_or_else(Vec::new, |tenure| tenure.remotes(now));
+        let remotes = supervisor.role_machine().map_or_else(Vec::new, |machine| machine.remotes(now));
         let remote_status = |(at, address): (usize, &Address)| {
             let (state, role) = match remotes.get(at) {
                 None => (None, None),
@@ -186,9 +187,9 @@ impl Daemon {
             };
             RemoteStatus { addr: address.to_string(), state, role }
         };
-        let mut detail = crate::told::status::detail(now, supervisor, self.why_no_turn(supervisor));
+        let mut detail = crate::told::status::detail(now, supervisor, self.queue_reason(supervisor));
         if supervisor.role() != Role::Init {
-            crate::told::status::add_ways(&mut detail, self.lost_ways(now, settings));
+            crate::told::status::add_lost_paths(&mut detail, self.lost_paths(now, settings));
             crate::told::status::add_hardware_watchdog(&mut detail, self.hardware_watchdog.as_ref());
         }
         ResourceStatus {
@@ -202,27 +203,27 @@ impl Daemon {
             complaints_interval: settings.complaint_interval,
             heartbeat: settings.heartbeat_interval,
             worker: supervisor
-                .tenure()
-                .map(|tenure| WorkerStatus { state: tenure.state(), attempts: tenure.attempts() }),
+                .role_machine()
+                .map(|machine| WorkerStatus { state: machine.state(), attempts: machine.attempts() }),
             stuck_for: supervisor.stuck_for(now),
             lines: crate::told::status::lines(supervisor.role(), &detail),
             detail: Some(detail),
         }
     }
 
-    pub(super) fn lost_ways(&self, now: Instant, settings: &Resource) -> Vec<LostWay> {
-        self.ways.of(now, settings, |by| self.common.links.has(by))
+    pub(super) fn lost_paths(&self, now: Instant, settings: &Resource) -> Vec<LostPath> {
+        self.path_health.lost_paths(now, settings, |by| self.common.links.has(by))
     }
 
-    pub(super) fn on_switchover(&mut self, pass: &mut Pass<'_>, conn: ConnId, name: &str, to: Option<String>) {
+    pub(super) fn on_switchover(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, name: &str, to: Option<String>) {
         let why_not = match self.find(name) {
             _ if self.common.stopping => Some(STOPPING.to_string()),
             None if name == ALL_RESOURCES => Some(
                 "one resource at a time can be switched over; to free this host, stop hastmon: it hands over all that runs here".to_string(),
             ),
             None => {
-                let meant = self.other_way_round(name, to.as_deref()).unwrap_or_default();
-                Some(alloc::format!("there is no resource {name} on this node{meant}"))
+                let hint = self.swapped_arguments_hint(name, to.as_deref()).unwrap_or_default();
+                Some(alloc::format!("there is no resource {name} on this node{hint}"))
             }
             Some((_, supervisor)) => to
                 .as_ref()
@@ -230,13 +231,13 @@ impl Daemon {
                 .map(|to| alloc::format!("{to} is no node of the resource: {}", supervisor.settings().nodes.join(" "))),
         };
         match why_not {
-            Some(why) => pass.reply(conn, SwitchoverReply::refused(why).encode()),
-            None => self.named(pass, name, |supervisor, cx| supervisor.switch_over(cx, conn, to)),
+            Some(why) => step.reply(conn, SwitchoverReply::refused(why).encode()),
+            None => self.with_named(step, name, |supervisor, cx| supervisor.switch_over(cx, conn, to)),
         }
     }
 
     /// Returns a hint if the operator has swapped the node and the resource.
-    fn other_way_round(&self, name: &str, to: Option<&str>) -> Option<String> {
+    fn swapped_arguments_hint(&self, name: &str, to: Option<&str>) -> Option<String> {
         let (_, supervisor) = self.find(to?)?;
         let Resource { name: resource, nodes, .. } = supervisor.settings();
         let is_node = nodes.iter().any(|node| node == name);

@@ -9,36 +9,36 @@ use crate::event::Event;
 use crate::time::Instant;
 use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
-use crate::wire::session::Answer;
+use crate::wire::session::LegacyReply;
 
 /// The context of one call of [`Daemon::handle`](super::Daemon::handle).
-pub(super) struct Pass<'a> {
+pub(super) struct DaemonStep<'a> {
     pub(super) now: Instant,
     pub(super) out: &'a mut Vec<Action>,
 }
 
-impl Pass<'_> {
-    pub(super) fn refused(&mut self, caller: &impl ToString, why: String) {
-        self.out.push(Action::Event(None, Event::CallerRefused { caller: caller.to_string(), why }));
+impl DaemonStep<'_> {
+    pub(super) fn log_refusal(&mut self, client: &impl ToString, why: String) {
+        self.out.push(Action::Event(None, Event::CallerRefused { caller: client.to_string(), why }));
     }
 
-    pub(super) fn commanded(&mut self, resource: Option<&str>, command: &str, who: &impl ToString) {
+    pub(super) fn log_command(&mut self, resource: Option<&str>, command: &str, who: &impl ToString) {
         let event = Event::Commanded { command: command.to_string(), who: who.to_string() };
         self.out.push(Action::Event(resource.map(ToString::to_string), event));
     }
 
     /// Refuses the first message of a peer. `about` is put before the reason in the log.
-    pub(super) fn refuse_hello(&mut self, conn: ConnId, caller: &impl ToString, about: &str, why: String) {
-        self.refused(caller, alloc::format!("{about}{why}"));
-        self.reply(conn, Answer::Refused { errmsg: why, priority: None }.encode());
+    pub(super) fn refuse_hello(&mut self, conn: ConnId, client: &impl ToString, about: &str, why: String) {
+        self.log_refusal(client, alloc::format!("{about}{why}"));
+        self.reply(conn, LegacyReply::Refused { errmsg: why, priority: None }.encode());
     }
 
     pub(super) fn reply(&mut self, conn: ConnId, message: List) {
         self.out.push(Action::Reply { conn, message, keep: false });
     }
 
-    pub(super) fn reply_to_reload(&mut self, caller: Option<ConnId>, reply: &ReloadReply) {
-        caller.into_iter().for_each(|conn| self.reply(conn, reply.encode()));
+    pub(super) fn reply_to_reload(&mut self, client: Option<ConnId>, reply: &ReloadReply) {
+        client.into_iter().for_each(|conn| self.reply(conn, reply.encode()));
     }
 
     pub(super) fn close(&mut self, conn: ConnId) {

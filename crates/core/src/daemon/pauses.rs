@@ -3,15 +3,15 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::caller::Proof;
-use super::{ConnId, Daemon, Pass, PeerProtocol, STOPPING};
-use crate::pause::Paused;
+use super::caller::Credentials;
+use super::{ConnId, Daemon, DaemonStep, PeerProtocol, STOPPING};
+use crate::pause::PauseDetails;
 use crate::time::Instant;
 use crate::wire::reply::PauseReply;
 
 /// A pause or resume request whose reply waits until the peers know of the change.
 #[derive(Debug)]
-pub(super) struct WaitsForPause {
+pub(super) struct PendingPause {
     conn: ConnId,
     /// The resource names, each with a flag that says whether a longer existing pause stays in effect.
     names: Vec<(String, bool)>,
@@ -19,11 +19,11 @@ pub(super) struct WaitsForPause {
 }
 
 /// Maximum number of pending pause requests. None of them waits for long.
-const MAX_WAITING_FOR_PAUSE: usize = 16;
+const MAX_PENDING_PAUSES: usize = 16;
 
 /// How many heartbeats a request waits for all nodes to confirm the change: two for sending it and getting the reply,
 /// and the rest for a slow node.
-const PAUSE_BEATS: u32 = 4;
+const PAUSE_WAIT_BEATS: u32 = 4;
 
 /// Added to the reply if the requested pause would have shortened an existing one.
 const LASTS_LONGER: &str =
@@ -33,70 +33,70 @@ impl Daemon {
     /// Handles a pause request, or a resume request if `paused` is `None`.
     pub(super) fn on_pause(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         conn: ConnId,
-        proof: &Proof,
+        auth: &Credentials,
         names: &[String],
-        paused: Option<&Paused>,
+        paused: Option<&PauseDetails>,
     ) {
-        let refuse = |pass: &mut Pass<'_>, why: &str| {
+        let refuse = |step: &mut DaemonStep<'_>, why: &str| {
             let entries = Vec::from([Err(why.to_string())]);
-            pass.reply(conn, PauseReply { entries }.encode());
+            step.reply(conn, PauseReply { entries }.encode());
         };
         if self.common.stopping {
-            return refuse(pass, STOPPING);
+            return refuse(step, STOPPING);
         }
-        if self.peers == PeerProtocol::Legacy {
+        if self.protocol == PeerProtocol::Legacy {
             return refuse(
-                pass,
+                step,
                 "among hastmon 0.3 (--legacy-peers) there is no lease, and without one a pause would not hold",
             );
         }
-        if self.waiting.len() >= MAX_WAITING_FOR_PAUSE {
-            return refuse(pass, "too many wait already for a pause to be known");
+        if self.pending_pauses.len() >= MAX_PENDING_PAUSES {
+            return refuse(step, "too many wait already for a pause to be known");
         }
-        let Some(selected) = self.select(pass, conn, proof, names) else { return };
+        let Some(selected) = self.select(step, conn, auth, names) else { return };
         // Refuse a pause during a switchover: the old primary would stop the resource, and the new one would not start
         // it.
         let mut found = selected.iter().filter_map(|(name, at)| Some((name, self.resources.get((*at)?)?)));
-        if let Some((name, _)) = found.find(|(_, supervisor)| paused.is_some() && supervisor.is_switching(pass.now)) {
+        if let Some((name, _)) = found.find(|(_, supervisor)| paused.is_some() && supervisor.is_switching(step.now)) {
             let why = alloc::format!("{name} is being switched over; pause it when it runs again");
-            return refuse(pass, &why);
+            return refuse(step, &why);
         }
-        let mut until = pass.now;
+        let mut until = step.now;
         let mut known = Vec::new();
         let command = if paused.is_some() { "pause" } else { "resume" };
         for (name, at) in selected {
             let mut stays = false;
             if let Some((at, supervisor)) = at.and_then(|at| Some((at, self.resources.get(at)?))) {
                 let settings = supervisor.settings();
-                until = until.max(pass.now + settings.heartbeat_interval * PAUSE_BEATS + settings.timeout);
-                pass.commanded(Some(&name), command, &proof.caller);
-                stays = paused.is_some_and(|paused| supervisor.cuts_pause_short(pass.now, paused));
+                until = until.max(step.now + settings.heartbeat_interval * PAUSE_WAIT_BEATS + settings.timeout);
+                step.log_command(Some(&name), command, &auth.client);
+                stays = paused.is_some_and(|paused| supervisor.cuts_pause_short(step.now, paused));
                 if !stays {
-                    self.on(pass, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
+                    self.with_resource(step, at, |supervisor, cx| supervisor.change_pause(cx, paused.cloned()));
                 }
             }
             known.push((name, stays));
         }
-        self.waiting.push(WaitsForPause { conn, names: known, until });
+        self.pending_pauses.push(PendingPause { conn, names: known, until });
     }
 
     /// Replies to the pending pause requests that are confirmed or have timed out.
-    pub(super) fn answer_waiting(&mut self, pass: &mut Pass<'_>) {
-        for waits in core::mem::take(&mut self.waiting) {
-            let is_last = pass.now >= waits.until || self.common.stopping;
+    pub(super) fn answer_pending_pauses(&mut self, step: &mut DaemonStep<'_>) {
+        for pending in core::mem::take(&mut self.pending_pauses) {
+            let is_last = step.now >= pending.until || self.common.stopping;
             let answer = |(name, stays): &(String, bool)| match self.find(name) {
                 None => Some(Err(alloc::format!("there is no resource {name} on this node"))),
                 Some((_, supervisor)) => {
                     let more = if *stays { LASTS_LONGER } else { "" };
-                    Some(supervisor.pause_answer(pass.now, is_last)?.map(|answer| answer + more))
+                    Some(supervisor.pause_reply(step.now, is_last)?.map(|answer| answer + more))
                 }
             };
-            let answers: Vec<_> = waits.names.iter().map(answer).collect();
+            let answers: Vec<_> = pending.names.iter().map(answer).collect();
             match answers.into_iter().collect() {
-                Some(entries) => pass.reply(waits.conn, PauseReply { entries }.encode()),
-                None => self.waiting.push(waits),
+                Some(entries) => step.reply(pending.conn, PauseReply { entries }.encode()),
+                None => self.pending_pauses.push(pending),
             }
         }
     }

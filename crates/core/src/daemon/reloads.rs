@@ -3,7 +3,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Action, ConnId, Daemon, Pass, PeerProtocol, STOPPING};
+use super::{Action, ConnId, Daemon, DaemonStep, PeerProtocol, STOPPING};
 use crate::config::Config;
 use crate::event::Event;
 use crate::lease::Voters;
@@ -11,7 +11,7 @@ use crate::wire::reply::ReloadReply;
 
 /// Maximum number of clients waiting for a reload. There are few administrators, and a hanging file system must not use
 /// up all control socket connections.
-pub(super) const MAX_RELOAD_CALLERS: usize = 16;
+pub(super) const MAX_RELOAD_CLIENTS: usize = 16;
 /// The reason for refusing a configuration without resources. A file that is read while being written is often empty,
 /// and applying it would stop everything.
 const NO_RESOURCE: &str =
@@ -21,9 +21,9 @@ const NO_RESOURCE: &str =
 /// takes.
 #[derive(Debug, Default)]
 pub(super) struct Reloads {
-    under_way: bool,
+    in_progress: bool,
     /// The clients waiting for the result of the current reload.
-    callers: Vec<ConnId>,
+    clients: Vec<ConnId>,
     /// The clients that requested another reload meanwhile. It must run too, because the file may have changed since it
     /// was read.
     next: Option<Vec<ConnId>>,
@@ -31,32 +31,32 @@ pub(super) struct Reloads {
 
 impl Daemon {
     /// Refuses all pending reloads because the daemon is shutting down.
-    pub(super) fn refuse_reloads(&mut self, pass: &mut Pass<'_>) {
+    pub(super) fn refuse_reloads(&mut self, step: &mut DaemonStep<'_>) {
         let waiting = self.reloads.next.take();
-        self.reloads.callers.extend(waiting.into_iter().flatten());
-        self.on_reload_over(pass, &ReloadReply::Refused(STOPPING.to_string()));
+        self.reloads.clients.extend(waiting.into_iter().flatten());
+        self.finish_reload(step, &ReloadReply::Refused(STOPPING.to_string()));
     }
 
-    pub(super) fn on_reload_asked(&mut self, pass: &mut Pass<'_>, caller: Option<ConnId>) {
-        let waiting = self.reloads.callers.len() + self.reloads.next.as_ref().map_or(0, Vec::len);
-        if self.common.stopping || waiting >= MAX_RELOAD_CALLERS {
+    pub(super) fn on_reload_requested(&mut self, step: &mut DaemonStep<'_>, client: Option<ConnId>) {
+        let waiting = self.reloads.clients.len() + self.reloads.next.as_ref().map_or(0, Vec::len);
+        if self.common.stopping || waiting >= MAX_RELOAD_CLIENTS {
             let why =
                 if self.common.stopping { STOPPING } else { "many wait already for the configuration to be read" };
-            pass.out.push(Action::Event(None, Event::ReloadFailed { why: why.to_string() }));
-            pass.reply_to_reload(caller, &ReloadReply::Refused(why.to_string()));
-        } else if self.reloads.under_way {
-            self.reloads.next.get_or_insert_default().extend(caller);
+            step.out.push(Action::Event(None, Event::ReloadFailed { why: why.to_string() }));
+            step.reply_to_reload(client, &ReloadReply::Refused(why.to_string()));
+        } else if self.reloads.in_progress {
+            self.reloads.next.get_or_insert_default().extend(client);
         } else {
-            self.reloads.under_way = true;
-            self.reloads.callers.extend(caller);
-            pass.out.push(Action::LoadConfig);
+            self.reloads.in_progress = true;
+            self.reloads.clients.extend(client);
+            step.out.push(Action::LoadConfig);
         }
     }
 
     /// Returns why this configuration would be refused now because of a membership change. The lease is safe only if
     /// the voters change one at a time.
     pub fn why_not_change_nodes(&self, config: &Config) -> Option<String> {
-        if self.peers == PeerProtocol::Legacy {
+        if self.protocol == PeerProtocol::Legacy {
             return None;
         }
         config.resources.iter().find_map(|new| {
@@ -67,42 +67,42 @@ impl Daemon {
     }
 
     /// Handles a newly loaded configuration.
-    pub(super) fn on_config(&mut self, pass: &mut Pass<'_>, config: Config) {
+    pub(super) fn on_config(&mut self, step: &mut DaemonStep<'_>, config: Config) {
         if self.common.stopping {
-            self.on_reload_failed(pass, STOPPING.to_string(), None);
+            self.on_reload_failed(step, STOPPING.to_string(), None);
         } else if config.resources.is_empty() && !self.resources.is_empty() {
-            self.on_reload_failed(pass, NO_RESOURCE.to_string(), None);
-        } else if let Some(why) = self.why_not_change_nodes(&config).or_else(|| self.why_not_rename(pass.now, &config))
+            self.on_reload_failed(step, NO_RESOURCE.to_string(), None);
+        } else if let Some(why) = self.why_not_change_nodes(&config).or_else(|| self.why_not_rename(step.now, &config))
         {
-            self.on_reload_failed(pass, why, None);
+            self.on_reload_failed(step, why, None);
         } else {
-            let changes = self.reload(pass, config);
-            self.on_reload_over(pass, &ReloadReply::Done(changes));
+            let changes = self.reload(step, config);
+            self.finish_reload(step, &ReloadReply::Done(changes));
         }
     }
 
     /// Reports a failed reload. `why` is one line for the log; `report` is the full text for the requester.
-    pub(super) fn on_reload_failed(&mut self, pass: &mut Pass<'_>, why: String, reply: Option<ReloadReply>) {
+    pub(super) fn on_reload_failed(&mut self, step: &mut DaemonStep<'_>, why: String, reply: Option<ReloadReply>) {
         let reply = reply.unwrap_or_else(|| ReloadReply::Refused(why.clone()));
-        pass.out.push(Action::Event(None, Event::ReloadFailed { why }));
-        self.on_reload_over(pass, &reply);
+        step.out.push(Action::Event(None, Event::ReloadFailed { why }));
+        self.finish_reload(step, &reply);
     }
 
     /// Replies to the waiting clients, and starts the next reload if one was requested meanwhile.
-    pub(super) fn on_reload_over(&mut self, pass: &mut Pass<'_>, reply: &ReloadReply) {
-        let Reloads { callers, next, .. } = core::mem::take(&mut self.reloads);
-        callers.into_iter().for_each(|caller| pass.reply_to_reload(Some(caller), reply));
-        if let Some(callers) = next {
-            self.reloads = Reloads { under_way: true, callers, next: None };
-            pass.out.push(Action::LoadConfig);
+    pub(super) fn finish_reload(&mut self, step: &mut DaemonStep<'_>, reply: &ReloadReply) {
+        let Reloads { clients, next, .. } = core::mem::take(&mut self.reloads);
+        clients.into_iter().for_each(|client| step.reply_to_reload(Some(client), reply));
+        if let Some(clients) = next {
+            self.reloads = Reloads { in_progress: true, clients, next: None };
+            step.out.push(Action::LoadConfig);
         }
     }
 
     /// Applies a new configuration and returns a summary of the changes.
-    pub(super) fn reload(&mut self, pass: &mut Pass<'_>, config: Config) -> String {
-        pass.out.push(Action::Adopt);
-        let changes = self.apply(pass, config).to_string();
-        pass.out.push(Action::Event(None, Event::Reloaded { changes: changes.clone() }));
+    pub(super) fn reload(&mut self, step: &mut DaemonStep<'_>, config: Config) -> String {
+        step.out.push(Action::CommitConfig);
+        let changes = self.apply(step, config).to_string();
+        step.out.push(Action::Event(None, Event::Reloaded { changes: changes.clone() }));
         changes
     }
 }

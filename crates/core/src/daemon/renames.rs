@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Daemon;
-use super::pass::Pass;
+use super::pass::DaemonStep;
 use crate::config::{Config, Program, Resource};
 use crate::pause::renamed_too_early;
 use crate::supervisor::Supervisor;
@@ -16,20 +16,20 @@ use crate::time::Instant;
 
 /// The resources that are being removed, by their script or parts.
 #[derive(Debug)]
-pub(super) struct Leavers<'a>(BTreeMap<&'a Program, &'a Supervisor>);
+pub(super) struct RemovedResources<'a>(BTreeMap<&'a Program, &'a Supervisor>);
 
-impl<'a> Leavers<'a> {
-    pub(super) fn of(leaving: impl Iterator<Item = &'a Supervisor>) -> Self {
+impl<'a> RemovedResources<'a> {
+    pub(super) fn new(leaving: impl Iterator<Item = &'a Supervisor>) -> Self {
         Self(leaving.map(|old| (old.program(), old)).collect())
     }
 
-    fn like(&self, new: &Resource) -> Option<&'a Supervisor> {
+    fn with_same_program(&self, new: &Resource) -> Option<&'a Supervisor> {
         self.0.get(&new.exec).copied()
     }
 
     /// Returns the name of a removed resource that `new` may be a rename of.
-    pub(super) fn name_before(&self, new: &Resource) -> Option<&'a str> {
-        Some(&self.like(new)?.settings().name)
+    pub(super) fn old_name(&self, new: &Resource) -> Option<&'a str> {
+        Some(&self.with_same_program(new)?.settings().name)
     }
 }
 
@@ -37,32 +37,37 @@ impl Daemon {
     /// Returns why a reload is refused if it renames a resource with pinned votes too early.
     pub(super) fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
         let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
-        let kept = Leavers::of(self.resources.iter().filter(|old| old.renames_first(now).is_some()).filter(is_removed));
+        let pinned = RemovedResources::new(
+            self.resources.iter().filter(|old| old.node_to_rename_first(now).is_some()).filter(is_removed),
+        );
         config.resources.iter().filter(|new| self.find(&new.name).is_none()).find_map(|new| {
-            let old = kept.like(new)?;
-            Some(renamed_too_early(&old.settings().name, &new.name, old.renames_first(now)?))
+            let old = pinned.with_same_program(new)?;
+            Some(renamed_too_early(&old.settings().name, &new.name, old.node_to_rename_first(now)?))
         })
     }
 
     /// Updates the resources that wait for their old name to end, after those in `gone` have ended or a reload has
     /// restored some.
-    pub(super) fn mind_renames(&mut self, pass: &mut Pass<'_>, gone: &[Supervisor]) {
+    pub(super) fn check_renames(&mut self, step: &mut DaemonStep<'_>, gone: &[Supervisor]) {
         let mut waiting =
-            self.resources.iter().enumerate().filter(|(_, new)| new.peers().follows().is_some()).peekable();
+            self.resources.iter().enumerate().filter(|(_, new)| new.inbound().predecessor().is_some()).peekable();
         if waiting.peek().is_none() {
             return;
         }
-        let leavers = Leavers::of(self.resources.iter().filter(|old| old.is_leaving()));
+        let removed = RemovedResources::new(self.resources.iter().filter(|old| old.is_leaving()));
         let next = waiting.map(|(at, new)| {
             let like = gone.iter().filter(|old| *old.program() == new.settings().exec);
-            let left = like.filter_map(|old| Some(old.peers().bound(pass.now)?.left)).max();
-            let old = Some(leavers.name_before(new.settings())).filter(|old| *old != new.peers().follows());
+            let left = like.filter_map(|old| Some(old.inbound().bound(step.now)?.left)).max();
+            let old = Some(removed.old_name(new.settings())).filter(|old| *old != new.inbound().predecessor());
             (at, left, old.map(|old| old.map(String::from)))
         });
         for (at, left, old) in next.collect::<Vec<_>>() {
-            self.resources.prolong(at).into_iter().for_each(|new| new.inherit_vote(left.map(|left| pass.now + left)));
+            self.resources
+                .get_untracked(at)
+                .into_iter()
+                .for_each(|new| new.inherit_vote(left.map(|left| step.now + left)));
             if let Some(old) = old {
-                self.on(pass, at, |new, cx| new.vote_after(cx, old));
+                self.with_resource(step, at, |new, cx| new.vote_after(cx, old));
             }
         }
     }

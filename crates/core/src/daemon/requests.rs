@@ -2,10 +2,10 @@
 
 use alloc::string::ToString;
 
-use super::caller::{Caller, Proof};
+use super::caller::{Client, Credentials};
 use super::ids::ConnId;
-use super::{Daemon, Pass, PeerProtocol};
-use crate::pause::{Paused, operator};
+use super::{Daemon, DaemonStep, PeerProtocol};
+use crate::pause::{PauseDetails, sanitize_operator};
 use crate::types::ErrorCode;
 use crate::wire::nv::List;
 use crate::wire::reply::{AboutReply, ExplainReply, RoleReply};
@@ -15,41 +15,41 @@ use crate::wire::signature::Signature;
 impl Daemon {
     pub(super) fn on_message(
         &mut self,
-        pass: &mut Pass<'_>,
+        step: &mut DaemonStep<'_>,
         conn: ConnId,
-        caller: Caller,
+        client: Client,
         message: &List,
         unix_now_s: u64,
         random: [u8; 16],
     ) {
         let signature = Signature::decode(message);
-        let proof = Proof { caller, signature, unix_now_s };
+        let auth = Credentials { client, signature, unix_now_s };
         let request = match Request::decode(message) {
             Ok(request) => request,
             Err(error) => {
-                pass.refused(&caller, error.to_string());
-                return match error.answer() {
-                    Some(code) => pass.reply(conn, RoleReply::Failed(code.to_wire()).encode()),
-                    None => pass.close(conn),
+                step.log_refusal(&client, error.to_string());
+                return match error.reply_code() {
+                    Some(code) => step.reply(conn, RoleReply::Failed(code.to_wire()).encode()),
+                    None => step.close(conn),
                 };
             }
         };
-        if self.peers == PeerProtocol::Lease && !caller.is_local() {
-            return pass.refuse_legacy(conn, &caller, &request);
+        if self.protocol == PeerProtocol::Lease && !client.is_local() {
+            return step.refuse_legacy(conn, &client, &request);
         }
         match request {
             Request::SetRole { role, resources, force } => {
-                self.on_set_role(pass, conn, &proof, (role, force), &resources);
+                self.on_set_role(step, conn, &auth, (role, force), &resources);
             }
-            Request::Status { resources } => self.on_status(pass, conn, &proof, &resources),
-            Request::Complaint { resource } => self.on_complaint(pass, conn, &proof, &resource),
+            Request::Status { resources } => self.on_status(step, conn, &auth, &resources),
+            Request::Complaint { resource } => self.on_complaint(step, conn, &auth, &resource),
             Request::Handshake { resource, priority } => {
-                self.shake_hands(pass, (conn, random), &proof, &resource, |supervisor, cx, call| {
+                self.on_handshake_step(step, (conn, random), &auth, &resource, |supervisor, cx, call| {
                     supervisor.on_handshake(cx, call, priority)
                 });
             }
             Request::HandshakeToken { resource, token, resuid } => {
-                self.shake_hands(pass, (conn, token), &proof, &resource, |supervisor, cx, call| {
+                self.on_handshake_step(step, (conn, token), &auth, &resource, |supervisor, cx, call| {
                     supervisor.on_token(cx, &call, resuid)
                 });
             }
@@ -59,60 +59,60 @@ impl Daemon {
             | Request::Switchover { .. }
             | Request::Explain { .. }
             | Request::Pause { .. }
-            | Request::Resume { .. }) => self.on_local_request(pass, conn, &proof, request),
+            | Request::Resume { .. }) => self.on_local_request(step, conn, &auth, request),
         }
     }
 
     /// Handles the requests that only a local operator may send.
-    fn on_local_request(&mut self, pass: &mut Pass<'_>, conn: ConnId, proof: &Proof, request: Request) {
-        let caller = proof.caller;
+    fn on_local_request(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, auth: &Credentials, request: Request) {
+        let client = auth.client;
         match request {
-            Request::Reload if caller.is_local() => {
-                pass.commanded(None, "reload", &caller);
-                self.on_reload_asked(pass, Some(conn));
+            Request::Reload if client.is_local() => {
+                step.log_command(None, "reload", &client);
+                self.on_reload_requested(step, Some(conn));
             }
-            Request::Switchover { resource, to } if caller.is_local() => {
+            Request::Switchover { resource, to } if client.is_local() => {
                 if self.find(&resource).is_some() {
                     let command = alloc::format!("switchover {}", to.as_deref().unwrap_or_default());
-                    pass.commanded(Some(&resource), command.trim_end(), &caller);
+                    step.log_command(Some(&resource), command.trim_end(), &client);
                 }
-                self.on_switchover(pass, conn, &resource, to);
+                self.on_switchover(step, conn, &resource, to);
             }
-            Request::Explain { resource } if matches!(caller, Caller::ControlSocket(_)) => {
+            Request::Explain { resource } if matches!(client, Client::ControlSocket(_)) => {
                 let explained = match self.find(&resource) {
                     Some((_, supervisor)) => {
-                        let now = (pass.now, proof.unix_now_s);
-                        let found = crate::told::explain::explain(now, supervisor, self.why_no_turn(supervisor));
-                        let lost = self.lost_ways(pass.now, supervisor.settings());
-                        let found = found.with_ways(proof.unix_now_s, &resource, &lost);
+                        let now = (step.now, auth.unix_now_s);
+                        let found = crate::told::explain::explain(now, supervisor, self.queue_reason(supervisor));
+                        let lost = self.lost_paths(step.now, supervisor.settings());
+                        let found = found.with_lost_paths(auth.unix_now_s, &resource, &lost);
                         Ok(found.with_hardware_watchdog(self.hardware_watchdog.as_ref()).into_sentences())
                     }
                     None => Err(alloc::format!("there is no resource {resource} on this node")),
                 };
-                pass.reply(conn, ExplainReply(explained).encode());
+                step.reply(conn, ExplainReply(explained).encode());
             }
-            Request::About if caller.is_local() => {
-                let leaves = self.peers == PeerProtocol::Lease;
-                let runs = Some((self.config.node.clone(), self.digest));
-                pass.reply(conn, AboutReply { statedir: self.config.statedir.clone(), leaves, runs }.encode());
+            Request::About if client.is_local() => {
+                let can_leave = self.protocol == PeerProtocol::Lease;
+                let identity = Some((self.config.node.clone(), self.digest));
+                step.reply(conn, AboutReply { statedir: self.config.statedir.clone(), can_leave, identity }.encode());
             }
             // The workers wait for the next daemon, just as they do when this one is killed.
-            Request::Leave if caller.is_local() && self.peers == PeerProtocol::Lease && !self.common.stopping => {
-                pass.commanded(None, "leave", &caller);
-                self.makes_way_since.get_or_insert(pass.now);
-                self.each(pass, |supervisor, cx| supervisor.bridge(cx));
+            Request::Leave if client.is_local() && self.protocol == PeerProtocol::Lease && !self.common.stopping => {
+                step.log_command(None, "leave", &client);
+                self.leave_requested_at.get_or_insert(step.now);
+                self.for_each_resource(step, |supervisor, cx| supervisor.extend_for_restart(cx));
             }
-            Request::Pause { resources, by, span } if caller.is_local() => {
-                let paused = Paused { by: operator(&by), since_unix_s: proof.unix_now_s, left: span };
-                self.on_pause(pass, conn, proof, &resources, Some(&paused));
+            Request::Pause { resources, by, span } if client.is_local() => {
+                let paused = PauseDetails { by: sanitize_operator(&by), since_unix_s: auth.unix_now_s, left: span };
+                self.on_pause(step, conn, auth, &resources, Some(&paused));
             }
-            Request::Resume { resources } if caller.is_local() => {
-                self.on_pause(pass, conn, proof, &resources, None);
+            Request::Resume { resources } if client.is_local() => {
+                self.on_pause(step, conn, auth, &resources, None);
             }
             request => {
                 let what: &str = request.into();
-                pass.refused(&caller, alloc::format!("{what}: only hastmonctl on this node may ask for it"));
-                pass.reply(conn, RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode());
+                step.log_refusal(&client, alloc::format!("{what}: only hastmonctl on this node may ask for it"));
+                step.reply(conn, RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode());
             }
         }
     }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::ops::Deref;
 
 use crate::daemon::ids::WorkerId;
-use crate::daemon::turns::{Stage, Turns};
+use crate::daemon::turns::{QueueState, StartQueue};
 use crate::supervisor::Supervisor;
 use crate::time::{Duration, Instant};
 use hashbrown::HashMap;
@@ -18,21 +18,21 @@ use hashbrown::HashMap;
 pub(crate) struct Resources {
     list: Vec<Supervisor>,
     /// The cached state of each resource, from when it was last indexed.
-    known: Vec<Known>,
+    cached: Vec<CachedState>,
     names: BTreeMap<String, usize>,
     workers: HashMap<WorkerId, usize>,
-    agenda: BTreeSet<(Instant, usize)>,
+    deadlines: BTreeSet<(Instant, usize)>,
     shortest_heartbeat: Option<Duration>,
-    turns: Turns,
+    start_queue: StartQueue,
     /// The resources that may have changed since they were last indexed.
     changed: BTreeSet<usize>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct CachedState {
     deadline: Option<Instant>,
     worker: Option<WorkerId>,
-    stage: Stage,
+    stage: QueueState,
 }
 
 impl Deref for Resources {
@@ -46,11 +46,11 @@ impl Deref for Resources {
 impl Resources {
     pub(crate) fn new(list: Vec<Supervisor>) -> Self {
         let names = list.iter().enumerate().map(|(at, supervisor)| (supervisor.settings().name.clone(), at)).collect();
-        let known = alloc::vec![Known::default(); list.len()];
+        let cached = alloc::vec![CachedState::default(); list.len()];
         let changed = (0..list.len()).collect();
         let shortest_heartbeat = list.iter().map(|supervisor| supervisor.settings().heartbeat_interval).min();
-        let mut resources = Self { list, known, names, changed, shortest_heartbeat, ..Self::default() };
-        (0..resources.list.len()).for_each(|at| resources.look(at));
+        let mut resources = Self { list, cached, names, changed, shortest_heartbeat, ..Self::default() };
+        (0..resources.list.len()).for_each(|at| resources.reindex(at));
         resources
     }
 
@@ -73,13 +73,13 @@ impl Resources {
 
     /// Returns a resource for a change that can only postpone its deadlines, without marking it as changed. The cached
     /// deadline stays valid, because at worst it is too early.
-    pub(crate) fn prolong(&mut self, at: usize) -> Option<&mut Supervisor> {
+    pub(crate) fn get_untracked(&mut self, at: usize) -> Option<&mut Supervisor> {
         self.list.get_mut(at)
     }
 
-    /// Like `prolong`, for the resource of this worker.
-    pub(crate) fn prolong_of(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
-        self.prolong(*self.workers.get(&id)?)
+    /// Like `get_untracked`, for the resource of this worker.
+    pub(crate) fn worker_untracked(&mut self, id: WorkerId) -> Option<&mut Supervisor> {
+        self.get_untracked(*self.workers.get(&id)?)
     }
 
     /// Returns the resource of this worker for modification and marks it as changed.
@@ -100,13 +100,13 @@ impl Resources {
 
     /// Returns the resources that have changed or whose deadline has passed.
     pub(crate) fn due(&mut self, now: Instant) -> impl Iterator<Item = &mut Supervisor> {
-        let known: Vec<usize> = self.agenda.range(..=(now, usize::MAX)).map(|(_, at)| *at).collect();
-        for at in known {
+        let cached: Vec<usize> = self.deadlines.range(..=(now, usize::MAX)).map(|(_, at)| *at).collect();
+        for at in cached {
             // The real deadline may have been postponed since it was cached.
             if !self.changed.contains(&at) {
-                self.look(at);
+                self.reindex(at);
             }
-            if self.known.get(at).and_then(|known| known.deadline).is_some_and(|deadline| deadline <= now) {
+            if self.cached.get(at).and_then(|cached| cached.deadline).is_some_and(|deadline| deadline <= now) {
                 self.changed.insert(at);
             }
         }
@@ -130,20 +130,23 @@ impl Resources {
             return gone;
         }
         while let Some(at) = self.changed.pop_first() {
-            self.look(at);
+            self.reindex(at);
         }
         Vec::new()
     }
 
-    fn look(&mut self, at: usize) {
-        let (Some(supervisor), Some(known)) = (self.list.get(at), self.known.get_mut(at)) else { return };
-        let new =
-            Known { deadline: supervisor.next_deadline(), worker: supervisor.worker(), stage: supervisor.stage() };
-        let old = core::mem::replace(known, new.clone());
-        self.turns.note(at, old.stage, new.stage);
+    fn reindex(&mut self, at: usize) {
+        let (Some(supervisor), Some(cached)) = (self.list.get(at), self.cached.get_mut(at)) else { return };
+        let new = CachedState {
+            deadline: supervisor.next_deadline(),
+            worker: supervisor.worker(),
+            stage: supervisor.queue_state(),
+        };
+        let old = core::mem::replace(cached, new.clone());
+        self.start_queue.update(at, old.stage, new.stage);
         if old.deadline != new.deadline {
-            old.deadline.map(|deadline| self.agenda.remove(&(deadline, at)));
-            new.deadline.map(|deadline| self.agenda.insert((deadline, at)));
+            old.deadline.map(|deadline| self.deadlines.remove(&(deadline, at)));
+            new.deadline.map(|deadline| self.deadlines.insert((deadline, at)));
         }
         if old.worker != new.worker {
             old.worker.map(|id| self.workers.remove(&id));
@@ -153,21 +156,21 @@ impl Resources {
 
     /// Returns the next queued resource if fewer than `limit` start slots are taken.
     pub(crate) fn touch_next(&mut self, limit: u32) -> Option<&mut Supervisor> {
-        let at = self.turns.next(limit)?;
+        let at = self.start_queue.next(limit)?;
         self.touch(at)
     }
 
     /// Returns a queued resource that has not been notified that it must wait.
-    pub(crate) fn take_untold(&mut self) -> Option<usize> {
-        self.turns.take_untold()
+    pub(crate) fn take_unnotified(&mut self) -> Option<usize> {
+        self.start_queue.take_unnotified()
     }
 
-    pub(crate) const fn turns(&self) -> &Turns {
-        &self.turns
+    pub(crate) const fn start_queue(&self) -> &StartQueue {
+        &self.start_queue
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.agenda.first().map(|(deadline, _)| *deadline)
+        self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     /// The shortest of all heartbeat intervals; `None` without resources.

@@ -3,21 +3,21 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::backlog::Backlog;
+use super::backlog::StatusBacklog;
 use super::ids::WorkerId;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
-pub(crate) struct Routines {
+pub(crate) struct SteadyTimers {
     /// The workers due at each time. An entry stays until it is due, even if its resource is no longer steady.
-    agenda: BTreeMap<Instant, Vec<WorkerId>>,
-    pub(crate) checks: Backlog,
+    schedule: BTreeMap<Instant, Vec<WorkerId>>,
+    pub(crate) status_backlog: StatusBacklog,
     shift: u32,
 }
 
-impl Routines {
-    pub(crate) fn plan(&mut self, due: Instant, id: WorkerId) {
-        self.agenda.entry(due).or_default().push(id);
+impl SteadyTimers {
+    pub(crate) fn add(&mut self, due: Instant, id: WorkerId) {
+        self.schedule.entry(due).or_default().push(id);
     }
 
     /// Returns a counter that increases with each call.
@@ -27,10 +27,10 @@ impl Routines {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.agenda.keys().next().copied()
+        self.schedule.keys().next().copied()
     }
 
     pub(super) fn take_due(&mut self, now: Instant) -> Option<(Instant, Vec<WorkerId>)> {
-        Some(self.agenda.first_entry().filter(|first| *first.key() <= now)?.remove_entry())
+        Some(self.schedule.first_entry().filter(|first| *first.key() <= now)?.remove_entry())
     }
 }

@@ -1,17 +1,17 @@
 //! Tests for the main daemon's authorization and replies. The local node is `a`, with the remotes 10.0.0.2 and 10.0.0.3
 //! and the friend 10.0.0.9.
 
-use super::reloads::MAX_RELOAD_CALLERS;
+use super::reloads::MAX_RELOAD_CLIENTS;
 use super::*;
 use crate::config::Algorithm;
 use crate::supervisor::WorkerExit;
-use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, config, config_of, ms, s};
+use crate::testing::{B, C, DaemonBench, RESOURCE, WITNESS, config, config_of, ms, s};
 use crate::types::{ErrorCode, Role, State};
 use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
 use crate::wire::reply::{Entry, Reply, RoleReply, StatusReply, SwitchoverReply, WorkerStatus};
 use crate::wire::request::{Request, Via};
-use crate::wire::session::{Answer, Refusal};
+use crate::wire::session::{HandshakeRefusal, LegacyReply};
 use crate::wire::signature::Signature;
 use alloc::string::ToString;
 use alloc::{format, vec};
@@ -29,7 +29,7 @@ mod status;
 mod stop;
 mod turns;
 
-const STRANGER: &str = "10.9.9.9";
+const UNKNOWN_ADDRESS: &str = "10.9.9.9";
 const KEYED: &str = "| key { algorithm SHA256 secret \"a long secret of a test\" }";
 
 fn names(names: &[&str]) -> Vec<String> {
@@ -49,18 +49,18 @@ fn entry(outcome: Result<Role, i16>) -> RoleReply {
 }
 
 fn is_refused(bench: &DaemonBench) -> bool {
-    bench.told().iter().any(|event| matches!(event, Event::CallerRefused { .. }))
+    bench.events().iter().any(|event| matches!(event, Event::CallerRefused { .. }))
 }
 
 /// Sends a request signed with the given secret and time.
 fn signed(bench: &mut DaemonBench, from: &str, request: &Request, secret: &str, now_s: u64) -> ConnId {
-    let Caller::Network { peer, local } = DaemonBench::caller(from) else { unreachable!() };
+    let Client::Network { peer, local } = DaemonBench::client_at(from) else { unreachable!() };
     let signature = Signature::new(Algorithm::Sha256, secret.as_bytes(), now_s, peer, local);
     bench.network_list(from, request.encode(Via::Network(Some(&signature))))
 }
 
 #[test]
-fn at_the_end_primaries_are_ended_a_few_at_once_and_everything_else_now() {
+fn shutdown_stops_primaries_in_batches_and_other_roles_at_once() {
     let resource =
         |at: usize, role| format!("resource r{at} {{ exec /x role_on_start {role} on a {{ remote 10.0.0.2 }} }}\n");
     let primaries = (0..100).map(|at| resource(at, "primary")).collect::<String>();
@@ -69,11 +69,11 @@ fn at_the_end_primaries_are_ended_a_few_at_once_and_everything_else_now() {
     bench.wait(s(10));
     bench.take();
     bench.give(Input::Stop);
-    assert_eq!(bench.left().len(), 100 + 32);
+    assert_eq!(bench.exited_workers().len(), 100 + 32);
     bench.wait(ms(250));
-    assert_eq!(bench.left().len(), 100 + 37, "some take long");
+    assert_eq!(bench.exited_workers().len(), 100 + 37, "some take long");
     for steps in 0.. {
-        for id in bench.left().into_iter().rev().take(40) {
+        for id in bench.exited_workers().into_iter().rev().take(40) {
             bench.ends(id);
         }
         if bench.actions.iter().any(|action| matches!(action, Action::Exit)) {
@@ -84,21 +84,21 @@ fn at_the_end_primaries_are_ended_a_few_at_once_and_everything_else_now() {
 }
 
 #[test]
-fn who_names_the_node_before_the_resource_is_told_the_order() {
+fn switchover_with_swapped_arguments_gets_a_hint() {
     let mut bench = DaemonBench::with_lease("", "");
-    for (name, to, told) in [
+    for (name, to, expected) in [
         ("b", RESOURCE, "there is no resource b on this node, but a node of that name: hastmonctl switchover r b"),
         ("x", RESOURCE, "there is no resource x on this node"),
         ("b", "x", "there is no resource b on this node"),
     ] {
         let conn = bench.control(&Request::Switchover { resource: name.to_string(), to: Some(to.to_string()) });
         let reply = SwitchoverReply::decode(&bench.reply_to(conn).unwrap().0).unwrap();
-        assert_eq!(reply.outcome.unwrap_err(), told);
+        assert_eq!(reply.outcome.unwrap_err(), expected);
     }
 }
 
 #[test]
-fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
+fn worker_starts_are_throttled_except_for_primaries() {
     let text: String =
         (0..100).map(|number| format!("resource r{number} {{ exec /x\n on a {{ remote none }} }}\n")).collect();
     let mut bench = DaemonBench::of(config_of(&text));
@@ -121,12 +121,12 @@ fn many_workers_begin_one_after_the_other_but_those_of_primaries() {
 }
 
 #[test]
-fn a_resource_that_is_gone_or_fences_no_more_does_not_count_for_which_of_two_hosts_goes_first() {
+fn resource_without_fencing_or_removed_does_not_affect_the_fencing_order() {
     let other = config_of("resource other { exec /r on a { remote 10.0.0.2 } on b { remote 10.0.0.1 } }");
     for next in [other, crate::testing::lease::lease_config(&["b"], "", "")] {
         let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true).in_role(Role::Secondary);
-        assert_eq!(bench.daemon.common.rivals.goes_first("a", "b"), Some(false));
+        assert_eq!(bench.daemon.common.shared_fence.goes_first("a", "b"), Some(false));
         bench.reload(next);
-        assert_eq!(bench.daemon.common.rivals.goes_first("a", "b"), None);
+        assert_eq!(bench.daemon.common.shared_fence.goes_first("a", "b"), None);
     }
 }

@@ -3,13 +3,13 @@
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
-use crate::daemon::{Action, Input, Loss};
+use crate::daemon::{Action, Input, LinkError};
 use crate::hooks::{Exit, Hook};
-use crate::lease::Kind;
+use crate::lease::VoteKind;
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
-use crate::wire::peer::Said;
+use crate::wire::peer::PeerMessage;
 use crate::wire::request::Request;
 
 const STALE: &str = "not ready: an old copy";
@@ -20,7 +20,7 @@ fn cold_start() -> Net {
 }
 
 fn parts(fault: Option<&str>) -> Input {
-    Input::Looked { resource: RESOURCE.to_string(), result: fault.map_or(Ok(()), |why| Err(why.to_string())) }
+    Input::PartsChecked { resource: RESOURCE.to_string(), result: fault.map_or(Ok(()), |why| Err(why.to_string())) }
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_configured_primary_that_is_not_ready_stands_by_and_fails_back_when_it_is() 
     net.wait(s(60));
     assert_eq!((net.calls(A, Hook::Start), net.calls(B, Hook::Start)), (0, 1));
     let detail = net.detail(A, RESOURCE);
-    assert!(detail.standby.is_none() && detail.waits.unwrap().contains("an old copy"));
+    assert!(detail.takeover_time.is_none() && detail.waiting_for.unwrap().contains("an old copy"));
     net.nodes[A].host.output.clear();
     net.until(s(10), |net| net.runs(A, RESOURCE));
 }
@@ -62,7 +62,7 @@ fn a_slow_first_status_does_not_let_a_stale_copy_slip_through_an_election() {
 
 #[test]
 fn a_primary_restarts_its_own_resource_whatever_its_script_says_of_readiness() {
-    let mut net = Net::calm(&[RESOURCE]);
+    let mut net = Net::steady(&[RESOURCE]);
     net.nodes[A].host.output = [STALE.into()].into();
     net.nodes[A].host.running.clear();
     net.until(s(3), |net| net.runs(A, RESOURCE));
@@ -71,7 +71,7 @@ fn a_primary_restarts_its_own_resource_whatever_its_script_says_of_readiness() {
 #[test]
 fn role_primary_stops_no_healthy_service_for_an_ineligible_node() {
     for is_stale in [true, false] {
-        let mut net = Net::calm(&[RESOURCE]);
+        let mut net = Net::steady(&[RESOURCE]);
         if is_stale {
             net.nodes[B].host.output = [STALE.into()].into();
         } else {
@@ -89,7 +89,7 @@ fn role_primary_stops_no_healthy_service_for_an_ineligible_node() {
 
 #[test]
 fn force_skips_the_test() {
-    let mut net = Net::calm(&[RESOURCE]);
+    let mut net = Net::steady(&[RESOURCE]);
     net.nodes[B].host.output = [STALE.into()].into();
     net.kill(A);
     net.wait(s(60));
@@ -102,42 +102,42 @@ fn a_node_with_a_faulty_part_lets_an_eligible_one_go_first_and_tries_only_as_the
     let mut bench = DaemonBench::with_lease("", "").in_role(Role::Secondary);
     bench.give(parts(Some("no disk")));
     bench.wait(s(30));
-    assert!(!bench.stands());
-    bench.on("b c", |other| other.says.unfit.parts = Some("no disk".to_string()));
+    assert!(!bench.is_campaigning());
+    bench.on("b c", |other| other.reply.readiness.parts = Some("no disk".to_string()));
     bench.wait(s(3));
-    assert!(bench.stands());
+    assert!(bench.is_campaigning());
 }
 
 #[test]
 fn a_failback_waits_for_the_first_check_of_the_parts() {
     let mut bench = DaemonBench::made_of("address 192.0.2.9/24");
-    bench.on("b c", |other| other.is_bound_to("b"));
+    bench.on("b c", |other| other.bind_to("b"));
     bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::Bound { holder: "b".into(), left: s(4) }));
-    bench.on("b", |b| b.is(Role::Primary, State::Run));
+    bench.on("b", |b| b.set_status(Role::Primary, State::Run));
     bench.set_role(Role::Primary);
     bench.wait(s(5));
-    assert!(!bench.has_said(&Said::Outranks));
+    assert!(!bench.has_sent(&PeerMessage::Outranks));
     bench.give(parts(None));
     bench.wait(s(2));
-    assert!(bench.has_said(&Said::Outranks));
+    assert!(bench.has_sent(&PeerMessage::Outranks));
 }
 
 #[test]
 fn a_failing_primary_hands_over_to_a_standby_whose_state_is_unknown_and_both_warn() {
-    let warns = |bench: &DaemonBench| bench.detail().troubles.iter().any(|of| of.text.contains("state unknown on"));
+    let warns = |bench: &DaemonBench| bench.detail().problems.iter().any(|of| of.text.contains("state unknown on"));
     let mut standby = DaemonBench::with_lease("", "").in_role(Role::Secondary);
     let b = standby.peer("b", Role::Primary, 100, State::Run);
-    standby.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Vote, 1)));
+    standby.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Vote, 1)));
     standby.answers(Hook::Status, Exit::Code(3), &[]);
     standby.wait(s(2));
-    assert!(standby.detail().standby.is_some() && warns(&standby));
+    assert!(standby.detail().takeover_time.is_some() && warns(&standby));
     standby.beat(b, 3, State::Run, None);
-    let says = standby.heard(b).pop().unwrap();
+    let says = standby.heartbeat_replies(b).pop().unwrap();
     assert_eq!(says.state, State::Unknown);
 
     let mut primary = DaemonBench::with_lease("", "");
-    primary.on("c", |c| c.is(Role::Watchdog, State::Run));
-    primary.on("b", |b| (b.says.state, b.says.unfit) = (says.state, says.unfit.clone()));
+    primary.on("c", |c| c.set_status(Role::Witness, State::Run));
+    primary.on("b", |b| (b.reply.state, b.reply.readiness) = (says.state, says.readiness.clone()));
     primary.set_role(Role::Primary);
     assert!(warns(&primary));
     primary.gives_up();
@@ -149,12 +149,12 @@ fn a_standby_whose_status_calls_a_missing_program_promises_nothing() {
     let mut bench = DaemonBench::with_lease("", "").in_role(Role::Secondary);
     bench.answers(Hook::Status, Exit::Code(127), &[]);
     bench.wait(s(2));
-    assert_eq!(bench.detail().standby, None);
+    assert_eq!(bench.detail().takeover_time, None);
 }
 
 fn fences_within(bench: &mut DaemonBench, seconds: u64) -> bool {
     bench.take();
-    bench.on("b", |b| b.away = Some(Loss::Failed("no answer".to_string())));
+    bench.on("b", |b| b.away = Some(LinkError::Failed("no answer".to_string())));
     bench.within(s(seconds), |bench| bench.actions.iter().any(|action| matches!(action, Action::Fence { .. })))
 }
 
@@ -162,9 +162,9 @@ fn fences_within(bench: &mut DaemonBench, seconds: u64) -> bool {
 fn of_two_hosts_a_standby_that_cannot_run_the_resource_fences_only_when_it_can() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(0), false).in_role(Role::Secondary);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 3)));
+    bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Renew, 3)));
     bench.give(parts(Some("eth0 has no link")));
-    bench.give(Input::Gone { conn: b, why: None });
+    bench.give(Input::PeerClosed { conn: b, why: None });
     assert!(!fences_within(&mut bench, 100));
     bench.give(parts(None));
     assert!(fences_within(&mut bench, 100));

@@ -30,9 +30,9 @@ impl Level {
 /// A category of events that peers can trigger arbitrarily often. Each category is rate-limited separately, so that one
 /// cannot hide another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Flood {
+pub enum FloodKind {
     /// Connections from unknown addresses.
-    Strangers,
+    UnknownClients,
     /// Refused requests from known clients, and peers accepted only by their key. An identical event is logged once a
     /// minute.
     Refusals,

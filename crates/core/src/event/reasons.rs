@@ -5,13 +5,13 @@ use alloc::string::{String, ToString as _};
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::{Duration, Told, as_ms};
+use crate::time::{Duration, HumanDuration, as_ms};
 use crate::types::Role;
 
 /// Why a vote is no longer bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum VoteEnd {
+pub enum VoteFreedReason {
     /// The holder released the vote.
     #[error("it was given back")]
     Released,
@@ -26,7 +26,7 @@ pub enum VoteEnd {
 /// The daemon's reaction to the unexpected exit of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum WorkerNext {
+pub enum WorkerRecovery {
     /// Start a new worker for the same role, after a delay.
     #[error("starting a new one")]
     Restart,
@@ -57,7 +57,7 @@ pub enum StaysSecondary {
     Connected,
     /// This node is in the hold-off after failed starts or after yielding. The value is the remaining time.
     #[serde(rename = "holds_off_ms", with = "as_ms")]
-    #[error("its starts failed, or it has yielded; holding off for another {:.0}", Told(*.0))]
+    #[error("its starts failed, or it has yielded; holding off for another {:.0}", HumanDuration(*.0))]
     HoldsOff(Duration),
     /// The change from the previous role is not finished.
     #[error("the change to this role is not finished")]
@@ -76,7 +76,7 @@ pub enum StaysSecondary {
 /// Why a primary gives up its role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum GiveUp {
+pub enum GiveUpReason {
     /// The resource is not running after this many start attempts.
     #[error("the resource does not run after {0} attempts to start it")]
     StartsFailed(u32),
@@ -91,7 +91,7 @@ pub enum GiveUp {
     },
     /// The script could not be executed for this long, so the state of the resource is unknown.
     #[serde(rename = "script_fails_for_ms", with = "as_ms")]
-    #[error("the script could not be started for {}, and it is not known whether the resource runs", Told(*.0))]
+    #[error("the script could not be started for {}, and it is not known whether the resource runs", HumanDuration(*.0))]
     ScriptFails(Duration),
     /// This node fails the eligibility test, and has not started the resource.
     #[error("this node is not eligible to run the resource: {0}")]
@@ -101,10 +101,10 @@ pub enum GiveUp {
     NetworkLost(String),
     /// No remote node was connected and no node polled this one for this long.
     #[serde(rename = "isolated_for_ms", with = "as_ms")]
-    #[error("no remote was connected and nobody polled for {}", Told(*.0))]
+    #[error("no remote was connected and nobody polled for {}", HumanDuration(*.0))]
     Isolated(Duration),
     /// No quorum has renewed the lease.
-    #[error("no majority has renewed the lease, which ended {} ago", Told(*.late))]
+    #[error("no majority has renewed the lease, which ended {} ago", HumanDuration(*.late))]
     LeaseLost {
         /// The delay between the expiry and its detection.
         #[serde(rename = "late_ms", with = "as_ms")]
@@ -169,7 +169,7 @@ pub enum RoleReason {
         complaints: u32,
     },
     /// Lease mode: the primary was silent, and a quorum has voted for this node.
-    #[error("taking over: no primary was heard for {}", Told(*.silent_for))]
+    #[error("taking over: no primary was heard for {}", HumanDuration(*.silent_for))]
     NoPrimary {
         /// How long the primary was silent.
         #[serde(rename = "silent_for_ms", with = "as_ms")]
@@ -191,8 +191,8 @@ pub enum RoleReason {
         complaints: u32,
     },
     /// The primary gave up.
-    #[error("{}", gave_up(.0))]
-    GaveUp(GiveUp),
+    #[error("{}", describe_give_up(.0))]
+    GaveUp(GiveUpReason),
     /// Another primary with an equal or better priority has connected.
     #[error("yielding to the primary {to}, whose priority {theirs} is not worse than {ours} here")]
     Yields {
@@ -237,9 +237,9 @@ pub(super) const fn in_minutes(span: Duration) -> u64 {
 }
 
 /// Formats the reason. A switchover is not a failure, so it gets no "gave up" prefix.
-fn gave_up(why: &GiveUp) -> String {
+fn describe_give_up(why: &GiveUpReason) -> String {
     match why {
-        GiveUp::HandedOver { .. } => why.to_string(),
+        GiveUpReason::HandedOver { .. } => why.to_string(),
         _ => alloc::format!("gave up: {why}"),
     }
 }

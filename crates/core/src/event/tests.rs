@@ -17,7 +17,7 @@ fn every_kind_has_one_name_in_the_metric_and_in_json() {
 }
 
 #[test]
-fn an_event_is_the_same_after_its_way_through_json_and_tells_lengths_of_time_in_milliseconds() {
+fn events_round_trip_through_json_with_durations_in_milliseconds() {
     let role = |reason| Event::RoleChanged { old: Role::Primary, new: Role::Secondary, reason };
     let ended = |hook, outcome| {
         let output = Vec::from(["no such device".to_string()]);
@@ -28,22 +28,25 @@ fn an_event_is_the_same_after_its_way_through_json_and_tells_lengths_of_time_in_
         "detail": { "hook": "start", "outcome": { "ended": { "code": 1 } }, "took_ms": 1234.567, "output": ["no such device"] },
     });
     let paused =
-        crate::pause::Paused { by: "root".to_string(), since_unix_s: 1, left: Some(Duration::from_millis(90)) };
+        crate::pause::PauseDetails { by: "root".to_string(), since_unix_s: 1, left: Some(Duration::from_millis(90)) };
     let pause = Pause { version: 3, node: "a".to_string(), paused: Some(paused) };
-    let told = json!({
+    let text = json!({
         "kind": "paused",
         "detail": { "version": 3, "node": "a", "paused": { "by": "root", "since_unix_s": 1, "left_ms": 90.0 } },
     });
     let events = [
-        (Event::Paused(pause), Some(told)),
+        (Event::Paused(pause), Some(text)),
         (Event::PausedTooLong(Pause::default()), None),
-        (ended(Hook::Start, Outcome::Ended(Exit::Code(1))), Some(start_failed)),
-        (ended(Hook::Role { old: Role::Init, new: Role::Primary }, Outcome::TimedOut(Duration::from_secs(5))), None),
-        (ended(Hook::Stop, Outcome::Unkillable), None),
-        (role(RoleReason::GaveUp(GiveUp::LeaseLost { late: Duration::from_millis(3) })), None),
-        (role(RoleReason::GaveUp(GiveUp::Isolated(Duration::from_millis(3300)))), None),
+        (ended(Hook::Start, HookOutcome::Ended(Exit::Code(1))), Some(start_failed)),
+        (
+            ended(Hook::Role { old: Role::Init, new: Role::Primary }, HookOutcome::TimedOut(Duration::from_secs(5))),
+            None,
+        ),
+        (ended(Hook::Stop, HookOutcome::Unkillable), None),
+        (role(RoleReason::GaveUp(GiveUpReason::LeaseLost { late: Duration::from_millis(3) })), None),
+        (role(RoleReason::GaveUp(GiveUpReason::Isolated(Duration::from_millis(3300)))), None),
         (role(RoleReason::Operator("hastmonctl (uid 0)".to_string())), None),
-        (Event::WorkerDied { how: "was killed".to_string(), then: WorkerNext::Role(Role::Init) }, None),
+        (Event::WorkerDied { how: "was killed".to_string(), then: WorkerRecovery::Role(Role::Init) }, None),
         (
             Event::Repeated { last: Box::new(Event::HookDropped(Hook::Complain)), others: 3 },
             Some(json!({
@@ -77,9 +80,9 @@ fn a_takeover_after_a_dead_host_has_the_members_that_readers_of_each_release_loo
 }
 
 #[test]
-fn a_hook_that_did_its_work_is_told_to_those_alone_who_look_for_a_fault() {
+fn hook_with_an_expected_result_is_logged_at_debug_level() {
     let level = |hook, code| {
-        let outcome = Outcome::Ended(Exit::Code(code));
+        let outcome = HookOutcome::Ended(Exit::Code(code));
         Event::HookEnded { hook, outcome, took: Duration::ZERO, output: Vec::new(), parts: Vec::new() }.level()
     };
     assert_eq!([level(Hook::Start, 0), level(Hook::Status, 0), level(Hook::Status, 1)], [Level::Debug; 3]);
@@ -87,7 +90,7 @@ fn a_hook_that_did_its_work_is_told_to_those_alone_who_look_for_a_fault() {
 }
 
 #[test]
-fn votes_that_are_kept_for_too_short_a_time_are_not_said_to_be_too_few() {
-    let told = |kept| alloc::format!("{}", Event::NotLeftRunning { kept, of: 3, is_busy: false });
-    assert!(told(1).contains("only 1 of 3") && told(2).contains("only until the pause ends"));
+fn votes_pinned_too_briefly_are_not_reported_as_too_few() {
+    let text = |pinned| alloc::format!("{}", Event::NotLeftRunning { kept: pinned, of: 3, is_busy: false });
+    assert!(text(1).contains("only 1 of 3") && text(2).contains("only until the pause ends"));
 }

@@ -1,31 +1,31 @@
 //! Classifies each event: its severity, whether it triggers `notify`, and its rate-limit category.
 
 use super::Event;
-use super::classes::{Flood, Level};
-use super::reasons::{GiveUp, RoleReason};
-use crate::hooks::{Exit, Hook, Outcome};
+use super::classes::{FloodKind, Level};
+use super::reasons::{GiveUpReason, RoleReason};
+use crate::hooks::{Exit, Hook, HookOutcome};
 
 impl Event {
     /// Returns the rate-limit category if peers can trigger this event arbitrarily often.
-    pub const fn flood(&self) -> Option<Flood> {
+    pub const fn flood_kind(&self) -> Option<FloodKind> {
         match self {
-            Self::StrangerRefused { .. } => Some(Flood::Strangers),
-            Self::CallerRefused { .. } | Self::AcceptedByKey { .. } => Some(Flood::Refusals),
-            Self::ComplaintHeard { .. } => Some(Flood::Complaints),
-            Self::Connected { .. } | Self::Disconnected { .. } => Some(Flood::Connections),
-            Self::PeerConnected { .. } | Self::PeerGone { .. } => Some(Flood::Peers),
-            Self::VoteRefused { .. } => Some(Flood::Votes),
+            Self::StrangerRefused { .. } => Some(FloodKind::UnknownClients),
+            Self::CallerRefused { .. } | Self::AcceptedByKey { .. } => Some(FloodKind::Refusals),
+            Self::ComplaintHeard { .. } => Some(FloodKind::Complaints),
+            Self::Connected { .. } | Self::Disconnected { .. } => Some(FloodKind::Connections),
+            Self::PeerConnected { .. } | Self::PeerGone { .. } => Some(FloodKind::Peers),
+            Self::VoteRefused { .. } => Some(FloodKind::Votes),
             Self::HookDropped(_) | Self::HookEnded { hook: Hook::Connect | Hook::Disconnect | Hook::Complain, .. } => {
-                Some(Flood::Hooks)
+                Some(FloodKind::Hooks)
             }
-            Self::WokeLate { .. } => Some(Flood::Lateness),
+            Self::WokeLate { .. } => Some(FloodKind::Lateness),
             _ => None,
         }
     }
 
     /// Whether the event triggers the `notify` script: the resource has moved, may not be running, or may be running
     /// twice.
-    pub const fn is_for_notify(&self) -> bool {
+    pub const fn triggers_notify(&self) -> bool {
         // The resource kept running, so nothing has changed for its users.
         if matches!(self, Self::RoleChanged { reason: RoleReason::RunsOn, .. }) {
             return false;
@@ -57,13 +57,13 @@ impl Event {
         match self {
             Self::Repeated { last, .. } => last.level(),
             // The resource is running, but one of its parts reports a problem.
-            Self::HookEnded { hook: Hook::Status, outcome: Outcome::Ended(Exit::Code(0)), parts, .. }
+            Self::HookEnded { hook: Hook::Status, outcome: HookOutcome::Ended(Exit::Code(0)), parts, .. }
                 if !parts.is_empty() =>
             {
                 Level::Warning
             }
-            Self::HookEnded { hook, outcome, .. } => level_of_hook(*hook, outcome),
-            Self::RoleChanged { reason, .. } => level_of_change(reason),
+            Self::HookEnded { hook, outcome, .. } => hook_level(*hook, outcome),
+            Self::RoleChanged { reason, .. } => role_change_level(reason),
             Self::MayStillRun | Self::LeftAlone | Self::Rebooting | Self::WorkerKilled(_) => Level::Error,
             Self::DaemonHung | Self::DaemonDied | Self::DaemonNotStarted { .. } | Self::LeftBehind { .. } => {
                 Level::Error
@@ -120,21 +120,21 @@ impl Event {
 }
 
 /// Returns the severity of a finished hook. An expected result is needed only for troubleshooting.
-const fn level_of_hook(hook: Hook, outcome: &Outcome) -> Level {
+const fn hook_level(hook: Hook, outcome: &HookOutcome) -> Level {
     match outcome {
         // The resource was killed and may have lost unwritten data.
         outcome if matches!(hook, Hook::Kill) && outcome.is_success() => Level::Warning,
         outcome if outcome.is_expected(hook) => Level::Debug,
         // The hook was interrupted on purpose.
-        Outcome::CutShort => Level::Info,
+        HookOutcome::Interrupted => Level::Info,
         _ => Level::Warning,
     }
 }
 
 /// Returns the severity of a role change. A change caused by a failure is more severe than a requested one.
-const fn level_of_change(reason: &RoleReason) -> Level {
+const fn role_change_level(reason: &RoleReason) -> Level {
     match reason {
-        RoleReason::GaveUp(GiveUp::HandedOver { .. }) => Level::Info,
+        RoleReason::GaveUp(GiveUpReason::HandedOver { .. }) => Level::Info,
         RoleReason::GaveUp(_) | RoleReason::Yields { .. } | RoleReason::WorkerFailed => Level::Warning,
         _ => Level::Info,
     }
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watchdog_warns_once_of_what_it_complains_of_at_each_heartbeat() {
+    fn witness_warns_only_for_the_first_complaint() {
         let levels = [1, 2, 60].map(|count| Event::Complaining { count }.level());
         assert_eq!(levels, [Level::Warning, Level::Debug, Level::Debug]);
     }

@@ -8,10 +8,10 @@ use core::net::IpAddr;
 
 use super::reasons::StaysSecondary;
 use crate::hooks::Exit;
-use crate::time::{Duration, Told};
+use crate::time::{Duration, HumanDuration};
 
 /// Formats an optional detail as a suffix.
-pub(super) fn said(what: Option<&String>) -> String {
+pub(super) fn detail_suffix(what: Option<&String>) -> String {
     what.map_or(String::new(), |what| format!(": {what}"))
 }
 
@@ -21,7 +21,7 @@ pub(super) fn expected(who: &str) -> String {
 }
 
 /// Describes how the fence script ended.
-pub(super) fn how(exit: &Exit) -> String {
+pub(super) fn describe_exit(exit: &Exit) -> String {
     match exit {
         Exit::NotStarted(why) => why.clone(),
         exit => exit.to_string(),
@@ -29,12 +29,12 @@ pub(super) fn how(exit: &Exit) -> String {
 }
 
 /// Warns if one more node failure would cost the quorum.
-pub(super) const fn what_is_left(is_last: bool) -> &'static str {
+pub(super) const fn quorum_warning(is_last: bool) -> &'static str {
     if is_last { ": if another node fails now, the resource may not run" } else { "" }
 }
 
 /// Describes how many complaints a takeover needs, and why this node stays secondary.
-pub(super) fn of_complaints(threshold: u32, is_advisory: bool, stays: Option<StaysSecondary>) -> String {
+pub(super) fn complaint_effect(threshold: u32, is_advisory: bool, stays: Option<StaysSecondary>) -> String {
     let needed = if is_advisory { String::new() } else { format!("; a takeover needs more than {threshold}") };
     needed + &stays.map_or(String::new(), |why| format!("; staying secondary: {why}"))
 }
@@ -68,12 +68,12 @@ pub(super) fn needed_for(resources: &[String], was_known: bool) -> String {
     format!("needed for: {resources}; trying again{meanwhile}")
 }
 
-pub(super) fn listed(addresses: &[IpAddr]) -> String {
+pub(super) fn join_addresses(addresses: &[IpAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes how a configuration change affects the running resource.
-pub(super) const fn what_follows(restart: bool, after_pause: bool) -> &'static str {
+pub(super) const fn reload_effect(restart: bool, after_pause: bool) -> &'static str {
     match (restart, after_pause) {
         (_, true) => {
             ": the resource has another script or other parts now; what runs is paused, and is stopped and started anew when that is over"
@@ -88,7 +88,11 @@ pub(super) fn without_daemon(span: Duration, fenced_in: Option<Duration>) -> Str
     if span.is_zero() {
         return "ending this worker".to_string();
     }
-    let fence = fenced_in
-        .map_or(String::new(), |left| format!("; but after {} the other host has this one turned OFF", Told(left)));
-    format!("the resource runs on, and is stopped unless hastmon is started again within {}{fence}", Told(span))
+    let fence = fenced_in.map_or(String::new(), |left| {
+        format!("; but after {} the other host has this one turned OFF", HumanDuration(left))
+    });
+    format!(
+        "the resource runs on, and is stopped unless hastmon is started again within {}{fence}",
+        HumanDuration(span)
+    )
 }

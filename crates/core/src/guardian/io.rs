@@ -3,9 +3,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::words::{Account, Brief};
+use super::words::{WorkerReport, WorkerRequest};
 use crate::event::Event;
-use crate::hooks::{Call, Exit};
+use crate::hooks::{Exit, HookRun};
 use crate::time::Duration;
 
 /// An input to the worker's state machine.
@@ -15,7 +15,7 @@ pub enum Input {
     Timer,
     /// A request from the daemon. After [`DaemonGone`](Self::DaemonGone), it comes from a new daemon that has adopted
     /// the worker.
-    Brief(Brief),
+    Request(WorkerRequest),
     /// The daemon is gone.
     DaemonGone,
     /// No daemon will adopt this worker: no daemon could find it, or the new daemon does not have the resource, or
@@ -33,31 +33,31 @@ pub enum Input {
     /// The fence script that was run against this node has exited. Contains its exit status and its standard error
     /// output.
     FenceExited(Exit, Vec<String>),
-    /// The monitoring requested with [`Action::Watch`] is active, and can replace `status` for this long.
-    Watched(Duration),
+    /// The monitoring requested with [`Action::Monitor`] is active, and can replace `status` for this long.
+    Monitoring(Duration),
     /// The monitored resource has changed.
-    Noticed,
+    ChangeDetected,
 }
 
 /// An action that the worker's process must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start the script, and report its exit with [`Input::HookExited`].
-    RunHook(Call),
+    RunHook(HookRun),
     /// Send TERM to the process group of a hook run.
     TerminateHook(u64),
     /// Send KILL to the process group of a hook run.
     KillHook(u64),
-    /// Monitor the resource, if possible, until the next `start` or `stop`. Report a change with [`Input::Noticed`].
-    Watch {
+    /// Monitor the resource, if possible, until the next `start` or `stop`. Report a change with [`Input::ChangeDetected`].
+    Monitor {
         /// Whether the resource is running now.
         runs: bool,
     },
     /// Send a report to the daemon. No report may be lost.
-    Tell(Account),
+    Report(WorkerReport),
     /// Run the fence script against this node, limited to `fence_timeout`, and report its exit with
     /// [`Input::FenceExited`].
-    FenceMyself,
+    FenceSelf,
     /// Reboot this host, without waiting for anything.
     Reboot,
     /// Log an event for the administrator.

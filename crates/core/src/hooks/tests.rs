@@ -9,19 +9,19 @@ use proptest::prelude::*;
 /// Timeouts: 60 s for `start`, 10 s for `stop`, 5 s for `status` and 20 s for the other hooks.
 const SETTINGS: &str = "start_timeout 60 stop_timeout 10 status_timeout 5 hook_timeout 20";
 
-struct Bench {
+struct QueueHarness {
     queue: HookQueue,
     now: Instant,
     out: Vec<HookAction>,
 }
 
-impl Bench {
+impl QueueHarness {
     fn new() -> Self {
         Self::with(SETTINGS)
     }
 
     fn with(settings: &str) -> Self {
-        let queue = HookQueue::new(Limits::of(&resource(settings)));
+        let queue = HookQueue::new(HookTimeouts::of(&resource(settings)));
         Self { queue, now: Instant::from_nanos(1_000), out: Vec::new() }
     }
 
@@ -59,7 +59,7 @@ impl Bench {
         self.take().into_iter().filter_map(run).collect()
     }
 
-    fn outcomes(&mut self) -> Vec<(Hook, Outcome)> {
+    fn outcomes(&mut self) -> Vec<(Hook, HookOutcome)> {
         let outcome = |action| match action {
             HookAction::Finished(finished) => Some((finished.hook, finished.outcome)),
             _ => None,
@@ -68,13 +68,15 @@ impl Bench {
     }
 
     /// Lets a hook hang in the kernel until the queue abandons it, and returns its id.
-    fn leave_one_over(&mut self, hook: Hook) -> u64 {
+    fn hang_until_abandoned(&mut self, hook: Hook) -> u64 {
         self.push(hook);
         let id = self.runs()[0].0;
         self.wait(s(90));
-        let told = self.take();
+        let results = self.take();
         assert!(
-            told.iter().any(|action| matches!(action, HookAction::Finished(f) if f.outcome == Outcome::Unkillable))
+            results
+                .iter()
+                .any(|action| matches!(action, HookAction::Finished(f) if f.outcome == HookOutcome::Unkillable))
         );
         id
     }
@@ -83,260 +85,262 @@ impl Bench {
 const ROLE: Hook = Hook::Role { old: Role::Init, new: Role::Primary };
 
 #[test]
-fn the_script_is_called_with_the_event_the_resource_and_both_roles() {
+fn script_arguments_are_the_event_the_resource_and_both_roles() {
     assert_eq!(Hook::Start.arguments("web"), ["start", "web"]);
     assert_eq!(ROLE.arguments("web"), ["role", "web", "init", "primary"]);
 }
 
 #[test]
-fn one_hook_runs_at_a_time_and_in_order() {
-    let mut bench = Bench::new();
+fn hooks_run_one_at_a_time_and_in_order() {
+    let mut harness = QueueHarness::new();
     for hook in [ROLE, Hook::Status, Hook::Connect, Hook::Start] {
-        bench.push(hook);
+        harness.push(hook);
     }
     for (id, hook) in [(1, ROLE), (2, Hook::Status), (3, Hook::Connect), (4, Hook::Start)] {
-        assert_eq!(bench.runs(), [(id, hook)]);
-        assert!(bench.queue.has(hook) && !bench.queue.is_idle());
-        bench.exit(id, Exit::Code(0));
+        assert_eq!(harness.runs(), [(id, hook)]);
+        assert!(harness.queue.has(hook) && !harness.queue.is_idle());
+        harness.exit(id, Exit::Code(0));
     }
-    assert_eq!(bench.outcomes(), [(Hook::Start, Outcome::Ended(Exit::Code(0)))]);
-    assert!(bench.queue.is_idle());
-    assert_eq!(bench.queue.next_deadline(), None);
+    assert_eq!(harness.outcomes(), [(Hook::Start, HookOutcome::Ended(Exit::Code(0)))]);
+    assert!(harness.queue.is_idle());
+    assert_eq!(harness.queue.next_deadline(), None);
 }
 
 #[test]
-fn a_stop_runs_before_all_that_wait_and_instead_of_waiting_starts_and_checks() {
-    let mut bench = Bench::new();
+fn stop_jumps_the_queue_and_replaces_queued_start_and_status() {
+    let mut harness = QueueHarness::new();
     for hook in [ROLE, Hook::Connect, Hook::Status, Hook::Start, Hook::Stop] {
-        bench.push(hook);
+        harness.push(hook);
     }
-    assert_eq!(bench.runs(), [(1, ROLE)]);
-    bench.exit(1, Exit::Code(0));
-    assert_eq!(bench.runs(), [(5, Hook::Stop)]);
-    bench.exit(5, Exit::Code(0));
-    assert_eq!(bench.runs(), [(2, Hook::Connect)]);
-    bench.exit(2, Exit::Code(0));
-    assert_eq!(bench.runs(), []);
-    assert!(bench.queue.is_idle());
+    assert_eq!(harness.runs(), [(1, ROLE)]);
+    harness.exit(1, Exit::Code(0));
+    assert_eq!(harness.runs(), [(5, Hook::Stop)]);
+    harness.exit(5, Exit::Code(0));
+    assert_eq!(harness.runs(), [(2, Hook::Connect)]);
+    harness.exit(2, Exit::Code(0));
+    assert_eq!(harness.runs(), []);
+    assert!(harness.queue.is_idle());
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_status_whose_end_then_means_nothing() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Status);
-    bench.take();
-    bench.push(Hook::Stop);
-    assert_eq!(bench.take()[0], HookAction::Kill(1));
-    assert!(bench.queue.has(Hook::Stop) && !bench.queue.has(Hook::Status));
-    bench.exit(1, Exit::Signal(9));
-    assert_eq!(bench.take(), []);
-    bench.exit(2, Exit::Code(0));
-    assert_eq!(bench.outcomes(), [(Hook::Stop, Outcome::Ended(Exit::Code(0)))]);
+fn stop_kills_a_running_status_and_its_exit_is_ignored() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Status);
+    harness.take();
+    harness.push(Hook::Stop);
+    assert_eq!(harness.take()[0], HookAction::Kill(1));
+    assert!(harness.queue.has(Hook::Stop) && !harness.queue.has(Hook::Status));
+    harness.exit(1, Exit::Signal(9));
+    assert_eq!(harness.take(), []);
+    harness.exit(2, Exit::Code(0));
+    assert_eq!(harness.outcomes(), [(Hook::Stop, HookOutcome::Ended(Exit::Code(0)))]);
 }
 
 #[test]
-fn an_urgent_stop_ends_a_running_start_and_runs_when_that_is_gone() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Start);
-    bench.take();
-    bench.urgent_stop();
-    assert_eq!(bench.take(), [HookAction::Terminate(1)]);
-    bench.urgent_stop();
-    assert_eq!(bench.take(), [], "it does not ask twice");
-    bench.wait(TERM_GRACE);
-    assert_eq!(bench.take(), [HookAction::Kill(1)]);
-    bench.exit(1, Exit::Signal(9));
-    let told = bench.take();
-    assert!(matches!(&told[0], HookAction::Finished(f) if f.hook == Hook::Start && f.outcome == Outcome::CutShort));
-    assert!(matches!(&told[1], HookAction::Run(call) if call.hook == Hook::Stop));
+fn urgent_stop_terminates_a_running_start_and_waits_for_its_exit() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Start);
+    harness.take();
+    harness.urgent_stop();
+    assert_eq!(harness.take(), [HookAction::Terminate(1)]);
+    harness.urgent_stop();
+    assert_eq!(harness.take(), [], "it does not ask twice");
+    harness.wait(TERM_GRACE);
+    assert_eq!(harness.take(), [HookAction::Kill(1)]);
+    harness.exit(1, Exit::Signal(9));
+    let results = harness.take();
+    assert!(
+        matches!(&results[0], HookAction::Finished(f) if f.hook == Hook::Start && f.outcome == HookOutcome::Interrupted)
+    );
+    assert!(matches!(&results[1], HookAction::Run(call) if call.hook == Hook::Stop));
 }
 
 #[test]
-fn an_ordinary_stop_waits_for_a_running_start() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Start);
-    bench.take();
-    bench.push(Hook::Stop);
-    assert_eq!(bench.take(), []);
-    bench.exit(1, Exit::Code(0));
-    assert!(bench.runs().contains(&(2, Hook::Stop)));
+fn ordinary_stop_waits_for_a_running_start() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Start);
+    harness.take();
+    harness.push(Hook::Stop);
+    assert_eq!(harness.take(), []);
+    harness.exit(1, Exit::Code(0));
+    assert!(harness.runs().contains(&(2, Hook::Stop)));
 }
 
 #[test]
-fn an_urgent_stop_does_not_shorten_a_stop_that_runs() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Stop);
-    bench.take();
-    bench.urgent_stop();
-    assert_eq!(bench.take(), []);
-    bench.exit(1, Exit::Code(0));
-    assert_eq!(bench.runs(), []);
+fn urgent_stop_does_not_interrupt_a_running_stop() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Stop);
+    harness.take();
+    harness.urgent_stop();
+    assert_eq!(harness.take(), []);
+    harness.exit(1, Exit::Code(0));
+    assert_eq!(harness.runs(), []);
 }
 
 #[test]
-fn each_kind_has_its_own_limit_then_term_then_kill_then_it_is_left_behind() {
+fn timed_out_hook_gets_term_then_kill_and_is_then_abandoned() {
     for (hook, limit) in
         [(Hook::Start, s(60)), (Hook::Stop, s(10)), (Hook::Status, s(5)), (Hook::Complain, s(20)), (ROLE, s(20))]
     {
-        let mut bench = Bench::new();
-        bench.push(hook);
-        bench.take();
-        bench.wait(limit - ms(1));
-        assert!(!bench.out.contains(&HookAction::Terminate(1)), "{hook}");
-        bench.take();
-        bench.wait(ms(1));
-        assert_eq!(bench.take(), [HookAction::Terminate(1)], "{hook}");
-        bench.wait(TERM_GRACE);
-        assert_eq!(bench.take(), [HookAction::Kill(1)], "{hook}");
-        bench.wait(KILL_GRACE);
-        assert_eq!(bench.outcomes(), [(hook, Outcome::Unkillable)]);
-        assert!(bench.queue.is_idle());
+        let mut harness = QueueHarness::new();
+        harness.push(hook);
+        harness.take();
+        harness.wait(limit - ms(1));
+        assert!(!harness.out.contains(&HookAction::Terminate(1)), "{hook}");
+        harness.take();
+        harness.wait(ms(1));
+        assert_eq!(harness.take(), [HookAction::Terminate(1)], "{hook}");
+        harness.wait(TERM_GRACE);
+        assert_eq!(harness.take(), [HookAction::Kill(1)], "{hook}");
+        harness.wait(KILL_GRACE);
+        assert_eq!(harness.outcomes(), [(hook, HookOutcome::Unkillable)]);
+        assert!(harness.queue.is_idle());
     }
 }
 
 #[test]
-fn a_hook_that_ends_after_term_has_timed_out_whatever_it_returns() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Stop);
-    bench.wait(s(10));
-    bench.exit(1, Exit::Code(0));
-    assert_eq!(bench.outcomes(), [(Hook::Stop, Outcome::TimedOut(s(10)))]);
+fn hook_that_exits_after_term_has_timed_out_whatever_its_exit_code() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Stop);
+    harness.wait(s(10));
+    harness.exit(1, Exit::Code(0));
+    assert_eq!(harness.outcomes(), [(Hook::Stop, HookOutcome::TimedOut(s(10)))]);
 }
 
 #[test]
-fn after_a_long_sleep_a_hook_still_gets_its_grace() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Stop);
-    bench.take();
-    bench.now = bench.now + s(3600);
-    bench.queue.on_timer(bench.now, &mut bench.out);
-    assert_eq!(bench.take(), [HookAction::Terminate(1)]);
-    assert_eq!(bench.queue.next_deadline(), Some(bench.now + TERM_GRACE));
+fn hook_gets_its_grace_period_even_after_a_long_freeze() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Stop);
+    harness.take();
+    harness.now = harness.now + s(3600);
+    harness.queue.on_timer(harness.now, &mut harness.out);
+    assert_eq!(harness.take(), [HookAction::Terminate(1)]);
+    assert_eq!(harness.queue.next_deadline(), Some(harness.now + TERM_GRACE));
 }
 
 #[test]
-fn a_slow_hook_is_told_once_and_goes_on() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Start);
-    bench.take();
-    bench.wait(REPORT_AFTER);
-    assert_eq!(bench.take(), [HookAction::Slow(Hook::Start)]);
-    bench.wait(s(60) - REPORT_AFTER - ms(1));
-    assert_eq!(bench.take(), []);
+fn slow_hook_is_reported_once_and_keeps_running() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Start);
+    harness.take();
+    harness.wait(SLOW_HOOK_THRESHOLD);
+    assert_eq!(harness.take(), [HookAction::Slow(Hook::Start)]);
+    harness.wait(s(60) - SLOW_HOOK_THRESHOLD - ms(1));
+    assert_eq!(harness.take(), []);
 }
 
 #[test]
-fn new_limits_hold_for_calls_that_start_from_then_on() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Status);
-    bench.push(Hook::Connect);
-    bench.queue.set_limits(Limits::of(&resource("status_timeout 1 hook_timeout 1")));
-    bench.wait(s(5) - ms(1));
-    assert!(!bench.take().contains(&HookAction::Terminate(1)));
-    bench.exit(1, Exit::Code(0));
-    bench.wait(s(1));
-    assert!(bench.take().contains(&HookAction::Terminate(2)));
+fn new_timeouts_apply_only_to_hooks_that_start_later() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Status);
+    harness.push(Hook::Connect);
+    harness.queue.set_timeouts(HookTimeouts::of(&resource("status_timeout 1 hook_timeout 1")));
+    harness.wait(s(5) - ms(1));
+    assert!(!harness.take().contains(&HookAction::Terminate(1)));
+    harness.exit(1, Exit::Code(0));
+    harness.wait(s(1));
+    assert!(harness.take().contains(&HookAction::Terminate(2)));
 }
 
 #[test]
-fn notices_that_are_held_wait_for_all_others_and_run_when_they_are_released() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Connect);
-    bench.push(Hook::Disconnect);
-    bench.queue.hold_notices();
-    bench.urgent_stop();
-    bench.take();
-    bench.exit(1, Exit::Signal(15));
-    assert_eq!(bench.runs(), [(3, Hook::Stop)]);
-    bench.exit(3, Exit::Code(1));
-    assert_eq!(bench.runs(), []);
-    assert!(!bench.queue.is_idle());
-    bench.push(Hook::Status);
-    assert_eq!(bench.runs(), [(4, Hook::Status)]);
-    bench.exit(4, Exit::Code(1));
-    bench.queue.release_notices(bench.now, &mut bench.out);
-    assert_eq!(bench.runs(), [(2, Hook::Disconnect)]);
+fn held_notifications_let_other_hooks_pass_and_run_when_released() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Connect);
+    harness.push(Hook::Disconnect);
+    harness.queue.hold_notifications();
+    harness.urgent_stop();
+    harness.take();
+    harness.exit(1, Exit::Signal(15));
+    assert_eq!(harness.runs(), [(3, Hook::Stop)]);
+    harness.exit(3, Exit::Code(1));
+    assert_eq!(harness.runs(), []);
+    assert!(!harness.queue.is_idle());
+    harness.push(Hook::Status);
+    assert_eq!(harness.runs(), [(4, Hook::Status)]);
+    harness.exit(4, Exit::Code(1));
+    harness.queue.release_notifications(harness.now, &mut harness.out);
+    assert_eq!(harness.runs(), [(2, Hook::Disconnect)]);
 }
 
 #[test]
-fn notices_are_dropped_when_too_many_wait_but_never_a_stop() {
-    let mut bench = Bench::new();
-    bench.push(ROLE);
+fn full_queue_drops_notifications_but_never_a_stop() {
+    let mut harness = QueueHarness::new();
+    harness.push(ROLE);
     for _ in 0..MAX_WAITING {
-        bench.push(Hook::Connect);
+        harness.push(Hook::Connect);
     }
-    bench.take();
-    bench.push(Hook::Connect);
-    assert_eq!(bench.take(), [HookAction::Dropped(Hook::Connect)]);
-    bench.push(Hook::Stop);
-    assert!(bench.queue.has(Hook::Stop));
+    harness.take();
+    harness.push(Hook::Connect);
+    assert_eq!(harness.take(), [HookAction::Dropped(Hook::Connect)]);
+    harness.push(Hook::Stop);
+    assert!(harness.queue.has(Hook::Stop));
 }
 
 #[test]
-fn only_so_many_complaints_wait() {
-    let mut bench = Bench::new();
-    bench.push(ROLE);
+fn number_of_queued_complaints_is_limited() {
+    let mut harness = QueueHarness::new();
+    harness.push(ROLE);
     for _ in 0..3 * MAX_WAITING_COMPLAINTS {
-        bench.push(Hook::Complain);
+        harness.push(Hook::Complain);
     }
     let calls = (1..100).take_while(|id| {
-        bench.exit(*id, Exit::Code(0));
-        !bench.queue.is_idle()
+        harness.exit(*id, Exit::Code(0));
+        !harness.queue.is_idle()
     });
     assert_eq!(calls.count(), MAX_WAITING_COMPLAINTS);
 }
 
 #[test]
-fn with_too_many_left_behind_calls_fail_at_once_until_one_goes() {
-    let mut bench = Bench::new();
-    let left: Vec<u64> = (0..MAX_LEFT_OVER).map(|_| bench.leave_one_over(Hook::Status)).collect();
-    bench.push(Hook::Status);
-    let outcomes = bench.outcomes();
-    assert!(matches!(&outcomes[..], [(Hook::Status, Outcome::Ended(Exit::NotStarted(_)))]), "{outcomes:?}");
-    assert!(bench.queue.is_idle(), "nothing waits for what may never come");
-    bench.exit(left[0], Exit::Signal(9));
-    bench.push(Hook::Status);
-    assert_eq!(bench.runs().len(), 1);
+fn hooks_fail_at_once_while_too_many_are_unreaped() {
+    let mut harness = QueueHarness::new();
+    let left: Vec<u64> = (0..MAX_UNREAPED).map(|_| harness.hang_until_abandoned(Hook::Status)).collect();
+    harness.push(Hook::Status);
+    let outcomes = harness.outcomes();
+    assert!(matches!(&outcomes[..], [(Hook::Status, HookOutcome::Ended(Exit::NotStarted(_)))]), "{outcomes:?}");
+    assert!(harness.queue.is_idle(), "nothing waits for what may never come");
+    harness.exit(left[0], Exit::Signal(9));
+    harness.push(Hook::Status);
+    assert_eq!(harness.runs().len(), 1);
 }
 
 #[test]
-fn a_stop_is_tried_when_other_calls_fail_but_not_for_ever() {
-    let mut bench = Bench::new();
-    for _ in 0..MAX_LEFT_OVER {
-        bench.leave_one_over(Hook::Status);
+fn stop_has_a_higher_but_finite_limit_of_unreaped_hooks() {
+    let mut harness = QueueHarness::new();
+    for _ in 0..MAX_UNREAPED {
+        harness.hang_until_abandoned(Hook::Status);
     }
-    for _ in MAX_LEFT_OVER..MAX_LEFT_OVER_FOR_STOP {
-        bench.leave_one_over(Hook::Stop);
+    for _ in MAX_UNREAPED..MAX_UNREAPED_FOR_STOP {
+        harness.hang_until_abandoned(Hook::Stop);
     }
-    bench.push(Hook::Stop);
-    let outcomes = bench.outcomes();
-    assert!(matches!(&outcomes[..], [(Hook::Stop, Outcome::Ended(Exit::NotStarted(_)))]), "{outcomes:?}");
+    harness.push(Hook::Stop);
+    let outcomes = harness.outcomes();
+    assert!(matches!(&outcomes[..], [(Hook::Stop, HookOutcome::Ended(Exit::NotStarted(_)))]), "{outcomes:?}");
 }
 
 #[test]
-fn the_end_of_a_call_that_is_not_known_changes_nothing() {
-    let mut bench = Bench::new();
-    bench.push(Hook::Status);
-    bench.take();
-    bench.exit(99, Exit::Code(0));
-    assert_eq!(bench.take(), []);
-    assert!(bench.queue.has(Hook::Status));
+fn exit_with_an_unknown_id_is_ignored() {
+    let mut harness = QueueHarness::new();
+    harness.push(Hook::Status);
+    harness.take();
+    harness.exit(99, Exit::Code(0));
+    assert_eq!(harness.take(), []);
+    assert!(harness.queue.has(Hook::Status));
 }
 
 #[test]
-fn an_outcome_says_what_happened() {
-    let told = [
-        Outcome::Ended(Exit::Code(3)),
-        Outcome::Ended(Exit::Signal(9)),
-        Outcome::Ended(Exit::NotStarted("no such file".into())),
-        Outcome::TimedOut(s(10)),
-        Outcome::CutShort,
-        Outcome::Unkillable,
+fn outcome_text_describes_what_happened() {
+    let results = [
+        HookOutcome::Ended(Exit::Code(3)),
+        HookOutcome::Ended(Exit::Signal(9)),
+        HookOutcome::Ended(Exit::NotStarted("no such file".into())),
+        HookOutcome::TimedOut(s(10)),
+        HookOutcome::Interrupted,
+        HookOutcome::Unkillable,
     ];
-    assert!(!told.iter().any(Outcome::is_success));
-    let told: Vec<String> = told.iter().map(ToString::to_string).collect();
+    assert!(!results.iter().any(HookOutcome::is_success));
+    let results: Vec<String> = results.iter().map(ToString::to_string).collect();
     assert_eq!(
-        told,
+        results,
         [
             "exit code 3",
             "ended by signal 9 (KILL)",
@@ -349,46 +353,46 @@ fn an_outcome_says_what_happened() {
 }
 
 #[derive(Clone, Debug)]
-enum Doing {
+enum QueueStep {
     Push(Hook),
     UrgentStop,
     Exit(usize, i32),
     Wait(u64),
 }
 
-fn doing() -> impl Strategy<Value = Doing> {
+fn queue_step() -> impl Strategy<Value = QueueStep> {
     let hooks = [Hook::Start, Hook::Stop, Hook::Status, Hook::Connect, Hook::Disconnect, Hook::Complain, ROLE];
     prop_oneof![
-        4 => prop::sample::select(hooks.to_vec()).prop_map(Doing::Push),
-        1 => Just(Doing::UrgentStop),
-        4 => (0..6_usize, 0..3).prop_map(|(at, code)| Doing::Exit(at, code)),
-        3 => prop_oneof![Just(0), 1..5_000_u64, 0..100_000_000_u64].prop_map(Doing::Wait),
+        4 => prop::sample::select(hooks.to_vec()).prop_map(QueueStep::Push),
+        1 => Just(QueueStep::UrgentStop),
+        4 => (0..6_usize, 0..3).prop_map(|(at, code)| QueueStep::Exit(at, code)),
+        3 => prop_oneof![Just(0), 1..5_000_u64, 0..100_000_000_u64].prop_map(QueueStep::Wait),
     ]
 }
 
 proptest! {
     #[test]
-    fn whatever_happens_one_hook_runs_every_one_that_runs_ends_and_no_id_comes_twice(
-        steps in prop::collection::vec(doing(), 0..200),
+    fn at_most_one_hook_runs_and_ids_are_unique_for_any_input(
+        steps in prop::collection::vec(queue_step(), 0..200),
     ) {
-        let mut bench = Bench::new();
+        let mut harness = QueueHarness::new();
         let (mut ids, mut alive, mut running) = (BTreeSet::new(), Vec::new(), None);
         for step in steps {
             match step {
-                Doing::Push(hook) => bench.push(hook),
-                Doing::UrgentStop => bench.urgent_stop(),
-                Doing::Exit(at, code) => {
+                QueueStep::Push(hook) => harness.push(hook),
+                QueueStep::UrgentStop => harness.urgent_stop(),
+                QueueStep::Exit(at, code) => {
                     if at < alive.len() {
                         let id = alive.swap_remove(at);
-                        bench.exit(id, Exit::Code(code));
+                        harness.exit(id, Exit::Code(code));
                     }
                 }
-                Doing::Wait(ms) => {
-                    bench.now = bench.now + Duration::from_millis(ms);
-                    bench.queue.on_timer(bench.now, &mut bench.out);
+                QueueStep::Wait(ms) => {
+                    harness.now = harness.now + Duration::from_millis(ms);
+                    harness.queue.on_timer(harness.now, &mut harness.out);
                 }
             }
-            for action in bench.take() {
+            for action in harness.take() {
                 match action {
                     HookAction::Run(call) => {
                         prop_assert!(ids.insert(call.id));
@@ -396,18 +400,18 @@ proptest! {
                         alive.push(call.id);
                     }
                     HookAction::Finished(finished) => match finished.outcome {
-                        Outcome::Ended(Exit::NotStarted(_)) => {}
+                        HookOutcome::Ended(Exit::NotStarted(_)) => {}
                         _ => prop_assert!(running.take().is_some()),
                     },
                     // The queue abandons a running `status` when a `stop` must run.
-                    HookAction::Kill(id) if running == Some(id) && bench.queue.running() != Some(id) => running = None,
+                    HookAction::Kill(id) if running == Some(id) && harness.queue.running() != Some(id) => running = None,
                     HookAction::Kill(id) | HookAction::Terminate(id) => prop_assert!(ids.contains(&id)),
                     HookAction::Slow(_) | HookAction::Dropped(_) => {}
                 }
             }
-            prop_assert_eq!(bench.queue.running(), running);
-            prop_assert!(bench.queue.next_deadline().is_none_or(|deadline| deadline > bench.now));
-            prop_assert!(bench.queue.waiting.len() <= 200 && bench.queue.left_over.len() <= 2 * MAX_LEFT_OVER_FOR_STOP);
+            prop_assert_eq!(harness.queue.running(), running);
+            prop_assert!(harness.queue.next_deadline().is_none_or(|deadline| deadline > harness.now));
+            prop_assert!(harness.queue.waiting.len() <= 200 && harness.queue.unreaped.len() <= 2 * MAX_UNREAPED_FOR_STOP);
         }
     }
 }

@@ -8,25 +8,25 @@ use super::Voters;
 
 /// A change from the active voter set to a newly configured one.
 #[derive(Clone, Copy, Debug)]
-pub struct Change<'a> {
+pub struct MembershipChange<'a> {
     /// The active voter set.
-    pub now: &'a Voters,
+    pub active: &'a Voters,
     /// The newly configured voter set.
     pub new: &'a Voters,
 }
 
-impl<'a> Change<'a> {
+impl<'a> MembershipChange<'a> {
     /// The node that is removed, if the change is from two nodes to one. That node must be down first, because each of
     /// the two could continue alone.
-    pub fn left_out_of_two(self) -> Option<&'a str> {
-        let is_halved = (self.now.len(), self.new.len()) == (2, 1) && self.now.difference(self.new).len() == 1;
-        self.now.iter().find(|node| is_halved && !self.new.contains(node))
+    pub fn removed_from_pair(self) -> Option<&'a str> {
+        let is_halved = (self.active.len(), self.new.len()) == (2, 1) && self.active.difference(self.new).len() == 1;
+        self.active.iter().find(|node| is_halved && !self.new.contains(node))
     }
 
-    /// The reason to refuse the change if it removes the node to which a pause has pinned votes. `kept` is that node
+    /// The reason to refuse the change if it removes the node to which a pause has pinned votes. `pinned` is that node
     /// and the number of its pinned votes.
-    pub fn why_not_while_kept(self, kept: Option<(&str, u32)>) -> Option<String> {
-        let (holder, _) = kept.filter(|(holder, votes)| *votes > 0 && !self.new.contains(holder))?;
+    pub fn why_not_while_pinned(self, pinned: Option<(&str, u32)>) -> Option<String> {
+        let (holder, _) = pinned.filter(|(holder, votes)| *votes > 0 && !self.new.contains(holder))?;
         Some(format!(
             "it is paused on {holder}, which the file does not have, and the votes would be kept for {holder} for ever. Next: hastmonctl resume, then \
              move it away (hastmonctl switchover), and try again"
@@ -35,17 +35,17 @@ impl<'a> Change<'a> {
 
     /// The reason to refuse the change if it adds or removes more than one node. Quorums of sets that are two steps
     /// apart need not share a voter.
-    pub fn why_not_at_once(self) -> Option<String> {
-        let Self { now, new } = self;
-        let difference = now.difference(new);
+    pub fn why_not_in_one_step(self) -> Option<String> {
+        let Self { active, new } = self;
+        let difference = active.difference(new);
         (difference.len() > 1).then(|| {
             let nodes = difference.join(", ");
             format!(
-                "its nodes are {now} and would be {new}: one reload may add or remove one node (here {nodes} change)"
+                "its nodes are {active} and would be {new}: one reload may add or remove one node (here {nodes} change)"
             )
         })
     }
 }
 
-/// The advice that accompanies [`Change::why_not_at_once`].
-pub const ONE_BY_ONE: &str = "a file with one of these changes alone, reloaded on all nodes; then the other";
+/// The advice that accompanies [`MembershipChange::why_not_in_one_step`].
+pub const ONE_BY_ONE_HINT: &str = "a file with one of these changes alone, reloaded on all nodes; then the other";

@@ -23,46 +23,47 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use self::rules::{Rule, is_off};
+use self::rules::{Rule, is_disabled};
 use crate::config::Resource;
-use crate::time::{DRIFT_PER_CENT, Duration, Instant, Told};
+use crate::time::{DRIFT_PER_CENT, Duration, HumanDuration, Instant};
 
 /// Adds the allowed clock drift to `span`. When the result has passed on this node's clock, `span` has certainly passed
 /// on any other node's clock.
 pub fn with_drift(span: Duration) -> Duration {
-    if is_off(Rule::Drift) {
+    if is_disabled(Rule::Drift) {
         return span;
     }
     span.saturating_add(span.saturating_mul(DRIFT_PER_CENT) / 100)
 }
 
 /// The end time of something that never ends.
-pub const FOR_EVER: Instant = Instant::from_nanos(u64::MAX);
+pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 
 /// The lease time and the stop budget that follows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Terms {
+pub struct LeaseTerms {
     /// How long a holder may continue without a reply from a quorum.
     pub lease: Duration,
     /// The time allowed for stopping the resource once the lease has expired.
-    pub budget: Budget,
+    pub budget: StopBudget,
 }
 
 /// How long stopping may take once the lease has expired. The budget belongs to the lease and is passed on with it to
 /// the next role machine, because the voters wait no longer than they promised, whatever the configuration says by
 /// then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Budget {
+pub struct StopBudget {
     /// How long `kill` may take, or `stop` if the script does not support `kill`.
     pub span: Duration,
     /// Whether `span` is meant for `kill` rather than `stop`.
-    pub kills: bool,
+    #[serde(rename = "kills")]
+    pub uses_kill: bool,
 }
 
-impl Terms {
+impl LeaseTerms {
     /// The terms for a script that does not support `kill`.
     pub const fn with_stop(lease: Duration, span: Duration) -> Self {
-        Self { lease, budget: Budget { span, kills: false } }
+        Self { lease, budget: StopBudget { span, uses_kill: false } }
     }
 
     /// How long a vote stays bound, by the holder's clock: the lease time plus the stop budget.
@@ -98,8 +99,8 @@ impl Voters {
     }
 
     /// The size of a quorum: more than half of all voters, reachable or not.
-    pub fn majority(&self) -> usize {
-        (self.nodes.len() / 2 + 1).saturating_sub(usize::from(is_off(Rule::Majority)))
+    pub fn quorum(&self) -> usize {
+        (self.nodes.len() / 2 + 1).saturating_sub(usize::from(is_disabled(Rule::Majority)))
     }
 
     /// The number of voters.
@@ -132,10 +133,10 @@ impl Voters {
     #[must_use]
     pub fn step_to(&self, goal: &Self) -> Self {
         let mut nodes = self.nodes.clone();
-        if let Some(comes) = goal.nodes.difference(&self.nodes).next() {
-            nodes.insert(comes.clone());
-        } else if let Some(goes) = self.nodes.difference(&goal.nodes).next() {
-            nodes.remove(goes);
+        if let Some(added) = goal.nodes.difference(&self.nodes).next() {
+            nodes.insert(added.clone());
+        } else if let Some(removed) = self.nodes.difference(&goal.nodes).next() {
+            nodes.remove(removed);
         }
         Self::new(nodes)
     }
@@ -157,11 +158,11 @@ impl fmt::Display for Voters {
 
 /// A request for a vote or a renewal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Ask {
+pub struct VoteRequest {
     /// The requesting node.
     pub node: String,
     /// Whether this requests a new lease or a renewal.
-    pub kind: Kind,
+    pub kind: VoteKind,
     /// The epoch of the lease. It increases with every new lease.
     pub epoch: u64,
     /// How long the vote must stay bound, by the requester's clock.
@@ -171,37 +172,43 @@ pub struct Ask {
     /// The digest of the requester's voter set.
     pub voters: u64,
     /// Asks the voter to pin the vote: it stays bound to the requester until that node sends a request without the pin.
-    pub kept: bool,
+    #[serde(rename = "kept")]
+    pub pinned: bool,
     /// Timed pause only: the vote stays pinned for this long, then bound for `hold` (both by the requester's clock).
-    pub kept_for: Option<Duration>,
+    #[serde(rename = "kept_for")]
+    pub pinned_for: Option<Duration>,
     /// Whether a quorum of this voter set supports the requester's whole remaining lease. This is false just after a
     /// membership change, when the lease may still rest on a quorum of the previous set, and while the requester
     /// assumes the vote of a node that is off. `None` if the requester holds no lease or does not know.
-    pub carried: Option<bool>,
+    #[serde(rename = "carried")]
+    pub has_quorum: Option<bool>,
 }
 
 /// The purpose of a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Kind {
+pub enum VoteKind {
     /// A new lease.
     Vote,
     /// A new lease in a new cluster: in the previous round, all voters replied that they have never voted.
-    First,
+    #[serde(rename = "First")]
+    Bootstrap,
     /// An extension of the lease that the requester holds.
     Renew,
 }
 
 /// A voter's reply to a vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct VoteReply {
     /// The round of the request.
     pub round: u64,
     /// The highest epoch that the voter has seen.
-    pub highest: u64,
+    #[serde(rename = "highest")]
+    pub highest_epoch: u64,
     /// Why the vote was refused. `None` if it was granted.
     pub refused: Option<Refusal>,
     /// The granted vote is pinned.
-    pub kept: bool,
+    #[serde(rename = "kept")]
+    pub pinned: bool,
 }
 
 /// Why a voter refuses a request.
@@ -216,7 +223,8 @@ pub enum Refusal {
     },
     /// The vote is pinned to another node, until that node sends a request without the pin, releases the vote or is
     /// fenced.
-    Kept {
+    #[serde(rename = "Kept")]
+    Pinned {
         /// The node to which the vote is pinned.
         holder: String,
     },
@@ -228,26 +236,30 @@ pub enum Refusal {
         left: Duration,
     },
     /// The voter's record is lost or outdated. The voter waits until any promise that it may have made has expired.
-    Waits {
+    #[serde(rename = "Waits")]
+    UnsureOfRecord {
         /// The remaining waiting time.
         left: Duration,
     },
     /// The voter waits because it has found no record. As far as it knows, it has never voted.
-    New {
+    #[serde(rename = "New")]
+    NeverVoted {
         /// The remaining waiting time.
         left: Duration,
     },
     /// The epoch is not above the highest seen, or was released.
     Stale,
     /// The voter has a different active voter set.
-    Voters {
+    #[serde(rename = "Voters")]
+    OtherVoters {
         /// The voter's active set.
         ours: Voters,
     },
     /// The vote cannot be written to disk.
     NotRecorded,
     /// The voter's daemon is shutting down. It makes no new promises, but keeps those it has made.
-    Leaving,
+    #[serde(rename = "Leaving")]
+    ShuttingDown,
 }
 
 impl Refusal {
@@ -255,8 +267,10 @@ impl Refusal {
     #[must_use]
     pub fn after(&self, passed: Duration) -> Self {
         let mut later = self.clone();
-        if let Self::Bound { left, .. } | Self::Reserved { left, .. } | Self::Waits { left } | Self::New { left } =
-            &mut later
+        if let Self::Bound { left, .. }
+        | Self::Reserved { left, .. }
+        | Self::UnsureOfRecord { left }
+        | Self::NeverVoted { left } = &mut later
         {
             *left = left.saturating_sub(passed);
         }
@@ -272,11 +286,12 @@ impl Refusal {
     /// How much longer the refusal will last, if that is known.
     pub const fn left(&self) -> Option<Duration> {
         match self {
-            Self::Bound { left, .. } | Self::Reserved { left, .. } | Self::Waits { left } | Self::New { left } => {
-                Some(*left)
-            }
+            Self::Bound { left, .. }
+            | Self::Reserved { left, .. }
+            | Self::UnsureOfRecord { left }
+            | Self::NeverVoted { left } => Some(*left),
             Self::Stale => Some(Duration::ZERO),
-            Self::Kept { .. } | Self::Voters { .. } | Self::NotRecorded | Self::Leaving => None,
+            Self::Pinned { .. } | Self::OtherVoters { .. } | Self::NotRecorded | Self::ShuttingDown => None,
         }
     }
 }
@@ -285,19 +300,21 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bound { holder, .. } => write!(f, "its vote is bound to {holder}"),
-            Self::Kept { holder } => write!(f, "its vote is kept for {holder}, until that gives it back or is fenced"),
+            Self::Pinned { holder } => {
+                write!(f, "its vote is kept for {holder}, until that gives it back or is fenced")
+            }
             Self::Reserved { successor, .. } => write!(f, "its vote is reserved for {successor}"),
-            Self::Waits { .. } => {
+            Self::UnsureOfRecord { .. } => {
                 f.write_str("it has just been started, is not sure of its record of votes, and waits")
             }
-            Self::New { .. } => f.write_str("it has never voted, which is right on a new cluster, and waits"),
+            Self::NeverVoted { .. } => f.write_str("it has never voted, which is right on a new cluster, and waits"),
             Self::Stale => f.write_str("it has seen a higher epoch"),
-            Self::Voters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
+            Self::OtherVoters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
             Self::NotRecorded => f.write_str("it cannot write its vote to disk"),
-            Self::Leaving => f.write_str("it is being stopped"),
+            Self::ShuttingDown => f.write_str("it is being stopped"),
         }?;
         match self.left() {
-            Some(left) if !left.is_zero() => write!(f, " for another {}", Told(left)),
+            Some(left) if !left.is_zero() => write!(f, " for another {}", HumanDuration(left)),
             _ => Ok(()),
         }
     }
@@ -321,14 +338,14 @@ pub struct Release {
 
 impl Release {
     /// A release of all votes up to `epoch` of a node that runs nothing, without a successor.
-    pub(crate) fn of_all(node: &str, epoch: u64) -> Self {
+    pub(crate) fn all_votes(node: &str, epoch: u64) -> Self {
         Self { node: node.to_string(), epoch, successor: None, reserve: Duration::ZERO, was_held: true }
     }
 }
 
 /// A lease that its holder has released. Another node may forward the release to a voter that missed it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct GivenBack {
+pub struct ReleasedLease {
     /// The former holder.
     pub node: String,
     /// The epoch of the released lease.
@@ -346,21 +363,22 @@ pub struct Grant {
     /// The end of the lease.
     pub until: Instant,
     /// The terms that the voters have promised.
-    pub terms: Terms,
+    pub terms: LeaseTerms,
 }
 
 /// Why a node of a two-node cluster counts its peer's vote without a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unasked {
+pub enum AssumedVote {
     /// The peer was fenced or has shut down in an orderly way, and nothing has been received from it since.
     Off(String),
     /// The peer has pinned its vote to this node, until this node is off.
-    Keeps(String),
+    #[serde(rename = "Keeps")]
+    Pinned(String),
 }
 
-impl Unasked {
+impl AssumedVote {
     pub(crate) fn node(&self) -> &str {
-        let (Self::Off(node) | Self::Keeps(node)) = self;
+        let (Self::Off(node) | Self::Pinned(node)) = self;
         node
     }
 }

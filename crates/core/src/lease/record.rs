@@ -20,9 +20,9 @@ pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + 256;
 const TITLE: &str = "hastmon vote ";
 const VERSION: &str = "1";
 /// The line that marks a vote as pinned without a time limit.
-const KEPT: &str = "kept yes\n";
+const PINNED_LINE: &str = "kept yes\n";
 /// The prefix of the line that marks a vote as pinned for a timed pause. A number of milliseconds follows.
-const KEPT_FOR: &str = "kept_ms ";
+const PINNED_FOR_PREFIX: &str = "kept_ms ";
 /// How many bytes of the SHA256 are stored. The checksum protects only against accidental damage.
 const CHECKSUM_SIZE: usize = 16;
 const CHECKSUM_NAME: &str = "sha256 ";
@@ -30,7 +30,7 @@ const CHECKSUM_LINE_LEN: usize = CHECKSUM_NAME.len() + 2 * CHECKSUM_SIZE + 1;
 
 /// The persistent state of a voter: the node that it voted for, and the active voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Record {
+pub struct VoteRecord {
     /// The node that has the vote. Empty if the vote was never granted.
     pub holder: String,
     /// The epoch of the vote.
@@ -42,9 +42,9 @@ pub struct Record {
     /// that a reload would have to take.
     pub voters: Voters,
     /// The vote is pinned.
-    pub kept: bool,
+    pub pinned: bool,
     /// Timed pause only: the vote stays pinned for this long, then bound for `hold`.
-    pub kept_for: Option<Duration>,
+    pub pinned_for: Option<Duration>,
 }
 
 /// Why a text is not a valid record. A vote may have been lost with it.
@@ -63,22 +63,22 @@ pub enum RecordError {
 
 /// Why a vote record could not be loaded, so that the node's promises are unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotFound {
+pub enum RecordLoadError {
     /// The system refuses to read the record. A later attempt may succeed.
     Unreadable(String),
     /// The content is invalid, so retrying will not help.
     Damaged(String),
 }
 
-impl Record {
+impl VoteRecord {
     /// Formats the record as text. Times are rounded up to whole milliseconds: a vote may stay bound longer, but never
     /// shorter.
     pub fn to_text(&self) -> String {
         let ms = |span: Duration| span.as_nanos().div_ceil(1_000_000).min(u64::MAX.into());
-        let kept = match (self.kept, self.kept_for) {
+        let kept = match (self.pinned, self.pinned_for) {
             (false, _) => String::new(),
-            (true, None) => KEPT.to_string(),
-            (true, Some(span)) => format!("{KEPT_FOR}{}\n", ms(span)),
+            (true, None) => PINNED_LINE.to_string(),
+            (true, Some(span)) => format!("{PINNED_FOR_PREFIX}{}\n", ms(span)),
         };
         // The names come last, so that they need no quoting, whatever they contain.
         let (epoch, hold_ms) = (self.epoch, ms(self.hold));
@@ -103,7 +103,7 @@ impl Record {
             // Truncate and escape the version, so that it fits in one log line whatever it contains.
             return Err(RecordError::Version(version.chars().take(20).flat_map(char::escape_default).collect()));
         }
-        content(text).and_then(Self::from_content).ok_or(RecordError::Damaged)
+        verified_content(text).and_then(Self::from_content).ok_or(RecordError::Damaged)
     }
 
     fn from_content(content: &str) -> Option<Self> {
@@ -111,8 +111,8 @@ impl Record {
         let (epoch, fields) = fields.strip_prefix("epoch ")?.split_once('\n')?;
         let (hold_ms, fields) = fields.strip_prefix("hold_ms ")?.split_once('\n')?;
         // This line is optional: an unpinned or older record does not have it.
-        let (kept, fields) = fields.strip_prefix(KEPT).map_or((false, fields), |fields| (true, fields));
-        let (kept_for, fields) = match fields.strip_prefix(KEPT_FOR).filter(|_| !kept) {
+        let (pinned, fields) = fields.strip_prefix(PINNED_LINE).map_or((false, fields), |fields| (true, fields));
+        let (pinned_for, fields) = match fields.strip_prefix(PINNED_FOR_PREFIX).filter(|_| !pinned) {
             None => (None, fields),
             Some(fields) => {
                 let (ms, fields) = fields.split_once('\n')?;
@@ -127,20 +127,20 @@ impl Record {
             epoch: epoch.parse().ok()?,
             hold: Duration::from_millis(hold_ms.parse().ok()?),
             voters: Voters::new(voters?),
-            kept: kept || kept_for.is_some(),
-            kept_for,
+            pinned: pinned || pinned_for.is_some(),
+            pinned_for,
         })
         .filter(|record| !record.holder.is_empty() || record.hold.is_zero())
     }
 }
 
 /// The text without its last line, if that line is the correct checksum of the rest.
-pub(crate) fn content(text: &str) -> Option<&str> {
+pub(crate) fn verified_content(text: &str) -> Option<&str> {
     let (content, checksum_line) = text.split_at_checked(text.len().checked_sub(CHECKSUM_LINE_LEN)?)?;
     (checksum_line == checksum(content)).then_some(content)
 }
 
-/// The checksum line for `content`.
+/// The checksum line for `verified_content`.
 pub(crate) fn checksum(content: &str) -> String {
     let mut line = String::from(CHECKSUM_NAME);
     for byte in Sha256::digest(content).iter().take(CHECKSUM_SIZE) {
@@ -156,15 +156,15 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn record() -> Record {
+    fn record() -> VoteRecord {
         let voters = Voters::new(["node-a", "node-b", "w"].map(String::from));
-        Record {
+        VoteRecord {
             holder: "node-a".into(),
             epoch: 7,
             hold: Duration::from_millis(40_000),
             voters,
-            kept: false,
-            kept_for: None,
+            pinned: false,
+            pinned_for: None,
         }
     }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_a_text_that_can_be_read_and_checked_by_hand() {
+    fn record_is_text_that_can_be_read_and_verified_by_hand() {
         let text = record().to_text();
         let content = "hastmon vote 1\nepoch 7\nhold_ms 40000\nholder node-a\nvoter node-a\nvoter node-b\nvoter w\n";
         // head -n 7 FILE | sha256sum | head -c 32
@@ -182,26 +182,26 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_is_kept_has_a_line_more_and_a_record_without_it_is_not_kept() {
-        let kept = Record { kept: true, ..record() };
+    fn pinned_vote_has_an_extra_line_and_a_record_without_it_is_not_pinned() {
+        let kept = VoteRecord { pinned: true, ..record() };
         assert!(kept.to_text().starts_with("hastmon vote 1\nepoch 7\nhold_ms 40000\nkept yes\nholder node-a\n"));
-        assert_eq!(Record::from_text(&kept.to_text()), Ok(kept));
+        assert_eq!(VoteRecord::from_text(&kept.to_text()), Ok(kept));
         let before = with_checksum(
             "hastmon vote 1\nepoch 7\nhold_ms 40000\nholder node-a\nvoter node-a\nvoter node-b\nvoter w\n",
         );
-        assert_eq!(Record::from_text(&before), Ok(record()));
+        assert_eq!(VoteRecord::from_text(&before), Ok(record()));
     }
 
     #[test]
-    fn a_vote_that_is_kept_for_a_time_says_for_how_long() {
-        let kept = Record { kept: true, kept_for: Some(Duration::from_micros(7_999_001)), ..record() };
+    fn timed_pin_is_recorded_with_its_duration() {
+        let kept = VoteRecord { pinned: true, pinned_for: Some(Duration::from_micros(7_999_001)), ..record() };
         assert!(kept.to_text().starts_with("hastmon vote 1\nepoch 7\nhold_ms 40000\nkept_ms 8000\nholder node-a\n"));
-        let kept = Record { kept_for: Some(Duration::from_secs(8)), ..kept };
-        assert_eq!(Record::from_text(&kept.to_text()), Ok(kept));
+        let kept = VoteRecord { pinned_for: Some(Duration::from_secs(8)), ..kept };
+        assert_eq!(VoteRecord::from_text(&kept.to_text()), Ok(kept));
     }
 
     #[test]
-    fn a_change_of_any_byte_to_any_other_is_found_out() {
+    fn any_changed_byte_is_detected() {
         let text = record().to_text().into_bytes();
         for at in 0..text.len() {
             for byte in 0..=u8::MAX {
@@ -210,35 +210,35 @@ mod tests {
                 if changed != text
                     && let Ok(changed) = core::str::from_utf8(&changed)
                 {
-                    assert!(Record::from_text(changed).is_err(), "{changed}");
+                    assert!(VoteRecord::from_text(changed).is_err(), "{changed}");
                 }
             }
         }
     }
 
     #[test]
-    fn a_text_that_is_cut_or_goes_on_is_found_out() {
+    fn truncated_or_extended_text_is_detected() {
         let text = record().to_text();
         for end in 0..text.len() {
-            assert!(Record::from_text(&text[..end]).is_err(), "{end}");
+            assert!(VoteRecord::from_text(&text[..end]).is_err(), "{end}");
         }
         for more in ["\n", " ", "\0", "x", &text] {
-            assert_eq!(Record::from_text(&(text.clone() + more)), Err(RecordError::Damaged));
+            assert_eq!(VoteRecord::from_text(&(text.clone() + more)), Err(RecordError::Damaged));
         }
     }
 
     #[test]
-    fn another_version_is_named() {
+    fn unknown_version_is_named_in_the_error() {
         let newer = with_checksum("hastmon vote 2\nepoch 7\n");
-        assert_eq!(Record::from_text(&newer), Err(RecordError::Version("2".into())));
+        assert_eq!(VoteRecord::from_text(&newer), Err(RecordError::Version("2".into())));
         let strange = with_checksum("hastmon vote \u{1b}[1m\nepoch 7\n");
-        assert_eq!(Record::from_text(&strange), Err(RecordError::Version("\\u{1b}[1m".into())));
-        assert_eq!(Record::from_text("resource web {\n}\n"), Err(RecordError::NotARecord));
-        assert_eq!(Record::from_text(""), Err(RecordError::NotARecord));
+        assert_eq!(VoteRecord::from_text(&strange), Err(RecordError::Version("\\u{1b}[1m".into())));
+        assert_eq!(VoteRecord::from_text("resource web {\n}\n"), Err(RecordError::NotARecord));
+        assert_eq!(VoteRecord::from_text(""), Err(RecordError::NotARecord));
     }
 
     #[test]
-    fn a_record_that_lacks_a_field_is_damaged_though_its_checksum_is_right() {
+    fn record_with_a_missing_field_is_damaged_despite_a_valid_checksum() {
         for content in [
             "hastmon vote 1\n",
             "hastmon vote 1\nepoch 7\nhold_ms 40000\n",
@@ -247,21 +247,21 @@ mod tests {
             "hastmon vote 1\nepoch 7\nhold_ms 18446744073709551616\nholder a\n",
             "hastmon vote 1\nhold_ms 40000\nepoch 7\nholder a\n",
         ] {
-            assert_eq!(Record::from_text(&with_checksum(content)), Err(RecordError::Damaged), "{content}");
+            assert_eq!(VoteRecord::from_text(&with_checksum(content)), Err(RecordError::Damaged), "{content}");
         }
     }
 
     #[test]
-    fn a_hold_is_never_made_shorter() {
+    fn hold_is_rounded_up() {
         for (hold, kept) in [(Duration::ZERO, 0), (Duration::from_nanos(1), 1), (Duration::from_micros(1001), 2)] {
-            let read = Record::from_text(&Record { hold, ..record() }.to_text()).unwrap();
+            let read = VoteRecord::from_text(&VoteRecord { hold, ..record() }.to_text()).unwrap();
             assert_eq!(read.hold, Duration::from_millis(kept));
         }
     }
 
     proptest! {
         #[test]
-        fn a_record_is_read_as_it_was_written(
+        fn record_round_trips(
             holder in "\\PC{0,60}",
             epoch: u64,
             hold_ms: u32,
@@ -269,21 +269,21 @@ mod tests {
             kept: Option<Option<u32>>,
         ) {
             let hold = Duration::from_millis(if holder.is_empty() { 0 } else { hold_ms.into() });
-            let kept_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
-            let record = Record { holder, epoch, hold, voters: Voters::new(voters), kept: kept.is_some(), kept_for };
-            prop_assert_eq!(Record::from_text(&record.to_text()), Ok(record));
+            let pinned_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
+            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for };
+            prop_assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record));
         }
 
         #[test]
-        fn any_text_is_a_record_or_an_error(text in "(hastmon vote 1\n)?(epoch [0-9]{1,3}\n)?.{0,50}(\nsha256 [0-9a-f]{32}\n)?") {
-            prop_assert!(Record::from_text(&text).is_err());
+        fn arbitrary_text_is_rejected_without_panic(text in "(hastmon vote 1\n)?(epoch [0-9]{1,3}\n)?.{0,50}(\nsha256 [0-9a-f]{32}\n)?") {
+            prop_assert!(VoteRecord::from_text(&text).is_err());
         }
 
         #[test]
-        fn no_record_is_longer_than_the_limit(holder in "[a-z]{255}", epoch: u64, hold_ms: u64) {
+        fn no_record_exceeds_the_size_limit(holder in "[a-z]{255}", epoch: u64, hold_ms: u64) {
             let names = (0..MAX_NODES).map(|number| format!("{number:x>MAX_NAME_LEN$}"));
             let (hold, voters) = (Duration::from_millis(hold_ms), Voters::new(names));
-            let record = Record { holder, epoch, hold, voters, kept: true, kept_for: Some(hold) };
+            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold) };
             prop_assert!(record.to_text().len() <= MAX_TEXT_LEN);
         }
     }

@@ -73,22 +73,22 @@ impl Rule {
 /// Whether a rule is disabled. Always false in this build.
 #[cfg(not(feature = "mutations"))]
 #[inline]
-pub(crate) const fn is_off(_: Rule) -> bool {
+pub(crate) const fn is_disabled(_: Rule) -> bool {
     false
 }
 
 #[cfg(feature = "mutations")]
-static OFF: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
+static DISABLED: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
 
 /// Whether a rule is disabled.
 #[cfg(feature = "mutations")]
-pub(crate) fn is_off(rule: Rule) -> bool {
-    OFF.load(core::sync::atomic::Ordering::Relaxed) & (1 << rule as u64) != 0
+pub(crate) fn is_disabled(rule: Rule) -> bool {
+    DISABLED.load(core::sync::atomic::Ordering::Relaxed) & (1 << rule as u64) != 0
 }
 
 /// Disables these rules and enables all others, for the whole process.
 #[cfg(feature = "mutations")]
-pub fn switch_off(rules: &[Rule]) {
+pub fn disable(rules: &[Rule]) {
     let off = rules.iter().fold(0, |off, rule| off | 1 << *rule as u64);
-    OFF.store(off, core::sync::atomic::Ordering::Relaxed);
+    DISABLED.store(off, core::sync::atomic::Ordering::Relaxed);
 }

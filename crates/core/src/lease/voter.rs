@@ -6,9 +6,9 @@
 
 use alloc::string::String;
 
-use super::record::Record;
-use super::rules::{Rule, is_off};
-use super::{Ask, FOR_EVER, Kind, Refusal, Release, Verdict, Voters, with_drift};
+use super::record::VoteRecord;
+use super::rules::{Rule, is_disabled};
+use super::{FOREVER, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters, with_drift};
 use crate::pair::is_pair;
 use crate::time::{Duration, Instant};
 
@@ -23,13 +23,13 @@ pub struct Voter {
     /// changed set found at startup.
     is_unproven: bool,
     /// Until this time, the holder's lease may rest on something other than a quorum of the active set.
-    unsettled: Option<Instant>,
+    unsettled_until: Option<Instant>,
     /// The digest of the voter set on disk. A set is not reported as active until it is on disk, because it would not
     /// survive a crash.
     recorded: u64,
-    highest: u64,
+    highest_epoch: u64,
     vote: Option<Vote>,
-    reserved: Option<Reserved>,
+    reserved: Option<Reservation>,
     /// The node and epoch of the last released lease, to recognize a late renewal of it.
     released: Option<(String, u64)>,
     /// The voter grants no new lease until this time, because its earlier promises are unknown.
@@ -40,7 +40,7 @@ pub struct Voter {
     /// No record was found at all, so this may be a new cluster.
     is_new: bool,
     /// Set while the record may be older than the last promise.
-    doubts: Option<Doubts>,
+    doubt: Option<RecordDoubt>,
     /// Set while the resource is paused, because an unknown earlier promise may then be a pinned vote. The value is how
     /// long to wait after the pause ends.
     paused: Option<Duration>,
@@ -54,7 +54,7 @@ struct Vote {
     /// When the vote expires, unless it is pinned.
     until: Instant,
     /// The pin, which keeps the vote bound until the holder sends a request without the pin.
-    kept: Option<Kept>,
+    pin: Option<VotePin>,
     /// The holder has renewed the vote, which shows that it has won the lease.
     is_renewed: bool,
     /// The vote is on disk. Otherwise a renewal must write it first, or the promise would be lost in a crash.
@@ -64,81 +64,88 @@ struct Vote {
 /// The period after startup in which the record may be outdated. Before `until`, a candidate that knows of a later
 /// epoch makes the voter wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Doubts {
+struct RecordDoubt {
     until: Instant,
     /// The last epoch that the voter knows it has voted for, or knows to be over.
     epoch: u64,
 }
 
-impl Doubts {
+impl RecordDoubt {
     /// Whether the candidate knows of a later epoch than the record. A candidate requests the highest epoch it knows
     /// plus one.
-    const fn are_raised_by(&self, ask: &Ask) -> bool {
-        ask.epoch.saturating_sub(1) > self.epoch
+    const fn is_confirmed_by(&self, request: &VoteRequest) -> bool {
+        request.epoch.saturating_sub(1) > self.epoch
     }
 }
 
 /// The pin of a vote: until when it lasts if nothing more is received from the holder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Kept {
+struct VotePin {
     until: Instant,
     /// The pin duration in the record, which applies after a restart. `None` means without a time limit.
     recorded: Option<Duration>,
     /// The recorded duration covers any pin that ends by this time.
-    enough_until: Instant,
+    covered_until: Instant,
 }
 
-impl Kept {
-    fn new(now: Instant, ask: &Ask) -> Option<Self> {
-        let until = |span: Option<Duration>| span.map_or(FOR_EVER, |span| now + with_drift(span + ask.hold));
+impl VotePin {
+    fn new(now: Instant, request: &VoteRequest) -> Option<Self> {
+        let until = |span: Option<Duration>| span.map_or(FOREVER, |span| now + with_drift(span + request.hold));
         // Record one hold more than needed, so that renewals a few milliseconds later need no record of their own.
-        let recorded = ask.kept_for.map(|span| span + ask.hold);
-        ask.kept.then(|| Self { until: until(ask.kept_for), recorded, enough_until: until(recorded) })
+        let recorded = request.pinned_for.map(|span| span + request.hold);
+        request.pinned.then(|| Self { until: until(request.pinned_for), recorded, covered_until: until(recorded) })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Reserved {
+struct Reservation {
     successor: String,
     until: Instant,
 }
 
 impl Vote {
     /// The record of this vote. After a restart the vote must stay bound at least as long as it would now, which is
-    /// longer than its hold if an earlier promise to the same node was longer. The record stores the `highest` epoch,
+    /// longer than its hold if an earlier promise to the same node was longer. The record stores the `highest_epoch` epoch,
     /// which must survive a restart even if others have voted for a later epoch than this vote's.
-    fn record(&self, now: Instant, highest: u64, voters: &Voters) -> Record {
+    fn record(&self, now: Instant, highest: u64, voters: &Voters) -> VoteRecord {
         let left = self.until.since(now);
         let hold = if left > with_drift(self.hold) { left } else { self.hold };
-        let (kept, kept_for) = (self.kept.is_some(), self.kept.as_ref().and_then(|kept| kept.recorded));
-        Record { holder: self.holder.clone(), epoch: highest, hold, voters: voters.clone(), kept, kept_for }
+        let (pin, pinned_for) = (self.pin.is_some(), self.pin.as_ref().and_then(|pin| pin.recorded));
+        VoteRecord {
+            holder: self.holder.clone(),
+            epoch: highest,
+            hold,
+            voters: voters.clone(),
+            pinned: pin,
+            pinned_for,
+        }
     }
 
     /// When the vote expires, including its pin, unless it is renewed.
-    fn ends(&self) -> Instant {
-        let kept = self.kept.as_ref().filter(|_| !is_off(Rule::KeptBinds));
-        kept.map_or(self.until, |kept| kept.until.max(self.until))
+    fn expiry(&self) -> Instant {
+        let pin = self.pin.as_ref().filter(|_| !is_disabled(Rule::KeptBinds));
+        pin.map_or(self.until, |pin| pin.until.max(self.until))
     }
 
-    fn binds(&self, now: Instant) -> bool {
-        now < self.ends()
+    fn is_bound(&self, now: Instant) -> bool {
+        now < self.expiry()
     }
 
     /// Sets or clears the pin on a renewal, and marks the vote as unrecorded if the record does not cover a longer pin.
     /// Returns whether a recorded pin was replaced, so that the record may bind for longer than necessary.
-    fn keep(&mut self, next: Option<Kept>) -> bool {
-        let before = self.kept.take();
-        let has_end = |kept: &Kept| kept.recorded.is_some();
+    fn set_pin(&mut self, next: Option<VotePin>) -> bool {
+        let before = self.pin.take();
+        let has_end = |pin: &VotePin| pin.recorded.is_some();
         match (before, next) {
-            (Some(before), Some(next)) if has_end(&before) == has_end(&next) && next.until <= before.enough_until => {
-                self.kept = Some(Kept { until: next.until, ..before });
+            (Some(before), Some(next)) if has_end(&before) == has_end(&next) && next.until <= before.covered_until => {
+                self.pin = Some(VotePin { until: next.until, ..before });
                 false
             }
             (before, next) => {
                 let is_longer =
                     next.as_ref().is_some_and(|next| before.as_ref().is_none_or(|old| old.until < next.until));
                 self.is_recorded &= !is_longer;
-                self.kept = next;
+                self.pin = next;
                 before.is_some()
             }
         }
@@ -147,7 +154,7 @@ impl Vote {
 
 /// The current state of a bound vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bound<'a> {
+pub struct BoundVote<'a> {
     /// The node to which the vote is bound.
     pub holder: &'a str,
     /// The epoch of the vote.
@@ -155,56 +162,56 @@ pub struct Bound<'a> {
     /// The remaining time, unless the holder renews.
     pub left: Duration,
     /// The vote is pinned without a time limit, so it stays bound beyond `left`.
-    pub kept: bool,
+    pub pinned: bool,
     /// The vote is pinned for a timed pause, and therefore stays bound for longer than its hold.
     pub is_timed: bool,
     /// The node has renewed the vote, so it is the holder and not just a candidate.
-    pub holds: bool,
+    pub is_renewed: bool,
 }
 
 /// A voter's reply, with the record that must be on disk before the reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct VoteDecision {
     /// The reply to send.
-    pub verdict: Verdict,
+    pub reply: VoteReply,
     /// The record to write before replying. After a successful write, call [`Voter::recorded`]; until then, each
     /// renewal returns the record again. If the write fails, reply with [`Refusal::NotRecorded`].
-    pub record: Option<Record>,
+    pub record: Option<VoteRecord>,
     /// A record to write as well, without delaying the reply.
-    pub afterwards: Option<Record>,
+    pub deferred_record: Option<VoteRecord>,
 }
 
 impl Voter {
     /// Creates a voter at startup from the record found on disk. `voters` is the configured voter set.
-    pub fn new(now: Instant, voters: Voters, found: Option<Record>) -> Self {
+    pub fn new(now: Instant, voters: Voters, found: Option<VoteRecord>) -> Self {
         let mut voter = Self {
             voters,
             pending: None,
             is_unproven: false,
-            unsettled: None,
+            unsettled_until: None,
             recorded: 0,
-            highest: 0,
+            highest_epoch: 0,
             vote: None,
             reserved: None,
             released: None,
             waits_until: None,
             lost_at: None,
             is_new: false,
-            doubts: None,
+            doubt: None,
             paused: None,
         };
-        if let Some(Record { holder, epoch, hold, voters, kept, kept_for }) =
-            found.filter(|_| !is_off(Rule::RecordBinds))
+        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for }) =
+            found.filter(|_| !is_disabled(Rule::RecordBinds))
         {
-            (voter.highest, voter.recorded) = (epoch, voters.digest());
+            (voter.highest_epoch, voter.recorded) = (epoch, voters.digest());
             let until = now + with_drift(hold);
-            let kept_until = kept_for.map_or(FOR_EVER, |span| now + with_drift(span + hold));
-            let kept = kept.then_some(Kept { until: kept_until, recorded: kept_for, enough_until: kept_until });
-            let vote = Vote { holder, epoch, hold, until, kept, is_renewed: false, is_recorded: true };
+            let pinned_until = pinned_for.map_or(FOREVER, |span| now + with_drift(span + hold));
+            let pin = pin.then_some(VotePin { until: pinned_until, recorded: pinned_for, covered_until: pinned_until });
+            let vote = Vote { holder, epoch, hold, until, pin, is_renewed: false, is_recorded: true };
             voter.vote = (!hold.is_zero()).then_some(vote);
             // After a restart it is unknown which voter set the lease rests on.
-            voter.unsettled = voter.vote.as_ref().map(|vote| vote.until);
-            if voters != voter.voters && !voters.is_empty() && !is_off(Rule::VotersRecorded) {
+            voter.unsettled_until = voter.vote.as_ref().map(|vote| vote.until);
+            if voters != voter.voters && !voters.is_empty() && !is_disabled(Rule::VotersRecorded) {
                 voter.pending = Some(core::mem::replace(&mut voter.voters, voters));
                 voter.is_unproven = true;
             }
@@ -213,12 +220,19 @@ impl Voter {
     }
 
     /// The record to write if the active voter set is not on disk yet.
-    pub fn unrecorded(&self, now: Instant) -> Option<Record> {
+    pub fn unrecorded(&self, now: Instant) -> Option<VoteRecord> {
         (self.recorded != self.voters.digest() && !self.voters.is_empty()).then(|| match &self.vote {
-            Some(vote) => vote.record(now, self.highest, &self.voters),
+            Some(vote) => vote.record(now, self.highest_epoch, &self.voters),
             None => {
                 let (holder, voters) = (String::new(), self.voters.clone());
-                Record { holder, epoch: self.highest, hold: Duration::ZERO, voters, kept: false, kept_for: None }
+                VoteRecord {
+                    holder,
+                    epoch: self.highest_epoch,
+                    hold: Duration::ZERO,
+                    voters,
+                    pinned: false,
+                    pinned_for: None,
+                }
             }
         })
     }
@@ -226,8 +240,8 @@ impl Voter {
     /// Marks the record as possibly older than the last promise, for example because a snapshot was restored.
     #[must_use]
     pub fn in_doubt(self, now: Instant, hold: Duration) -> Self {
-        let doubts = Doubts { until: now + with_drift(hold), epoch: self.highest };
-        Self { doubts: Some(doubts).filter(|doubts| doubts.epoch > 0), ..self }
+        let doubt = RecordDoubt { until: now + with_drift(hold), epoch: self.highest_epoch };
+        Self { doubt: Some(doubt).filter(|doubt| doubt.epoch > 0), ..self }
     }
 
     /// Grants no new lease before `until`, because of a promise made under another name of the resource, which this
@@ -241,21 +255,21 @@ impl Voter {
         self.waits_until
             .filter(|_| self.paused.is_none())
             .into_iter()
-            .chain(self.unsettled)
+            .chain(self.unsettled_until)
             .min()
-            .filter(|until| *until < FOR_EVER)
+            .filter(|until| *until < FOREVER)
     }
 
     /// Clears the state that has expired.
     pub fn on_timer(&mut self, now: Instant) {
-        self.forget(now);
+        self.expire(now);
     }
 
     /// The digest of the active voter set. Zero while that set is not on disk, or while a lease may rest on something
     /// other than a quorum of it.
-    pub fn in_force(&self) -> u64 {
-        let is_recorded = self.recorded == self.voters.digest() || is_off(Rule::VotersRecorded);
-        if is_recorded && self.unsettled.is_none() { self.voters.digest() } else { 0 }
+    pub fn active_digest(&self) -> u64 {
+        let is_recorded = self.recorded == self.voters.digest() || is_disabled(Rule::VotersRecorded);
+        if is_recorded && self.unsettled_until.is_none() { self.voters.digest() } else { 0 }
     }
 
     /// The configured voter set, if the step to it is not yet known to be safe.
@@ -267,13 +281,13 @@ impl Voter {
     /// when the holder uses it.
     pub fn prove(&mut self, now: Instant) {
         self.is_unproven = false;
-        self.forget(now);
+        self.expire(now);
     }
 
     /// Activates `next`, a permitted step towards the configured voter set, unless the vote is bound or the voter is
     /// waiting.
-    pub fn step(&mut self, now: Instant, next: Voters) {
-        self.forget(now);
+    pub fn activate_step(&mut self, now: Instant, next: Voters) {
+        self.expire(now);
         if self.vote.is_none() && self.waits_until.is_none() {
             self.is_unproven = self.pending.as_ref() != Some(&next);
             if !self.is_unproven {
@@ -286,12 +300,12 @@ impl Voter {
     /// Creates a voter whose record cannot be read. It may have promised as much as its configuration allows, so it
     /// waits for `hold`.
     pub fn without_record(now: Instant, voters: Voters, hold: Duration) -> Self {
-        let hold = if is_off(Rule::LostRecord) { Duration::ZERO } else { hold };
+        let hold = if is_disabled(Rule::LostRecord) { Duration::ZERO } else { hold };
         let mut voter = Self { waits_until: Some(now + with_drift(hold)), ..Self::new(now, voters, None) };
         voter.lost_at = (!hold.is_zero()).then_some(now);
         // The active voter set is lost too. Report none until the wait is over, because other nodes take the next step
         // of a membership change when a set is reported as active.
-        if !is_off(Rule::PendingVoters) {
+        if !is_disabled(Rule::PendingVoters) {
             voter.pending = Some(core::mem::take(&mut voter.voters));
         }
         voter
@@ -304,7 +318,7 @@ impl Voter {
 
     /// Sets whether the resource is paused. A lost record may have contained a pinned vote, so a voter without its
     /// record grants no new lease during the pause, and then waits for `hold`.
-    pub fn pause(&mut self, now: Instant, is_paused: bool, hold: Duration) {
+    pub fn set_paused(&mut self, now: Instant, is_paused: bool, hold: Duration) {
         if let (Some(_), Some(until), false) = (self.paused, &mut self.waits_until, is_paused) {
             *until = (*until).max(now + with_drift(hold));
         }
@@ -312,17 +326,17 @@ impl Voter {
     }
 
     /// Whether the voter is unsure of its earlier promises and waits for the end of a pause.
-    pub const fn waits_for_a_pause(&self) -> bool {
+    pub const fn waits_for_pause_end(&self) -> bool {
         self.waits_until.is_some() && self.paused.is_some()
     }
 
     /// The current vote, if it is bound.
-    pub fn bound(&self, now: Instant) -> Option<Bound<'_>> {
-        let vote = self.vote.as_ref().filter(|vote| vote.binds(now))?;
-        let kept = vote.kept.as_ref().is_some_and(|kept| kept.until == FOR_EVER);
-        let (ends, holds) = (if kept { vote.until } else { vote.ends() }, vote.is_renewed);
-        let is_timed = !kept && vote.kept.is_some() && ends > now + with_drift(vote.hold);
-        Some(Bound { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), kept, is_timed, holds })
+    pub fn bound(&self, now: Instant) -> Option<BoundVote<'_>> {
+        let vote = self.vote.as_ref().filter(|vote| vote.is_bound(now))?;
+        let pinned = vote.pin.as_ref().is_some_and(|pinned| pinned.until == FOREVER);
+        let (ends, is_renewed) = (if pinned { vote.until } else { vote.expiry() }, vote.is_renewed);
+        let is_timed = !pinned && vote.pin.is_some() && ends > now + with_drift(vote.hold);
+        Some(BoundVote { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), pinned, is_timed, is_renewed })
     }
 
     /// The successor for which the vote is currently reserved.
@@ -331,20 +345,20 @@ impl Voter {
     }
 
     /// The refusal that applies while the voter waits because its earlier promises are unknown.
-    pub fn why_waits(&self, now: Instant) -> Option<Refusal> {
+    pub fn why_waiting(&self, now: Instant) -> Option<Refusal> {
         self.waits_until?;
-        Some(self.waits_for(now)).filter(|why| why.left().is_some_and(|left| !left.is_zero()))
+        Some(self.wait_refusal(now)).filter(|why| why.left().is_some_and(|left| !left.is_zero()))
     }
 
-    fn waits_for(&self, now: Instant) -> Refusal {
+    fn wait_refusal(&self, now: Instant) -> Refusal {
         let left = self.waits_until.map_or(Duration::ZERO, |until| until.since(now));
         let left = left.max(self.paused.map_or(Duration::ZERO, with_drift));
-        if self.is_new { Refusal::New { left } } else { Refusal::Waits { left } }
+        if self.is_new { Refusal::NeverVoted { left } } else { Refusal::UnsureOfRecord { left } }
     }
 
     /// The highest epoch that the voter has seen.
-    pub const fn highest(&self) -> u64 {
-        self.highest
+    pub const fn highest_epoch(&self) -> u64 {
+        self.highest_epoch
     }
 
     /// The active voter set. Empty while it is unknown.
@@ -359,9 +373,9 @@ impl Voter {
 
     /// Adopts an epoch that other nodes have voted for. Quorums of voter sets that are two steps apart need not share a
     /// voter, so the nodes that have seen a quorum of the set in between must pass the epoch on.
-    pub fn note_epoch(&mut self, epoch: u64) {
-        if !is_off(Rule::EpochsOfSteps) {
-            self.highest = self.highest.max(epoch);
+    pub fn observe_epoch(&mut self, epoch: u64) {
+        if !is_disabled(Rule::EpochsOfSteps) {
+            self.highest_epoch = self.highest_epoch.max(epoch);
         }
     }
 
@@ -369,7 +383,7 @@ impl Voter {
     pub fn reconfigure(&mut self, now: Instant, voters: Voters) {
         self.is_unproven &= self.pending.as_ref() == Some(&voters);
         self.pending = (voters != self.voters).then_some(voters);
-        self.forget(now);
+        self.expire(now);
     }
 
     /// Applies a new configuration whose voter set must not become active before it is [proven](Self::prove).
@@ -379,25 +393,25 @@ impl Voter {
     }
 
     /// Confirms that a record returned with a reply or for a release is on disk.
-    pub fn recorded(&mut self, record: &Record) {
+    pub fn recorded(&mut self, record: &VoteRecord) {
         self.recorded = record.voters.digest();
         if let Some(vote) = &mut self.vote
             && vote.holder == record.holder
             && vote.epoch <= record.epoch
-            && vote.kept.as_ref().map(|kept| kept.recorded) == record.kept.then_some(record.kept_for)
+            && vote.pin.as_ref().map(|pin| pin.recorded) == record.pinned.then_some(record.pinned_for)
         {
             vote.is_recorded = true;
         }
     }
 
     /// Clears the state that has expired, and activates the pending voter set if that is now allowed.
-    fn forget(&mut self, now: Instant) {
-        self.vote.take_if(|vote| !vote.binds(now));
-        self.unsettled.take_if(|until| now >= *until || self.vote.is_none());
+    fn expire(&mut self, now: Instant) {
+        self.vote.take_if(|vote| !vote.is_bound(now));
+        self.unsettled_until.take_if(|until| now >= *until || self.vote.is_none());
         self.reserved.take_if(|reserved| now >= reserved.until);
-        self.doubts.take_if(|doubts| now >= doubts.until);
+        self.doubt.take_if(|doubt| now >= doubt.until);
         self.waits_until.take_if(|until| now >= *until && self.paused.is_none());
-        if (self.vote.is_none() || is_off(Rule::PendingVoters))
+        if (self.vote.is_none() || is_disabled(Rule::PendingVoters))
             && self.waits_until.is_none()
             && !self.is_unproven
             && let Some(voters) = self.pending.take()
@@ -417,87 +431,98 @@ impl Voter {
     }
 
     /// Handles a request for a vote or a renewal.
-    pub fn on_ask(&mut self, now: Instant, ask: &Ask) -> Step {
-        self.forget(now);
-        let (refused, record, afterwards) = match self.decide(now, ask) {
-            Ok((record, afterwards)) => (None, record, afterwards),
+    pub fn on_request(&mut self, now: Instant, request: &VoteRequest) -> VoteDecision {
+        self.expire(now);
+        let (refused, record, deferred) = match self.decide(now, request) {
+            Ok((record, deferred)) => (None, record, deferred),
             Err(refusal) => (Some(refusal), None, None),
         };
-        if ask.kind == Kind::Renew {
+        if request.kind == VoteKind::Renew {
             // The epoch may have been won without this vote: with two nodes, while this one was absent.
-            self.note_epoch(ask.epoch);
+            self.observe_epoch(request.epoch);
         }
         // A candidate that retries knows of the epoch that was refused here. That is no sign of a promise made before
         // the start, so it must not trigger the wait.
-        if refused.is_some() && ask.kind != Kind::Renew {
-            let doubts = self.doubts.iter_mut().filter(|doubts| !doubts.are_raised_by(ask));
-            doubts.for_each(|doubts| doubts.epoch = doubts.epoch.max(ask.epoch));
+        if refused.is_some() && request.kind != VoteKind::Renew {
+            let doubt = self.doubt.iter_mut().filter(|doubt| !doubt.is_confirmed_by(request));
+            doubt.for_each(|doubt| doubt.epoch = doubt.epoch.max(request.epoch));
         }
-        let kept = refused.is_none() && ask.kept;
-        Step { verdict: Verdict { round: ask.round, highest: self.highest, refused, kept }, record, afterwards }
+        let pinned = refused.is_none() && request.pinned;
+        VoteDecision {
+            reply: VoteReply { round: request.round, highest_epoch: self.highest_epoch, refused, pinned },
+            record,
+            deferred_record: deferred,
+        }
     }
 
     /// Decides a request. If it is granted, returns the record to write before the reply and the record to write after
     /// it.
-    fn decide(&mut self, now: Instant, ask: &Ask) -> Result<(Option<Record>, Option<Record>), Refusal> {
-        if let Some(vote) = self.vote.as_ref().filter(|vote| vote.holder != ask.node && !is_off(Rule::Bound)) {
-            let (holder, ends) = (vote.holder.clone(), vote.ends());
+    fn decide(
+        &mut self,
+        now: Instant,
+        request: &VoteRequest,
+    ) -> Result<(Option<VoteRecord>, Option<VoteRecord>), Refusal> {
+        if let Some(vote) = self.vote.as_ref().filter(|vote| vote.holder != request.node && !is_disabled(Rule::Bound)) {
+            let (holder, ends) = (vote.holder.clone(), vote.expiry());
             return Err(match ends {
-                FOR_EVER => Refusal::Kept { holder },
+                FOREVER => Refusal::Pinned { holder },
                 _ => Refusal::Bound { holder, left: ends.since(now) },
             });
         }
-        let may_vote = self.mind_record(now, ask);
+        let may_vote = self.check_record(now, request);
         // If the voter sets differ, waiting would not help. Report the mismatch instead, so that it gets fixed.
-        if self.may_agree(ask.voters) {
+        if self.accepts_voters(request.voters) {
             may_vote?;
         }
-        self.agree(now, ask)?;
-        if let Some(vote) = self.vote.as_mut().filter(|vote| ask.kind == Kind::Renew && vote.epoch == ask.epoch) {
+        self.agree_on_voters(now, request)?;
+        if let Some(vote) =
+            self.vote.as_mut().filter(|vote| request.kind == VoteKind::Renew && vote.epoch == request.epoch)
+        {
             // The hold never grows within an epoch, because other nodes rely on the recorded hold.
-            vote.hold = vote.hold.min(ask.hold);
-            if !is_off(Rule::Renewal) {
+            vote.hold = vote.hold.min(request.hold);
+            if !is_disabled(Rule::Renewal) {
                 vote.until = vote.until.max(now + with_drift(vote.hold));
             }
             vote.is_renewed = true;
-            let binds_longer = vote.keep(Kept::new(now, ask));
-            let record = (!vote.is_recorded).then(|| vote.record(now, self.highest, &self.voters));
+            let binds_longer = vote.set_pin(VotePin::new(now, request));
+            let record = (!vote.is_recorded).then(|| vote.record(now, self.highest_epoch, &self.voters));
             // Until the new record is on disk, the old one only binds for longer than necessary, so the reply need not
             // wait.
             let is_freed = binds_longer && record.is_none();
-            let afterwards = is_freed.then(|| vote.record(now, self.highest, &self.voters));
-            return Ok((record, afterwards));
+            let deferred = is_freed.then(|| vote.record(now, self.highest_epoch, &self.voters));
+            return Ok((record, deferred));
         }
-        let is_stale = match ask.kind {
-            Kind::Vote | Kind::First => ask.epoch <= self.highest,
+        let is_stale = match request.kind {
+            VoteKind::Vote | VoteKind::Bootstrap => request.epoch <= self.highest_epoch,
             // A renewal may equal the highest epoch: its sender, and no other node, has won that epoch without this
             // vote.
-            Kind::Renew => ask.epoch < self.highest,
+            VoteKind::Renew => request.epoch < self.highest_epoch,
         };
         // Granting a released lease could not cause two holders, but it would block the vote. A renewal may arrive
         // after the report that its node is off.
-        let is_released = self.released.as_ref().is_some_and(|(node, epoch)| *node == ask.node && ask.epoch <= *epoch);
-        if (is_stale && !is_off(Rule::Epochs)) || is_released {
+        let is_released =
+            self.released.as_ref().is_some_and(|(node, epoch)| *node == request.node && request.epoch <= *epoch);
+        if (is_stale && !is_disabled(Rule::Epochs)) || is_released {
             return Err(Refusal::Stale);
         }
-        if let Some(reserved) = self.reserved.as_ref().filter(|reserved| reserved.successor != ask.node) {
+        if let Some(reserved) = self.reserved.as_ref().filter(|reserved| reserved.successor != request.node) {
             return Err(Refusal::Reserved { successor: reserved.successor.clone(), left: reserved.until.since(now) });
         }
-        Ok((Some(self.bind(now, ask)), None))
+        Ok((Some(self.bind(now, request)), None))
     }
 
     /// Checks whether unknown promises from before the start forbid a vote. A renewal is always allowed: its sender has
     /// won its lease, so no other node has won a later one.
-    fn mind_record(&mut self, now: Instant, ask: &Ask) -> Result<(), Refusal> {
-        if ask.kind == Kind::First && self.is_new {
+    fn check_record(&mut self, now: Instant, request: &VoteRequest) -> Result<(), Refusal> {
+        if request.kind == VoteKind::Bootstrap && self.is_new {
             (self.waits_until, self.lost_at) = (None, None);
-            self.forget(now);
+            self.expire(now);
         }
-        if ask.kind == Kind::Renew {
+        if request.kind == VoteKind::Renew {
             self.lost_at = None;
             // With two nodes the holder has its own vote too, so no other node can win a lease, whatever was promised
             // here.
-            if is_pair(self.configured().len()) && ask.voters == self.configured().digest() {
+            if is_pair(self.configured().len()) && request.voters == self.configured().digest() {
                 self.waits_until = None;
             }
             return Ok(());
@@ -505,94 +530,101 @@ impl Voter {
         // A node that returns after an outage need not wait while its vote is still bound, or if a lease needs all
         // votes.
         if self.vote.is_none()
-            && !self.takes_all(ask)
-            && let Some(doubts) = self.doubts.take_if(|doubts| doubts.are_raised_by(ask))
+            && !self.needs_all_votes(request)
+            && let Some(doubt) = self.doubt.take_if(|doubt| doubt.is_confirmed_by(request))
         {
-            self.waits_until = self.waits_until.max(Some(doubts.until));
+            self.waits_until = self.waits_until.max(Some(doubt.until));
         }
         if self.waits_until.is_some() {
-            return Err(self.waits_for(now));
+            return Err(self.wait_refusal(now));
         }
-        let left = self.lost_at.map_or(Duration::ZERO, |at| (at + with_drift(ask.hold)).since(now));
-        if left.is_zero() { Ok(()) } else { Err(Refusal::Waits { left }) }
+        let left = self.lost_at.map_or(Duration::ZERO, |at| (at + with_drift(request.hold)).since(now));
+        if left.is_zero() { Ok(()) } else { Err(Refusal::UnsureOfRecord { left }) }
     }
 
     /// Whether a lease needs the votes of all voters. Its holder then has its own vote, so no other node can win with a
     /// vote that was forgotten here. This matters with two nodes, where one may have continued while the other was off.
-    fn takes_all(&self, ask: &Ask) -> bool {
-        self.voters.majority() == self.voters.len() && ask.voters == self.voters.digest()
+    fn needs_all_votes(&self, request: &VoteRequest) -> bool {
+        self.voters.quorum() == self.voters.len() && request.voters == self.voters.digest()
     }
 
     /// Checks the requester's voter set, and activates it if it is the pending one. While the vote is bound, the active
     /// set is the holder's.
-    fn agree(&mut self, now: Instant, ask: &Ask) -> Result<(), Refusal> {
-        if !self.may_agree(ask.voters) {
-            return Err(Refusal::Voters { ours: self.accepted().clone() });
+    fn agree_on_voters(&mut self, now: Instant, request: &VoteRequest) -> Result<(), Refusal> {
+        if !self.accepts_voters(request.voters) {
+            return Err(Refusal::OtherVoters { ours: self.accepted().clone() });
         }
-        if ask.voters != self.voters.digest()
-            && let Some(pending) = self.pending.take_if(|pending| pending.digest() == ask.voters)
+        if request.voters != self.voters.digest()
+            && let Some(pending) = self.pending.take_if(|pending| pending.digest() == request.voters)
         {
             self.voters = pending;
-            let until = |vote: &Vote| vote.until.max(now + with_drift(ask.hold));
-            self.unsettled = self.vote.as_ref().map(until);
+            let until = |vote: &Vote| vote.until.max(now + with_drift(request.hold));
+            self.unsettled_until = self.vote.as_ref().map(until);
         }
-        match ask.carried {
-            Some(true) => self.unsettled = None,
-            Some(false) => self.unsettled = Some(now + with_drift(ask.hold)),
+        match request.has_quorum {
+            Some(true) => self.unsettled_until = None,
+            Some(false) => self.unsettled_until = Some(now + with_drift(request.hold)),
             None => {}
         }
         Ok(())
     }
 
-    fn may_agree(&self, voters: u64) -> bool {
+    fn accepts_voters(&self, voters: u64) -> bool {
         let is_pending = || self.pending.as_ref().is_some_and(|pending| pending.digest() == voters);
-        voters == self.voters.digest() || (is_pending() && !self.is_unproven) || is_off(Rule::SameVoters)
+        voters == self.voters.digest() || (is_pending() && !self.is_unproven) || is_disabled(Rule::SameVoters)
     }
 
-    fn bind(&mut self, now: Instant, ask: &Ask) -> Record {
+    fn bind(&mut self, now: Instant, request: &VoteRequest) -> VoteRecord {
         // An earlier promise to the same node still holds.
         let before = self.vote.as_ref().map_or(now, |vote| vote.until);
-        let until = before.max(now + with_drift(ask.hold));
-        let (holder, hold) = (ask.node.clone(), ask.hold);
-        let (kept, is_renewed) = (Kept::new(now, ask), ask.kind == Kind::Renew);
-        let vote = Vote { holder, epoch: ask.epoch, hold, until, kept, is_renewed, is_recorded: false };
-        self.highest = self.highest.max(ask.epoch);
+        let until = before.max(now + with_drift(request.hold));
+        let (holder, hold) = (request.node.clone(), request.hold);
+        let (pin, is_renewed) = (VotePin::new(now, request), request.kind == VoteKind::Renew);
+        let vote = Vote { holder, epoch: request.epoch, hold, until, pin, is_renewed, is_recorded: false };
+        self.highest_epoch = self.highest_epoch.max(request.epoch);
         // If a lease needs all votes, keep the doubt: a forgotten promise matters again once a third voter is added.
-        if !self.takes_all(ask) {
-            self.doubts.iter_mut().for_each(|doubts| doubts.epoch = doubts.epoch.max(ask.epoch));
+        if !self.needs_all_votes(request) {
+            self.doubt.iter_mut().for_each(|doubt| doubt.epoch = doubt.epoch.max(request.epoch));
         }
-        let record = vote.record(now, self.highest, &self.voters);
+        let record = vote.record(now, self.highest_epoch, &self.voters);
         self.reserved = None;
         self.vote = Some(vote);
         record
     }
 
     /// Handles a release. Returns a record to write, but nothing needs to wait for that write.
-    pub fn on_release(&mut self, now: Instant, release: &Release) -> Option<Record> {
-        self.forget(now);
+    pub fn on_release(&mut self, now: Instant, release: &Release) -> Option<VoteRecord> {
+        self.expire(now);
         if release.was_held {
-            self.note_epoch(release.epoch);
+            self.observe_epoch(release.epoch);
             // Any lease before the released one is over.
-            self.doubts.iter_mut().for_each(|doubts| doubts.epoch = doubts.epoch.max(release.epoch));
+            self.doubt.iter_mut().for_each(|doubt| doubt.epoch = doubt.epoch.max(release.epoch));
         }
         if self.vote.as_ref().is_some_and(|vote| {
-            vote.holder != release.node || (vote.epoch > release.epoch && !is_off(Rule::OldRelease))
+            vote.holder != release.node || (vote.epoch > release.epoch && !is_disabled(Rule::OldRelease))
         }) {
             return None;
         }
         self.released = Some((release.node.clone(), release.epoch));
         self.vote.take()?;
-        self.highest = self.highest.max(release.epoch);
+        self.highest_epoch = self.highest_epoch.max(release.epoch);
         let successor = release.successor.clone().filter(|node| self.configured().contains(node));
-        self.reserved = successor.map(|successor| Reserved { successor, until: now + release.reserve });
-        self.forget(now);
+        self.reserved = successor.map(|successor| Reservation { successor, until: now + release.reserve });
+        self.expire(now);
         let (holder, voters) = (release.node.clone(), self.voters.clone());
-        Some(Record { holder, epoch: self.highest, hold: Duration::ZERO, voters, kept: false, kept_for: None })
+        Some(VoteRecord {
+            holder,
+            epoch: self.highest_epoch,
+            hold: Duration::ZERO,
+            voters,
+            pinned: false,
+            pinned_for: None,
+        })
     }
 
     /// Handles a release that another node has forwarded. It frees the vote only for exactly this epoch: the release
     /// may be old, and if records were lost since, a later lease of that node has a lower epoch.
-    pub fn on_given_back(&mut self, now: Instant, node: &str, epoch: u64) -> Option<Record> {
+    pub fn on_relayed_release(&mut self, now: Instant, node: &str, epoch: u64) -> Option<VoteRecord> {
         self.vote.as_ref().filter(|vote| vote.holder == node && vote.epoch == epoch)?;
         let release = Release { node: node.into(), epoch, successor: None, reserve: Duration::ZERO, was_held: false };
         self.on_release(now, &release)
@@ -600,7 +632,7 @@ impl Voter {
 
     /// Treats the report that a node is certainly off as a release from it: the node runs nothing, whatever it was
     /// promised.
-    pub fn on_fenced(&mut self, now: Instant, node: &str, epoch: u64) -> Option<Record> {
+    pub fn on_fenced(&mut self, now: Instant, node: &str, epoch: u64) -> Option<VoteRecord> {
         let release = Release { node: node.into(), epoch, successor: None, reserve: Duration::ZERO, was_held: true };
         self.on_release(now, &release)
     }

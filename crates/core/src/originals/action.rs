@@ -6,7 +6,7 @@ use crate::types::State;
 
 /// An action directed at a legacy node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OriginalAction {
+pub enum LegacyAction {
     /// Primary: connect to a secondary, with all of the handshake, within the resource's `timeout`.
     Connect(SessionId, Address),
     /// Closes a connection or cancels a connection attempt.

@@ -8,7 +8,7 @@ use crate::types::{Role, State};
 
 /// An input from a legacy node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OriginalInput {
+pub enum LegacyInput {
     /// Primary: an event on the connection to a secondary.
     Link(SessionId, SessionEvent),
     /// Secondary: a primary has connected.

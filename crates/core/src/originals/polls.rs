@@ -7,55 +7,55 @@ use alloc::vec::Vec;
 use crate::config::{Address, Resource};
 use crate::event::Event;
 use crate::hooks::Hook;
-use crate::originals::action::OriginalAction;
+use crate::originals::action::LegacyAction;
 use crate::tenure::action::Action;
-use crate::tenure::base::Base;
+use crate::tenure::base::RoleShared;
 use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionId;
-use crate::tenure::unreached::Unreached;
+use crate::tenure::unreached::Unreachable;
 use crate::time::{Instant, next_beat};
 use crate::types::{Role, State};
 
 #[derive(Debug)]
-pub(crate) struct Polls {
+pub(crate) struct WitnessPolls {
     next_heartbeat: Instant,
-    list: Vec<Polled>,
+    list: Vec<PolledRemote>,
     /// Whether a round is in progress and has not been evaluated yet.
     round_open: bool,
 }
 
 #[derive(Debug)]
-struct Polled {
+struct PolledRemote {
     address: Address,
     poll: Option<SessionId>,
     /// Whether the pending poll was sent in an earlier round.
     overdue: bool,
     /// The result of the last poll; `None` if it failed.
-    known: Option<(Role, State)>,
+    last_reply: Option<(Role, State)>,
     /// Whether the node has replied in the current round.
     fresh: bool,
-    unreached: Unreached,
+    unreached: Unreachable,
 }
 
-impl Polled {
+impl PolledRemote {
     fn new(address: Address) -> Self {
-        Self { address, poll: None, overdue: false, known: None, fresh: false, unreached: Unreached::default() }
+        Self { address, poll: None, overdue: false, last_reply: None, fresh: false, unreached: Unreachable::default() }
     }
 
-    fn ask(&mut self, base: &mut Base) {
-        let poll = base.new_link();
+    fn send_poll(&mut self, base: &mut RoleShared) {
+        let poll = base.new_session();
         (self.poll, self.overdue) = (Some(poll), false);
-        base.act(Action::Original(OriginalAction::Poll(poll, self.address.clone())));
+        base.act(Action::Legacy(LegacyAction::Poll(poll, self.address.clone())));
     }
 
-    fn runs(&self) -> bool {
-        self.fresh && self.known == Some((Role::Primary, State::Run))
+    fn is_running_primary(&self) -> bool {
+        self.fresh && self.last_reply == Some((Role::Primary, State::Run))
     }
 }
 
-impl Polls {
+impl WitnessPolls {
     pub(crate) fn new(now: Instant, resource: &Resource) -> Self {
-        let list = resource.remotes.iter().cloned().map(Polled::new).collect();
+        let list = resource.remotes.iter().cloned().map(PolledRemote::new).collect();
         Self { next_heartbeat: now, list, round_open: false }
     }
 
@@ -65,7 +65,7 @@ impl Polls {
 
     /// Ends the current round and starts the next. A node that has not replied by the heartbeat counts as silent,
     /// because the settings promise a takeover in heartbeats, not in timeouts.
-    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut RoleShared) {
         if now < self.next_heartbeat {
             return;
         }
@@ -74,7 +74,7 @@ impl Polls {
             // This node's own delay may have caused the silence, so start a new round instead of complaining.
             base.event(Event::WokeLate { by: late });
         } else if self.round_open {
-            self.judge(now, base);
+            self.evaluate_round(now, base);
         }
         self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
         self.round_open = true;
@@ -82,7 +82,7 @@ impl Polls {
             remote.fresh = false;
             remote.overdue = remote.poll.is_some();
             if !remote.overdue {
-                remote.ask(base);
+                remote.send_poll(base);
             }
         }
     }
@@ -91,7 +91,7 @@ impl Polls {
     pub(crate) fn on_answer(
         &mut self,
         now: Instant,
-        base: &mut Base,
+        base: &mut RoleShared,
         link: SessionId,
         answer: Result<(Role, State), String>,
     ) {
@@ -99,59 +99,59 @@ impl Polls {
         remote.poll = None;
         match answer {
             Ok(known) => {
-                remote.known = Some(known);
+                remote.last_reply = Some(known);
                 remote.fresh = true;
-                remote.unreached = Unreached::default();
+                remote.unreached = Unreachable::default();
             }
             Err(why) => {
-                remote.known = None;
-                remote.unreached.tell(base, remote.address.to_string(), why.into());
+                remote.last_reply = None;
+                remote.unreached.record_and_log(base, remote.address.to_string(), why.into());
                 // This failure was already counted in the round in which the poll was sent, so poll again for this
                 // round.
                 if remote.overdue {
-                    remote.ask(base);
+                    remote.send_poll(base);
                 }
             }
         }
         if self.round_open && self.list.iter().all(|remote| remote.poll.is_none()) {
-            self.judge(now, base);
+            self.evaluate_round(now, base);
         }
     }
 
     /// Evaluates a round, and complains to the secondaries if no primary runs the resource.
-    fn judge(&mut self, now: Instant, base: &mut Base) {
+    fn evaluate_round(&mut self, now: Instant, base: &mut RoleShared) {
         self.round_open = false;
-        if self.list.iter().any(Polled::runs) {
+        if self.list.iter().any(PolledRemote::is_running_primary) {
             return base.set_state(State::Run);
         }
         base.set_state(State::Unknown);
-        let complains = base.count_complaint(now);
-        base.event(complains);
-        base.call(Hook::Complain, "no primary runs the resource");
-        for remote in self.list.iter().filter(|remote| matches!(remote.known, Some((Role::Secondary, _)))) {
-            base.act(Action::Original(OriginalAction::Complain(remote.address.clone())));
+        let event = base.count_complaint(now);
+        base.event(event);
+        base.run_hook(Hook::Complain, "no primary runs the resource");
+        for remote in self.list.iter().filter(|remote| matches!(remote.last_reply, Some((Role::Secondary, _)))) {
+            base.act(Action::Legacy(LegacyAction::Complain(remote.address.clone())));
         }
     }
 
     /// Applies new settings. The state of remote nodes that remain is kept.
-    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut RoleShared, before: &Resource) {
         self.next_heartbeat = self.next_heartbeat.min(now + base.heartbeat());
         let mut old = core::mem::take(&mut self.list);
         for address in base.resource.remotes.clone() {
             let kept = old.iter().position(|remote| remote.address == address).map(|at| old.swap_remove(at));
-            self.list.push(kept.unwrap_or_else(|| Polled::new(address)));
+            self.list.push(kept.unwrap_or_else(|| PolledRemote::new(address)));
         }
         // Pending polls would still use the old timeout, so cancel them. The round is discarded, because this node
         // caused the missing replies.
         if base.resource.timeout != before.timeout {
             self.round_open = false;
             let polls = self.list.iter_mut().filter_map(|remote| remote.poll.take());
-            polls.for_each(|poll| base.act(Action::Original(OriginalAction::Disconnect(poll))));
+            polls.for_each(|poll| base.act(Action::Legacy(LegacyAction::Disconnect(poll))));
         }
     }
 
     pub(crate) fn reports(&self) -> Vec<RemoteReport> {
-        let report = |remote: &Polled| match remote.known {
+        let report = |remote: &PolledRemote| match remote.last_reply {
             Some((role, state)) => RemoteReport::Polled(Some(role), state),
             None => RemoteReport::Polled(None, State::Unknown),
         };

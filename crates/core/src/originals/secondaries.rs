@@ -6,26 +6,26 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
-use crate::event::{Event, GiveUp};
+use crate::event::{Event, GiveUpReason};
 use crate::hooks::Hook;
-use crate::originals::action::OriginalAction;
+use crate::originals::action::LegacyAction;
 use crate::tenure::action::Action;
-use crate::tenure::base::Base;
+use crate::tenure::base::RoleShared;
 use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
-use crate::tenure::unreached::Unreached;
+use crate::tenure::unreached::Unreachable;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 use crate::wire::sentences;
 
 /// Minimum silence, in heartbeats, that counts as isolation. Replies come once per heartbeat, so with a lower limit a
 /// late reply would look like isolation.
-const LEAST_SILENT_HEARTBEATS: u32 = 2;
+const MIN_SILENT_HEARTBEATS: u32 = 2;
 
 /// Returns how long a primary continues without contact (in hastmon 0.3: `complaint_count` × `heartbeat_interval`).
 fn silence_limit(resource: &Resource) -> Duration {
-    resource.heartbeat_interval * resource.complaint_count.max(LEAST_SILENT_HEARTBEATS)
+    resource.heartbeat_interval * resource.complaint_count.max(MIN_SILENT_HEARTBEATS)
 }
 
 /// Whether contact is expected at all. Without remotes or friends, silence means nothing.
@@ -36,33 +36,33 @@ const fn expects_contact(resource: &Resource) -> bool {
 #[derive(Debug)]
 pub(crate) struct Secondaries {
     since: Instant,
-    list: Vec<Remote>,
+    list: Vec<LegacySecondary>,
     /// The last time a secondary replied or any node polled this one.
     last_contact: Instant,
 }
 
 #[derive(Debug)]
-struct Remote {
+struct LegacySecondary {
     address: Address,
-    link: Link,
+    link: ConnectionState,
     /// Whether the first connection attempt has finished or need not be awaited.
     tried: bool,
     /// Whether this node became primary because that remote node failed.
     replaced: bool,
     /// Since when the remote node has been busy: it is alive and may still be stopping the resource.
     busy_since: Option<Instant>,
-    unreached: Unreached,
+    unreached: Unreachable,
 }
 
 #[derive(Debug)]
-enum Link {
+enum ConnectionState {
     Down,
     Connecting(SessionId),
-    Up(Session),
+    Up(LegacySession),
 }
 
 #[derive(Debug)]
-struct Session {
+struct LegacySession {
     id: SessionId,
     seq: u64,
     /// Since when a heartbeat has been waiting for its answer.
@@ -74,7 +74,7 @@ struct Session {
 impl Secondaries {
     /// `replaces` is the remote whose failure made this node primary: it is not waited for.
     pub(crate) fn new(now: Instant, resource: &Resource, replaces: Option<&Address>) -> Self {
-        let mut list: Vec<Remote> = resource.remotes.iter().cloned().map(Remote::new).collect();
+        let mut list: Vec<LegacySecondary> = resource.remotes.iter().cloned().map(LegacySecondary::new).collect();
         for remote in &mut list {
             remote.replaced = replaces == Some(&remote.address);
             remote.tried = remote.replaced;
@@ -83,13 +83,13 @@ impl Secondaries {
     }
 
     /// Returns when the oldest unanswered heartbeat times out.
-    pub(crate) fn next_answer(&self, resource: &Resource) -> Option<Instant> {
-        let waits = self.list.iter().filter_map(Remote::session).filter_map(|session| session.waits_since);
+    pub(crate) fn reply_deadline(&self, resource: &Resource) -> Option<Instant> {
+        let waits = self.list.iter().filter_map(LegacySecondary::session).filter_map(|session| session.waits_since);
         waits.min().map(|since| since + resource.timeout)
     }
 
     /// Returns when this node counts as isolated unless there is contact before.
-    pub(crate) fn alone_at(&self, resource: &Resource) -> Option<Instant> {
+    pub(crate) fn isolated_at(&self, resource: &Resource) -> Option<Instant> {
         expects_contact(resource).then(|| self.last_contact + silence_limit(resource))
     }
 
@@ -99,55 +99,55 @@ impl Secondaries {
     }
 
     /// Does not count silence until every remote node has had a chance to reply.
-    pub(crate) fn mind_beginning(&mut self, now: Instant, resource: &Resource) {
+    pub(crate) fn check_startup_grace(&mut self, now: Instant, resource: &Resource) {
         if now.since(self.since) < resource.timeout && self.list.iter().any(|remote| !remote.tried) {
             self.last_contact = now;
         }
     }
 
     /// Returns a reason to give up if this node has been isolated for too long.
-    pub(crate) fn look_at_the_clock(&mut self, now: Instant, resource: &Resource) -> Option<GiveUp> {
+    pub(crate) fn check_isolation(&mut self, now: Instant, resource: &Resource) -> Option<GiveUpReason> {
         if !expects_contact(resource) {
             self.last_contact = now;
             return None;
         }
         let silence = now.since(self.last_contact);
-        (silence >= silence_limit(resource)).then_some(GiveUp::Isolated(silence))
+        (silence >= silence_limit(resource)).then_some(GiveUpReason::Isolated(silence))
     }
 
-    pub(crate) fn drop_silent(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn drop_silent(&mut self, now: Instant, base: &mut RoleShared) {
         let timeout = base.resource.timeout;
         for remote in &mut self.list {
             let waits_since = remote.session().and_then(|session| session.waits_since);
             if waits_since.is_some_and(|since| now.since(since) >= timeout) {
                 let link = remote.session().map(|session| session.id);
-                remote.lose(base, format!("no answer for {timeout:?}"));
-                link.into_iter().for_each(|link| base.act(Action::Original(OriginalAction::Disconnect(link))));
+                remote.on_lost(base, format!("no answer for {timeout:?}"));
+                link.into_iter().for_each(|link| base.act(Action::Legacy(LegacyAction::Disconnect(link))));
             }
         }
     }
 
-    /// Sends a heartbeat to the connected secondaries. If `calls` is set, also connects to the others.
-    pub(crate) fn beat(&mut self, now: Instant, base: &mut Base, calls: bool) {
+    /// Sends a heartbeat to the connected secondaries. If `reconnect` is set, also connects to the others.
+    pub(crate) fn on_heartbeat(&mut self, now: Instant, base: &mut RoleShared, reconnect: bool) {
         for remote in &mut self.list {
             match &mut remote.link {
-                Link::Up(session) => session.send_heartbeat(now, base),
-                Link::Down if calls => {
-                    let link = base.new_link();
-                    remote.link = Link::Connecting(link);
-                    base.act(Action::Original(OriginalAction::Connect(link, remote.address.clone())));
+                ConnectionState::Up(session) => session.send_heartbeat(now, base),
+                ConnectionState::Down if reconnect => {
+                    let link = base.new_session();
+                    remote.link = ConnectionState::Connecting(link);
+                    base.act(Action::Legacy(LegacyAction::Connect(link, remote.address.clone())));
                 }
-                Link::Down | Link::Connecting(_) => {}
+                ConnectionState::Down | ConnectionState::Connecting(_) => {}
             }
         }
     }
 
     /// Cancels the connection attempts. A new connection would now be harmful, because a new primary would yield to it.
-    pub(crate) fn stop_connecting(&mut self, base: &mut Base) {
+    pub(crate) fn stop_connecting(&mut self, base: &mut RoleShared) {
         for remote in &mut self.list {
-            if let Link::Connecting(link) = remote.link {
-                remote.link = Link::Down;
-                base.act(Action::Original(OriginalAction::Disconnect(link)));
+            if let ConnectionState::Connecting(link) = remote.link {
+                remote.link = ConnectionState::Down;
+                base.act(Action::Legacy(LegacyAction::Disconnect(link)));
             }
         }
     }
@@ -156,24 +156,25 @@ impl Secondaries {
     pub(crate) fn on_link(
         &mut self,
         now: Instant,
-        base: &mut Base,
+        base: &mut RoleShared,
         link: SessionId,
         event: SessionEvent,
-    ) -> Option<GiveUp> {
-        let remote = self.list.iter_mut().find(|remote| remote.is(link))?;
+    ) -> Option<GiveUpReason> {
+        let remote = self.list.iter_mut().find(|remote| remote.has_session(link))?;
         match event {
             SessionEvent::Up => {
                 self.last_contact = now;
-                let mut session = Session { id: link, seq: 0, waits_since: None, answers: 0, state: State::Unknown };
+                let mut session =
+                    LegacySession { id: link, seq: 0, waits_since: None, answers: 0, state: State::Unknown };
                 session.send_heartbeat(now, base);
-                remote.link = Link::Up(session);
+                remote.link = ConnectionState::Up(session);
                 (remote.tried, remote.replaced) = (true, false);
-                (remote.busy_since, remote.unreached) = (None, Unreached::default());
+                (remote.busy_since, remote.unreached) = (None, Unreachable::default());
                 let name = remote.address.to_string();
                 base.event(Event::Connected { remote: name });
-                base.call(Hook::Connect, "connected to a secondary");
+                base.run_hook(Hook::Connect, "connected to a secondary");
             }
-            SessionEvent::Answer { seq, state } => {
+            SessionEvent::LegacyReply { seq, state } => {
                 if remote.on_answer(base, seq, state) {
                     self.last_contact = now;
                 }
@@ -181,47 +182,47 @@ impl Secondaries {
             SessionEvent::Refused { message, priority } => {
                 let (ours, name) = (base.resource.priority, remote.address.to_string());
                 let busy_since = remote.busy_since.unwrap_or(now);
-                remote.lose(base, format!("refused: {message}"));
+                remote.on_lost(base, format!("refused: {message}"));
                 remote.busy_since = (message == sentences::BUSY).then_some(busy_since);
                 let theirs = priority.filter(|theirs| *theirs < ours)?;
-                return Some(GiveUp::Outranked { remote: name, theirs, ours });
+                return Some(GiveUpReason::Outranked { remote: name, theirs, ours });
             }
-            SessionEvent::Failed(why) | SessionEvent::NotListening(why) => remote.lose(base, why),
+            SessionEvent::Failed(why) | SessionEvent::NotListening(why) => remote.on_lost(base, why),
             // A legacy node replies only after its `stop` has finished, so silence means busy. The node that this one
             // replaces is the exception: it is silent because it hangs.
-            SessionEvent::Silent(why) => {
+            SessionEvent::HandshakeTimeout(why) => {
                 let busy_since = remote.busy_since.unwrap_or(now);
-                remote.lose(base, why);
+                remote.on_lost(base, why);
                 remote.busy_since = (!remote.replaced).then_some(busy_since);
             }
             // These events occur only in protocol 1.
-            SessionEvent::Welcome(_) | SessionEvent::Heard(_) | SessionEvent::Dead => {}
+            SessionEvent::Welcome(_) | SessionEvent::Reply(_) | SessionEvent::LinkReplaced => {}
         }
         None
     }
 
     /// Applies new settings and keeps the connections to remote nodes that remain. Silence that was acceptable under
     /// the old settings does not count as isolation under the new ones.
-    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut RoleShared, before: &Resource) {
         if !expects_contact(before) || silence_limit(&base.resource) < silence_limit(before) {
             self.last_contact = now;
         }
         let mut old = core::mem::take(&mut self.list);
         for address in base.resource.remotes.clone() {
             let kept = old.iter().position(|remote| remote.address == address).map(|at| old.swap_remove(at));
-            self.list.push(kept.unwrap_or_else(|| Remote::new(address)));
+            self.list.push(kept.unwrap_or_else(|| LegacySecondary::new(address)));
         }
         for mut remote in old {
             remote.close(base);
         }
         // Pending connection attempts would still use the old timeout.
         if base.resource.timeout != before.timeout {
-            let attempts = self.list.iter_mut().filter(|remote| matches!(remote.link, Link::Connecting(_)));
+            let attempts = self.list.iter_mut().filter(|remote| matches!(remote.link, ConnectionState::Connecting(_)));
             attempts.for_each(|remote| remote.close(base));
         }
     }
 
-    pub(crate) fn close_all(&mut self, base: &mut Base) {
+    pub(crate) fn close_all(&mut self, base: &mut RoleShared) {
         for remote in &mut self.list {
             remote.close(base);
         }
@@ -232,11 +233,11 @@ impl Secondaries {
     }
 
     /// Returns a remote node that is running or starting the resource.
-    pub(crate) fn that_runs(&self) -> Option<(String, State)> {
-        self.that_is(&[State::Run, State::Starting])
+    pub(crate) fn find_running(&self) -> Option<(String, State)> {
+        self.find_in_state(&[State::Run, State::Starting])
     }
 
-    fn that_is(&self, states: &[State]) -> Option<(String, State)> {
+    fn find_in_state(&self, states: &[State]) -> Option<(String, State)> {
         self.list.iter().find_map(|remote| {
             let session = remote.session().filter(|session| states.contains(&session.state))?;
             Some((remote.address.to_string(), session.state))
@@ -244,25 +245,25 @@ impl Secondaries {
     }
 
     /// Returns why the resource may not be started yet.
-    pub(crate) fn why_not_start(&self, now: Instant, base: &Base) -> Option<String> {
-        if let Some((remote, state)) = self.that_is(&[State::Run, State::Starting, State::Stopping]) {
+    pub(crate) fn why_not_start(&self, now: Instant, base: &RoleShared) -> Option<String> {
+        if let Some((remote, state)) = self.find_in_state(&[State::Run, State::Starting, State::Stopping]) {
             return Some(format!("{remote} reports {state}"));
         }
         if let Some(remote) = self.list.iter().find(|remote| remote.is_busy(now, base)) {
             return Some(format!("{} is alive and may be stopping it", remote.address));
         }
-        let patience = base.resource.timeout * 2;
+        let max_wait = base.resource.timeout * 2;
         let open = self.list.iter().find(|remote| match &remote.link {
-            Link::Up(session) => !session.is_settled(),
-            Link::Down | Link::Connecting(_) => !remote.tried,
+            ConnectionState::Up(session) => !session.is_settled(),
+            ConnectionState::Down | ConnectionState::Connecting(_) => !remote.tried,
         })?;
         // The wait is bounded: `timeout` limits each connection attempt and also the silence on a connection.
-        (now.since(self.since) < patience || open.session().is_some())
+        (now.since(self.since) < max_wait || open.session().is_some())
             .then(|| format!("waiting to hear from {} that it does not run there", open.address))
     }
 }
 
-impl Session {
+impl LegacySession {
     /// Whether the secondary's state is known well enough to start. A secondary replies "unknown" until its first
     /// `status` has finished, and gets one more heartbeat for that. A script that never answers must not keep the
     /// service down.
@@ -270,49 +271,49 @@ impl Session {
         self.answers >= 2 || (self.answers == 1 && self.state != State::Unknown)
     }
 
-    fn send_heartbeat(&mut self, now: Instant, base: &mut Base) {
+    fn send_heartbeat(&mut self, now: Instant, base: &mut RoleShared) {
         self.seq += 1;
         self.waits_since.get_or_insert(now);
-        base.act(Action::Original(OriginalAction::SendHeartbeat { link: self.id, state: base.state, seq: self.seq }));
+        base.act(Action::Legacy(LegacyAction::SendHeartbeat { link: self.id, state: base.state, seq: self.seq }));
     }
 }
 
-impl Remote {
+impl LegacySecondary {
     fn new(address: Address) -> Self {
         Self {
             address,
-            link: Link::Down,
+            link: ConnectionState::Down,
             tried: false,
             replaced: false,
             busy_since: None,
-            unreached: Unreached::default(),
+            unreached: Unreachable::default(),
         }
     }
 
-    fn is(&self, link: SessionId) -> bool {
+    fn has_session(&self, link: SessionId) -> bool {
         match &self.link {
-            Link::Down => false,
-            Link::Connecting(id) => *id == link,
-            Link::Up(session) => session.id == link,
+            ConnectionState::Down => false,
+            ConnectionState::Connecting(id) => *id == link,
+            ConnectionState::Up(session) => session.id == link,
         }
     }
 
-    const fn session(&self) -> Option<&Session> {
+    const fn session(&self) -> Option<&LegacySession> {
         match &self.link {
-            Link::Up(session) => Some(session),
-            Link::Down | Link::Connecting(_) => None,
+            ConnectionState::Up(session) => Some(session),
+            ConnectionState::Down | ConnectionState::Connecting(_) => None,
         }
     }
 
     /// Whether the remote node is still changing its role. That takes at most as long as a `stop`; a node that is busy
     /// for longer has some other problem.
-    fn is_busy(&self, now: Instant, base: &Base) -> bool {
-        self.busy_since.is_some_and(|since| now.since(since) < base.patience_with_others(base.resource.stop_timeout))
+    fn is_busy(&self, now: Instant, base: &RoleShared) -> bool {
+        self.busy_since.is_some_and(|since| now.since(since) < base.peer_stop_timeout(base.resource.stop_timeout))
     }
 
     /// Handles a heartbeat reply and returns whether it was valid.
-    fn on_answer(&mut self, base: &mut Base, seq: u64, state: Result<State, i16>) -> bool {
-        let Link::Up(session) = &mut self.link else { return false };
+    fn on_answer(&mut self, base: &mut RoleShared, seq: u64, state: Result<State, i16>) -> bool {
+        let ConnectionState::Up(session) = &mut self.link else { return false };
         let id = session.id;
         let why = match state {
             Ok(_) if seq > session.seq => {
@@ -326,34 +327,34 @@ impl Remote {
             }
             Err(number) => format!("it answered with error {number}"),
         };
-        self.lose(base, why);
-        base.act(Action::Original(OriginalAction::Disconnect(id)));
+        self.on_lost(base, why);
+        base.act(Action::Legacy(LegacyAction::Disconnect(id)));
         false
     }
 
     /// Handles a lost connection or a failed connection attempt.
-    fn lose(&mut self, base: &mut Base, why: String) {
+    fn on_lost(&mut self, base: &mut RoleShared, why: String) {
         let was_up = self.session().is_some();
-        self.link = Link::Down;
+        self.link = ConnectionState::Down;
         self.tried = true;
         self.busy_since = None;
         let remote = self.address.to_string();
         if was_up {
             base.event(Event::Disconnected { remote, why });
-            base.call(Hook::Disconnect, "connection to a secondary lost");
+            base.run_hook(Hook::Disconnect, "connection to a secondary lost");
         } else {
-            self.unreached.tell(base, remote, why.into());
+            self.unreached.record_and_log(base, remote, why.into());
         }
     }
 
-    fn close(&mut self, base: &mut Base) {
-        match core::mem::replace(&mut self.link, Link::Down) {
-            Link::Down => {}
-            Link::Connecting(id) => base.act(Action::Original(OriginalAction::Disconnect(id))),
-            Link::Up(session) => {
-                base.act(Action::Original(OriginalAction::Disconnect(session.id)));
+    fn close(&mut self, base: &mut RoleShared) {
+        match core::mem::replace(&mut self.link, ConnectionState::Down) {
+            ConnectionState::Down => {}
+            ConnectionState::Connecting(id) => base.act(Action::Legacy(LegacyAction::Disconnect(id))),
+            ConnectionState::Up(session) => {
+                base.act(Action::Legacy(LegacyAction::Disconnect(session.id)));
 
-                base.call(Hook::Disconnect, "connection to a secondary closed");
+                base.run_hook(Hook::Disconnect, "connection to a secondary closed");
             }
         }
     }

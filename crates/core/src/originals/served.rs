@@ -8,89 +8,89 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::event::Event;
 use crate::hooks::Hook;
-use crate::originals::action::OriginalAction;
-use crate::originals::input::OriginalInput;
+use crate::originals::action::LegacyAction;
+use crate::originals::input::LegacyInput;
 use crate::tenure::action::Action;
-use crate::tenure::base::Base;
+use crate::tenure::base::RoleShared;
 use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
 /// The connection counts as lost after two heartbeats without a message from the primary, as in hastmon 0.3.
-fn silence_limit(base: &Base) -> Duration {
+fn silence_limit(base: &RoleShared) -> Duration {
     base.heartbeat() * 2
 }
 
 /// Handles an input that does not apply to the current role. A connecting primary is disconnected so that it does not
 /// keep waiting.
-pub(crate) fn turn_away(base: &mut Base, said: &OriginalInput) {
-    if let OriginalInput::PrimaryConnected { link, .. } = said {
-        base.act(Action::Original(OriginalAction::Disconnect(*link)));
+pub(crate) fn reject(base: &mut RoleShared, input: &LegacyInput) {
+    if let LegacyInput::PrimaryConnected { link, .. } = input {
+        base.act(Action::Legacy(LegacyAction::Disconnect(*link)));
     }
 }
 
 /// The primary being served, if any.
 #[derive(Debug, Default)]
-pub(crate) struct Served(Option<Primary>);
+pub(crate) struct ServedPrimary(Option<PrimaryConnection>);
 
 #[derive(Debug)]
-struct Primary {
+struct PrimaryConnection {
     link: SessionId,
     from: String,
     last_heard: Instant,
 }
 
-impl Served {
+impl ServedPrimary {
     /// Returns when the primary counts as lost.
-    pub(crate) fn silent_at(&self, base: &Base) -> Option<Instant> {
+    pub(crate) fn silent_at(&self, base: &RoleShared) -> Option<Instant> {
         self.0.as_ref().map(|primary| primary.last_heard + silence_limit(base))
     }
 
-    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut RoleShared) {
         let limit = silence_limit(base);
         let silent = self.0.take_if(|primary| now.since(primary.last_heard) >= limit);
-        Self::lost(base, silent, format!("no heartbeat for {limit:?}"));
+        Self::on_lost(base, silent, format!("no heartbeat for {limit:?}"));
     }
 
     /// Handles an input from a primary. `state` is the local state to report in heartbeat replies.
-    pub(crate) fn hear(&mut self, now: Instant, base: &mut Base, said: OriginalInput, state: State) {
-        match said {
-            OriginalInput::PrimaryConnected { link, from } if base.ending.is_none() => {
-                Self::lost(base, self.0.take(), "a newer connection takes its place".to_string());
+    pub(crate) fn on_input(&mut self, now: Instant, base: &mut RoleShared, input: LegacyInput, state: State) {
+        match input {
+            LegacyInput::PrimaryConnected { link, from } if base.shutdown.is_none() => {
+                Self::on_lost(base, self.0.take(), "a newer connection takes its place".to_string());
                 base.event(Event::Connected { remote: from.clone() });
-                self.0 = Some(Primary { link, from, last_heard: now });
-                base.call(Hook::Connect, "a primary has connected");
+                self.0 = Some(PrimaryConnection { link, from, last_heard: now });
+                base.run_hook(Hook::Connect, "a primary has connected");
             }
-            OriginalInput::Heartbeat { link, seq } => {
+            LegacyInput::Heartbeat { link, seq } => {
                 if let Some(primary) = self.0.as_mut().filter(|primary| primary.link == link) {
                     primary.last_heard = now;
-                    base.act(Action::Original(OriginalAction::AnswerHeartbeat { link, seq, state }));
+                    base.act(Action::Legacy(LegacyAction::AnswerHeartbeat { link, seq, state }));
                 }
             }
-            OriginalInput::PrimaryLost { link, why } => {
-                Self::lost(base, self.0.take_if(|primary| primary.link == link), why);
+            LegacyInput::PrimaryLost { link, why } => {
+                Self::on_lost(base, self.0.take_if(|primary| primary.link == link), why);
             }
-            OriginalInput::PrimaryConnected { .. } | OriginalInput::Polled { .. } | OriginalInput::Link(..) => {
-                turn_away(base, &said)
+            LegacyInput::PrimaryConnected { .. } | LegacyInput::Polled { .. } | LegacyInput::Link(..) => {
+                reject(base, &input)
             }
         }
     }
 
     /// Applies new settings. The connection is kept if the primary is still a remote, and its silence is counted from
     /// now.
-    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut RoleShared) {
         let stays = |from: &str| base.resource.remotes.iter().any(|remote| remote.to_string() == from);
         let gone = self.0.take_if(|primary| !stays(&primary.from));
-        Self::lost(base, gone, "it is no longer a remote".to_string());
+        Self::on_lost(base, gone, "it is no longer a remote".to_string());
         self.0.iter_mut().for_each(|primary| primary.last_heard = now);
     }
 
-    pub(crate) fn close(&mut self, base: &mut Base) {
+    pub(crate) fn close(&mut self, base: &mut RoleShared) {
         if let Some(primary) = self.0.take() {
-            base.act(Action::Original(OriginalAction::Disconnect(primary.link)));
+            base.act(Action::Legacy(LegacyAction::Disconnect(primary.link)));
 
-            base.call(Hook::Disconnect, "connection from the primary closed");
+            base.run_hook(Hook::Disconnect, "connection from the primary closed");
         }
     }
 
@@ -99,11 +99,11 @@ impl Served {
         resource.remotes.iter().map(|remote| RemoteReport::Connected(connected(&remote.to_string()))).collect()
     }
 
-    fn lost(base: &mut Base, gone: Option<Primary>, why: String) {
+    fn on_lost(base: &mut RoleShared, gone: Option<PrimaryConnection>, why: String) {
         let Some(primary) = gone else { return };
-        base.act(Action::Original(OriginalAction::Disconnect(primary.link)));
+        base.act(Action::Legacy(LegacyAction::Disconnect(primary.link)));
 
         base.event(Event::Disconnected { remote: primary.from, why });
-        base.call(Hook::Disconnect, "connection from the primary lost");
+        base.run_hook(Hook::Disconnect, "connection from the primary lost");
     }
 }

@@ -7,21 +7,21 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
-use crate::daemon::links::Links;
-use crate::daemon::pace::Pace;
-use crate::daemon::routines::Routines;
+use crate::daemon::links::OutboundLinks;
+use crate::daemon::pace::Throttles;
+use crate::daemon::routines::SteadyTimers;
 use crate::event::Event;
-use crate::fence::rivals::Rivals;
-use crate::names::Names;
+use crate::fence::rivals::SharedFence;
+use crate::names::DnsCache;
 use crate::time::Instant;
-use crate::wire::session::{Answer, Refusal};
+use crate::wire::session::{HandshakeRefusal, LegacyReply};
 
 /// Shed load only above this many resources. With fewer, rarer `status` runs save little and delay failure detection.
 const FEW_RESOURCES: usize = 32;
 
 /// State shared by all supervisors of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Common {
+pub(crate) struct NodeShared {
     /// A value that differs for each start of the daemon.
     pub(crate) seed: u64,
     pub(crate) next_id: u64,
@@ -30,30 +30,30 @@ pub(crate) struct Common {
     /// The daemon is shutting down.
     pub(crate) stopping: bool,
     pub(crate) has_hardware_watchdog: bool,
-    pub(crate) pace: Pace,
+    pub(crate) throttles: Throttles,
     /// When another node was last seen to give a start slot to one of its queued resources. This shows that its queue
     /// is moving.
-    pub(crate) turn_came_elsewhere: Option<Instant>,
+    pub(crate) peer_queue_moved_at: Option<Instant>,
     /// The resolved addresses of the host names in the configuration.
-    pub(crate) names: Names,
-    pub(crate) rivals: Rivals,
+    pub(crate) dns: DnsCache,
+    pub(crate) shared_fence: SharedFence,
     /// Resources of a fenced pair whose primary is this node and cannot run them.
     pub(crate) failing_primaries: BTreeSet<String>,
-    pub(crate) links: Links,
+    pub(crate) links: OutboundLinks,
     /// For nodes with several addresses: whether each configured address worked when a link last reported on it.
     pub(crate) paths: BTreeMap<String, bool>,
     /// Refused switchovers, with the reason. `explain` adds advice to it.
     pub(crate) refusals: Vec<(WorkerId, String)>,
-    pub(crate) routines: Routines,
+    pub(crate) steady_timers: SteadyTimers,
 }
 
-impl Common {
-    pub(crate) fn new(seed: u64, names: Names) -> Self {
-        Self { seed, names, ..Self::default() }
+impl NodeShared {
+    pub(crate) fn new(seed: u64, dns: DnsCache) -> Self {
+        Self { seed, dns, ..Self::default() }
     }
 
     /// Whether this node has so many resources that their scripts could overload it.
-    pub(crate) const fn has_many(&self) -> bool {
+    pub(crate) const fn sheds_load(&self) -> bool {
         self.resources > FEW_RESOURCES
     }
 }
@@ -62,7 +62,7 @@ impl Common {
 /// the output list for actions.
 pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
-    pub(crate) common: &'a mut Common,
+    pub(crate) common: &'a mut NodeShared,
     pub(crate) out: &'a mut Vec<Action>,
 }
 
@@ -74,7 +74,7 @@ impl Context<'_> {
     /// Whether the hook for a complaint may run now. Complaints repeat at every heartbeat, and a thousand scripts would
     /// leave no time for the takeovers.
     pub(crate) fn may_complain(&mut self) -> bool {
-        !self.common.has_many() || self.common.pace.complaints.pass(self.now) == self.now
+        !self.common.sheds_load() || self.common.throttles.complaints.try_acquire(self.now) == self.now
     }
 
     pub(crate) fn new_id(&mut self) -> u64 {
@@ -82,7 +82,7 @@ impl Context<'_> {
         self.common.next_id
     }
 
-    pub(crate) fn refuse(&mut self, conn: ConnId, refusal: Refusal) {
-        self.out.push(Action::Reply { conn, message: Answer::from(refusal).encode(), keep: false });
+    pub(crate) fn refuse(&mut self, conn: ConnId, refusal: HandshakeRefusal) {
+        self.out.push(Action::Reply { conn, message: LegacyReply::from(refusal).encode(), keep: false });
     }
 }

@@ -5,37 +5,37 @@ use super::{Context, Supervisor};
 use crate::daemon::action::Action;
 use crate::daemon::ids::WorkerId;
 use crate::event::{Event, WorkerFault};
-use crate::lease::FOR_EVER;
-use crate::lease::rules::{Rule, is_off};
+use crate::lease::FOREVER;
+use crate::lease::rules::{Rule, is_disabled};
 use crate::orphan;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
 /// A primary's worker is not replaced for a shorter silence than this. On a busy host, every process is sometimes late.
-const MIN_REPLACE: Duration = Duration::from_millis(500);
+const MIN_REPLACE_SILENCE: Duration = Duration::from_millis(500);
 /// A worker is replaced after this multiple of the silence at which it is logged as stuck.
-const LONG_TIMES: u32 = 3;
+const LONG_SILENCE_FACTOR: u32 = 3;
 /// The minimum silence before a worker is replaced, unless its permit is about to expire.
-const MIN_LONG: Duration = Duration::from_secs(10);
+const MIN_LONG_SILENCE: Duration = Duration::from_secs(10);
 /// A worker is logged as stuck after this many heartbeats without a reply. Normally it replies at once.
 const SILENT_HEARTBEATS: u32 = 2;
 /// The minimum silence before a worker is logged as stuck. Short heartbeats do not make hosts faster.
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 /// How long a worker may wait for its process before it is logged as stuck. Starting a thousand workers on two busy
 /// CPUs takes about this long.
-pub(super) const LONGEST_START: Duration = Duration::from_secs(60);
+pub(super) const MAX_SPAWN_WAIT: Duration = Duration::from_secs(60);
 /// A worker's report that it is stopping at the end of its lease may take a heartbeat divided by this value to arrive.
-const END_GRACE_PARTS: u32 = 16;
+const END_GRACE_DIVISOR: u32 = 16;
 /// On a node with many resources, the report of a stop at the end of the lease may take the stop budget divided by this
 /// value.
-const MANY_GRACE_PARTS: u32 = 4;
+const LOAD_GRACE_DIVISOR: u32 = 4;
 /// A silent worker is replaced before its permit expires, by a heartbeat divided by this value.
-const EARLY_PARTS: u32 = 4;
+const EARLY_DIVISOR: u32 = 4;
 
 impl Supervisor {
     /// Records a sign of life from the worker.
-    pub(super) fn on_word(&mut self, cx: &mut Context<'_>) {
-        if core::mem::take(&mut self.latest.told_stuck) {
+    pub(super) fn on_worker_alive(&mut self, cx: &mut Context<'_>) {
+        if core::mem::take(&mut self.current.logged_stuck) {
             self.event(cx, Event::WorkerBack);
         }
     }
@@ -43,22 +43,22 @@ impl Supervisor {
     /// How long the worker's reply has been outstanding; `None` while the delay is still normal.
     pub fn stuck_for(&self, now: Instant) -> Option<Duration> {
         let silent_for = now.since(self.silent_since()?);
-        (self.running().is_some() && silent_for >= self.worker_silence_limit()).then_some(silent_for)
+        (self.active_worker().is_some() && silent_for >= self.worker_silence_limit()).then_some(silent_for)
     }
 
     /// When the worker will be logged as stuck.
     pub(super) fn stuck_at(&self) -> Option<Instant> {
-        let since = self.silent_since().filter(|_| self.running().is_some() && !self.latest.told_stuck)?;
+        let since = self.silent_since().filter(|_| self.active_worker().is_some() && !self.current.logged_stuck)?;
         Some(since + self.worker_silence_limit())
     }
 
     fn silent_since(&self) -> Option<Instant> {
-        Some(self.latest.tenure.as_ref()?.base.ward.silent_since()?.max(self.latest.excused_until))
+        Some(self.current.machine.as_ref()?.base.worker.silent_since()?.max(self.current.excused_until))
     }
 
     fn worker_silence_limit(&self) -> Duration {
-        if !self.latest.is_started {
-            return LONGEST_START;
+        if !self.current.is_started {
+            return MAX_SPAWN_WAIT;
         }
         (self.settings.heartbeat_interval * SILENT_HEARTBEATS).max(MIN_SILENCE)
     }
@@ -66,78 +66,82 @@ impl Supervisor {
     /// When to replace a worker that hangs while the daemon does not. On a primary the resource would outlive its
     /// lease, and a standby would never take over.
     pub(super) fn replace_at(&self) -> Option<Instant> {
-        let latest = &self.latest;
+        let current = &self.current;
         // A worker that has no process yet runs nothing, and its replacement would have to wait again.
-        let since = self.silent_since().filter(|_| latest.is_started && !latest.is_doubted && !latest.is_killed)?;
-        let ward = &latest.tenure.as_ref()?.base.ward;
-        let has_begun = ward.has_begun();
-        let long = (self.worker_silence_limit() * LONG_TIMES).max(MIN_LONG);
-        if !latest.acts_as_primary || self.is_legacy() {
-            return has_begun.then(|| (since + long).max(latest.spared_until));
+        let since =
+            self.silent_since().filter(|_| current.is_started && !current.is_suspected && !current.is_killed)?;
+        let handle = &current.machine.as_ref()?.base.worker;
+        let has_begun = handle.has_begun();
+        let long = (self.worker_silence_limit() * LONG_SILENCE_FACTOR).max(MIN_LONG_SILENCE);
+        if !current.acts_as_primary || self.is_legacy() {
+            return has_begun.then(|| (since + long).max(current.spared_until));
         }
         let (heartbeat, script) = (self.settings.heartbeat_interval, self.script_settings());
         // While the lease is being renewed, the silence does no harm. Replacing a worker that is only waiting for the
         // CPU could cost the lease.
-        let mut limit =
-            if latest.must_promise { self.settings.lease.saturating_sub(heartbeat * 2).max(MIN_REPLACE) } else { long };
-        let (mut grace, mut early) = (heartbeat / END_GRACE_PARTS, since + MIN_REPLACE / 2);
-        if latest.is_one_of_many() {
+        let mut limit = if current.feeds_hardware_watchdog {
+            self.settings.lease.saturating_sub(heartbeat * 2).max(MIN_REPLACE_SILENCE)
+        } else {
+            long
+        };
+        let (mut grace, mut early) = (heartbeat / END_GRACE_DIVISOR, since + MIN_REPLACE_SILENCE / 2);
+        if current.sheds_load() {
             // The worker is more likely late than hung, and a replacement would be later still. All resources may have
             // lost their leases at once.
-            (grace, early) = (grace.max(script.last_budget() / MANY_GRACE_PARTS), FOR_EVER);
+            (grace, early) = (grace.max(script.stop_budget() / LOAD_GRACE_DIVISOR), FOREVER);
         }
         if !has_begun {
             // The worker may be terminating what its predecessor left behind. A replacement would have to do the same.
-            (limit, early) = (limit.max(orphan::longest_wait(&script) + MIN_REPLACE), FOR_EVER);
+            (limit, early) = (limit.max(orphan::max_orphan_wait(&script) + MIN_REPLACE_SILENCE), FOREVER);
         }
-        let may_run = latest.state() != Some(State::Stopped);
-        let end = self.lease_until.filter(|until| may_run && latest.excused_until < *until).and_then(|until| {
+        let may_run = current.state() != Some(State::Stopped);
+        let end = self.lease_until.filter(|until| may_run && current.excused_until < *until).and_then(|until| {
             if since <= until + grace {
-                return Some((until - heartbeat / EARLY_PARTS).max(early).min(until.max(since) + grace));
+                return Some((until - heartbeat / EARLY_DIVISOR).max(early).min(until.max(since) + grace));
             }
             // This daemon sent its request late. A live worker would have reported the expiry of its permit without
             // being asked.
-            (has_begun && !ward.has_spoken_since(until)).then(|| since + grace.max(MIN_REPLACE / 2))
+            (has_begun && !handle.has_reported_since(until)).then(|| since + grace.max(MIN_REPLACE_SILENCE / 2))
         });
-        (!is_off(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOR_EVER).min(since + limit).max(latest.spared_until))
+        (!is_disabled(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOREVER).min(since + limit).max(current.spared_until))
     }
 
     /// Logs a silent worker, and replaces it when that is due.
-    pub(super) fn mind_liveness(&mut self, cx: &mut Context<'_>) {
-        self.latest.must_promise = cx.common.has_hardware_watchdog;
+    pub(super) fn check_liveness(&mut self, cx: &mut Context<'_>) {
+        self.current.feeds_hardware_watchdog = cx.common.has_hardware_watchdog;
         if self.stuck_at().is_some_and(|at| cx.now >= at) {
-            self.latest.told_stuck = true;
+            self.current.logged_stuck = true;
             self.event(cx, Event::WorkerStuck { silent_for: self.stuck_for(cx.now).unwrap_or_default() });
         }
         let Some(at) = self.replace_at().filter(|at| cx.now >= *at) else { return };
         let Some(id) = self.worker() else { return };
-        let grace = (self.settings.heartbeat_interval / 2).max(MIN_REPLACE / 2);
+        let grace = (self.settings.heartbeat_interval / 2).max(MIN_REPLACE_SILENCE / 2);
         if cx.now.since(at) > grace {
             // This process itself was stalled. The worker woke up with it, and may be stopping the resource right now.
-            self.latest.spared_until = cx.now + grace;
+            self.current.spared_until = cx.now + grace;
             return;
         }
-        match (!self.latest.acts_as_primary).then(|| cx.common.pace.replacements.pass(cx.now)) {
-            Some(turn) if turn > cx.now => self.latest.spared_until = turn,
+        match (!self.current.acts_as_primary).then(|| cx.common.throttles.replacements.try_acquire(cx.now)) {
+            Some(allowed_at) if allowed_at > cx.now => self.current.spared_until = allowed_at,
             // Read the worker's pending messages first. An overloaded daemon would otherwise kill workers that replied
             // in time, in the middle of their `stop`.
             _ => {
-                self.latest.is_doubted = true;
-                cx.out.push(Action::HearOut(id));
+                self.current.is_suspected = true;
+                cx.out.push(Action::DrainWorker(id));
             }
         }
     }
 
     /// All messages that the worker had sent when it was suspected have been read. Kills the worker if it is still
     /// overdue.
-    pub(crate) fn on_heard_out(&mut self, cx: &mut Context<'_>, id: WorkerId) {
-        if core::mem::take(&mut self.latest.is_doubted) && self.replace_at().is_some_and(|at| cx.now >= at) {
+    pub(crate) fn on_worker_drained(&mut self, cx: &mut Context<'_>, id: WorkerId) {
+        if core::mem::take(&mut self.current.is_suspected) && self.replace_at().is_some_and(|at| cx.now >= at) {
             self.kill_worker(cx, id, WorkerFault::Silent);
         }
     }
 
     pub(super) fn kill_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, fault: WorkerFault) {
-        self.latest.is_killed = true;
+        self.current.is_killed = true;
         self.event(cx, Event::WorkerKilled(fault));
         cx.out.push(Action::KillWorker(id));
     }

@@ -5,21 +5,21 @@ use super::parts::network::ClientNetwork;
 use alloc::string::String;
 
 use crate::config::Resource;
-use crate::guardian::words::Is;
-use crate::lease::counts::Counts;
-use crate::lease::{Ask, Budget, Grant, Voters};
+use crate::guardian::words::WorkerActivity;
+use crate::lease::counts::PeerVoterSets;
+use crate::lease::{Grant, StopBudget, VoteRequest, Voters};
 use crate::pair::is_pair;
-use crate::tenure::Members;
+use crate::tenure::Quorum;
 use crate::types::State;
 
 #[derive(Debug, Default)]
-pub(super) struct Next {
+pub(super) struct LeaseCarryover {
     /// A lease that was won for the next role machine.
     pub(super) grant: Option<Grant>,
     /// Set if the worker already exists: its activity and the state of the resource.
-    pub(super) adopted: Option<(Is, State)>,
+    pub(super) adopted: Option<(WorkerActivity, State)>,
     /// The stop budget of the most recently held lease, as promised to the voters.
-    pub(super) promised: Option<Budget>,
+    pub(super) promised: Option<StopBudget>,
     /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
     /// The parts have been checked at least once.
@@ -31,31 +31,31 @@ pub(super) struct Next {
     /// An operator has forced the start.
     pub(super) force: bool,
     /// An absent node whose vote the primary has assumed.
-    pub(super) stood_for: Option<String>,
+    pub(super) assumed_voter: Option<String>,
     /// The voter set on which the primary's lease rests while the configured set may not be activated
     /// (`lease_resume.rs`).
     pub(super) voters: Option<Voters>,
     /// The highest epoch that any role machine has heard of.
     pub(super) highest: u64,
     /// The voter sets that the peers use.
-    pub(super) counts: Counts,
+    pub(super) peer_voters: PeerVoterSets,
 }
 
-impl Next {
-    /// Handles a peer's request for this node's vote. `told` is the digest of the peer's configured voter set.
-    pub(super) fn on_ask(&mut self, settings: &Resource, ask: &Ask, told: u64) {
-        if is_pair(settings.nodes.len()) && ask.carried == Some(true) {
-            self.counts.on_renewal(&ask.node, ask.voters, told);
+impl LeaseCarryover {
+    /// Handles a peer's request for this node's vote. `configured` is the digest of the peer's configured voter set.
+    pub(super) fn on_vote_request(&mut self, settings: &Resource, request: &VoteRequest, configured: u64) {
+        if is_pair(settings.nodes.len()) && request.has_quorum == Some(true) {
+            self.peer_voters.on_renewal(&request.node, request.voters, configured);
         }
     }
 
-    /// Updates the state after a step of the role machine. `goes_on` is `false` if that machine is shutting down.
-    pub(super) fn note(&mut self, settings: &Resource, members: &Members, goes_on: bool) {
-        let permit = members.permit();
-        self.highest = self.highest.max(members.highest());
+    /// Updates the state after a step of the role machine. `is_active` is `false` if that machine is shutting down.
+    pub(super) fn update(&mut self, settings: &Resource, quorum: &Quorum, is_active: bool) {
+        let permit = quorum.permit();
+        self.highest = self.highest.max(quorum.highest_epoch());
         self.promised = permit.map(|permit| permit.budget).or(self.promised);
-        self.has_held |= goes_on && permit.is_some() && !members.is_forced();
-        self.stood_for = members.stands_for().map(String::from);
-        self.counts.update(&members.counts, &settings.nodes);
+        self.has_held |= is_active && permit.is_some() && !quorum.is_forced();
+        self.assumed_voter = quorum.assumed_peer().map(String::from);
+        self.peer_voters.update(&quorum.peer_voter_sets, &settings.nodes);
     }
 }

@@ -12,48 +12,48 @@ use crate::timing;
 use crate::types::Role;
 
 /// Hosts that are started together, by hand or when power returns, are all up within this time.
-const STARTS_WITHIN: Duration = Duration::from_secs(10);
+const CLUSTER_START_TIME: Duration = Duration::from_secs(10);
 /// A preferred node gets a head start of a heartbeat divided by this value to request votes.
-const FIRST_PARTS: u32 = 8;
+const HEAD_START_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct Notice {
+pub(super) struct FailureDetector {
     /// When a primary that holds the lease was last heard, or when this node began to listen for one.
     since: Instant,
     /// A primary has been heard since this node began to listen.
     has_heard: bool,
-    awaited: Option<Awaited>,
+    queued_peer: Option<QueuedPeer>,
     /// When and why the lease became free before it expired.
-    freed: Option<(Instant, Freed)>,
+    freed: Option<(Instant, FreedBy)>,
     /// Replies from a node that runs the resource count only from this time on. An older reply may be outdated by later
     /// messages.
-    answers_count_from: Instant,
+    replies_valid_from: Instant,
     /// When a takeover was last requested. The request is repeated at each heartbeat.
-    told: Option<Instant>,
+    last_attempt: Option<Instant>,
     /// The event that this node cannot take over has been logged.
-    told_helpless: bool,
+    logged_no_quorum: bool,
     /// The time of the next check.
-    pub(super) look_at: Option<Instant>,
+    pub(super) next_check: Option<Instant>,
 }
 
 /// Another node is waiting for a start slot to start the resource.
 #[derive(Clone, Copy, Debug)]
-struct Awaited {
+struct QueuedPeer {
     since: Instant,
     /// When that node got its start slot.
-    came: Option<Instant>,
+    got_slot_at: Option<Instant>,
 }
 
 /// Why there is no need to wait for the lease to expire.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Freed {
+pub(super) enum FreedBy {
     /// The holder has released the lease.
-    Released,
+    Release,
     /// The holder has been fenced.
-    Fenced(String),
+    Fencing(String),
 }
 
-impl Notice {
+impl FailureDetector {
     /// Resets the detector and starts listening for a primary.
     pub(super) fn begin(&mut self, now: Instant) {
         *self = Self { since: now, ..Self::default() };
@@ -68,44 +68,46 @@ impl Notice {
     }
 
     /// Records that a primary that holds the lease was heard.
-    pub(super) fn hear(&mut self, now: Instant) {
+    pub(super) fn on_primary_heard(&mut self, now: Instant) {
         *self = Self { since: now, has_heard: true, ..Self::default() };
     }
 
     /// Records when a peer last replied that it is primary and runs the resource. With `--legacy-peers`, a primary is
     /// heard in no other way.
-    pub(super) fn on_answer(&mut self, at: Option<Instant>) {
-        at.filter(|at| *at > self.since && *at >= self.answers_count_from).into_iter().for_each(|at| self.hear(at));
+    pub(super) fn on_primary_reply(&mut self, at: Option<Instant>) {
+        at.filter(|at| *at > self.since && *at >= self.replies_valid_from)
+            .into_iter()
+            .for_each(|at| self.on_primary_heard(at));
     }
 
     /// Records that the lease is free from `now` on.
-    fn free(&mut self, now: Instant, heartbeat: Duration, why: Freed) {
+    fn free(&mut self, now: Instant, heartbeat: Duration, why: FreedBy) {
         self.freed = Some((now, why));
-        self.answers_count_from = now + heartbeat;
+        self.replies_valid_from = now + heartbeat;
     }
 }
 
 impl Supervisor {
     /// Whether this node is a secondary in lease mode that takes over automatically.
-    pub(super) const fn notices(&self) -> bool {
-        matches!(self.role, Role::Secondary) && !self.is_legacy() && self.takes_over()
+    pub(super) const fn detects_failure(&self) -> bool {
+        matches!(self.role, Role::Secondary) && !self.is_legacy() && self.takes_over_automatically()
     }
 
     /// Whether a takeover needs no operator. Legacy nodes have no `auto_takeover`.
-    pub(super) const fn takes_over(&self) -> bool {
-        self.settings.auto_takeover || self.gave_away || self.is_legacy()
+    pub(super) const fn takes_over_automatically(&self) -> bool {
+        self.settings.auto_takeover || self.handed_over || self.is_legacy()
     }
 
     /// When the primary's silence reaches the limit.
     pub(super) fn silent_at(&self) -> Instant {
-        self.notice.since + timing::silence_limit(&self.settings)
+        self.detector.since + timing::silence_limit(&self.settings)
     }
 
     /// Takes over if no other node is primary.
-    pub(super) fn mind_silence(&mut self, cx: &mut Context<'_>) {
-        self.notice.look_at = None;
+    pub(super) fn check_primary_silence(&mut self, cx: &mut Context<'_>) {
+        self.detector.next_check = None;
 
-        if !self.notices() || !self.latest.is_started || self.running().is_none() {
+        if !self.detects_failure() || !self.current.is_started || self.active_worker().is_none() {
             return;
         }
         match self.why_stay_secondary(cx.now) {
@@ -113,16 +115,16 @@ impl Supervisor {
                 // Check earlier too: this node may become the last one that can run the resource before the hold-off
                 // ends.
                 let heartbeat = self.settings.heartbeat_interval;
-                self.notice.look_at = Some((cx.now + left).min(self.silent_at().max(cx.now + heartbeat)));
+                self.detector.next_check = Some((cx.now + left).min(self.silent_at().max(cx.now + heartbeat)));
             }
             Some(_) => {}
             None => {
-                let due = self.stands_at(cx);
+                let due = self.campaign_at(cx);
                 let is_due = cx.now >= due;
-                self.notice.look_at = Some(if is_due { cx.now + self.settings.heartbeat_interval } else { due });
+                self.detector.next_check = Some(if is_due { cx.now + self.settings.heartbeat_interval } else { due });
                 if is_due {
-                    self.tell_helpless(cx);
-                    self.notice.told = Some(cx.now);
+                    self.log_no_quorum(cx);
+                    self.detector.last_attempt = Some(cx.now);
                     self.take_over(cx, false);
                 }
             }
@@ -131,90 +133,92 @@ impl Supervisor {
 
     /// Logs that no quorum is reachable. An operator who sees only this node must learn that the resource may be
     /// running nowhere.
-    fn tell_helpless(&mut self, cx: &mut Context<'_>) {
-        let Some(lease) = self.members() else { return };
-        let (in_reach, of) = (lease.in_reach(), lease.voters());
+    fn log_no_quorum(&mut self, cx: &mut Context<'_>) {
+        let Some(lease) = self.quorum() else { return };
+        let (in_reach, of) = (lease.reachable_voters(), lease.voters());
         // Wait at least one heartbeat, so that a brief partition logs nothing. With two nodes and fencing, the peer is
         // fenced first.
-        let lasts = self.notice.has_heard && self.notice.told.is_some() && !is_fenced_pair(&self.settings);
-        if lasts && in_reach <= of / 2 && !core::mem::replace(&mut self.notice.told_helpless, true) {
+        let lasts = self.detector.has_heard && self.detector.last_attempt.is_some() && !is_fenced_pair(&self.settings);
+        if lasts && in_reach <= of / 2 && !core::mem::replace(&mut self.detector.logged_no_quorum, true) {
             self.event(cx, Event::CannotTakeOver { in_reach, of });
         }
     }
 
     /// When this node campaigns if it hears nothing until then.
-    fn stands_at(&mut self, cx: &mut Context<'_>) -> Instant {
+    fn campaign_at(&mut self, cx: &mut Context<'_>) -> Instant {
         let now = cx.now;
         let heartbeat = self.settings.heartbeat_interval;
-        let again = self.notice.told.map_or(now, |told| told + heartbeat);
-        let free = self.peers.bound(now).filter(|bound| bound.holder != self.peers.me());
-        let free = free.map_or(now, |bound| if bound.kept { now + heartbeat } else { now + bound.left });
-        self.silent_at().max(self.turn_awaited_until(cx)).max(again).max(free).max(self.better_one_stands_at(now))
+        let again = self.detector.last_attempt.map_or(now, |last| last + heartbeat);
+        let free = self.inbound.bound(now).filter(|bound| bound.holder != self.inbound.me());
+        let free = free.map_or(now, |bound| if bound.pinned { now + heartbeat } else { now + bound.left });
+        self.silent_at().max(self.queued_peer_deadline(cx)).max(again).max(free).max(self.preferred_peer_deadline(now))
     }
 
     /// When nodes start within a few seconds of each other, the preferred one (by `priority` or configuration order)
     /// may campaign first. Returns the end of that wait. There is no such wait after the loss of a primary.
-    fn better_one_stands_at(&self, now: Instant) -> Instant {
-        if self.notice.has_heard {
+    fn preferred_peer_deadline(&self, now: Instant) -> Instant {
+        if self.detector.has_heard {
             return now;
         }
-        let ours = (self.settings.priority, self.peers.me());
-        let words = self.peers.words(now, &self.settings);
-        let better = words.iter().filter(|(node, word)| {
-            word.role == Role::Secondary && word.silent_for.is_none() && (word.priority, **node) < ours
+        let ours = (self.settings.priority, self.inbound.me());
+        let statuses = self.inbound.peer_statuses(now, &self.settings);
+        let better = statuses.iter().filter(|(node, status)| {
+            status.role == Role::Secondary && status.silent_for.is_none() && (status.priority, **node) < ours
         });
-        let limit = timing::silence_limit(&self.settings) + self.settings.heartbeat_interval / FIRST_PARTS;
-        let stands_at = better.map(|(_, word)| now - word.connected_for + limit).max();
+        let limit = timing::silence_limit(&self.settings) + self.settings.heartbeat_interval / HEAD_START_DIVISOR;
+        let deadline = better.map(|(_, status)| now - status.connected_for + limit).max();
         // Cap the wait: a node whose connection keeps breaking always looks newly started.
-        stands_at.map_or(now, |at| at.min(self.silent_at() + STARTS_WITHIN))
+        deadline.map_or(now, |at| at.min(self.silent_at() + CLUSTER_START_TIME))
     }
 
     /// How long to wait for a peer that is queued for a start slot when all nodes start. The wait lasts at most
     /// `complaint_interval` while the peer's queue does not move. Once the peer has its slot, it gets the time of one
     /// more slot to be heard as primary. After the loss of a primary there is no wait: the first node to get a slot
     /// takes over.
-    fn turn_awaited_until(&mut self, cx: &mut Context<'_>) -> Instant {
-        let is_awaited = self.members().is_some_and(|lease| lease.turn_awaited());
-        let before = self.notice.awaited.or(is_awaited.then_some(Awaited { since: cx.now, came: None }));
+    fn queued_peer_deadline(&mut self, cx: &mut Context<'_>) -> Instant {
+        let is_awaited = self.quorum().is_some_and(|lease| lease.peer_awaits_start_slot());
+        let before =
+            self.detector.queued_peer.or(is_awaited.then_some(QueuedPeer { since: cx.now, got_slot_at: None }));
         let Some(awaited) =
-            before.filter(|_| !self.notice.has_heard && self.stage() == crate::daemon::turns::Stage::Idle)
+            before.filter(|_| !self.detector.has_heard && self.queue_state() == crate::daemon::turns::QueueState::Idle)
         else {
             return cx.now;
         };
-        let came = (!is_awaited).then(|| awaited.came.unwrap_or(cx.now));
-        self.notice.awaited = Some(Awaited { came, ..awaited });
-        if let Some(came) = came {
-            cx.common.turn_came_elsewhere = cx.common.turn_came_elsewhere.max(Some(came));
-            return came + timing::turn_to_win(&self.settings);
+        let got_slot_at = (!is_awaited).then(|| awaited.got_slot_at.unwrap_or(cx.now));
+        self.detector.queued_peer = Some(QueuedPeer { got_slot_at, ..awaited });
+        if let Some(got_slot_at) = got_slot_at {
+            cx.common.peer_queue_moved_at = cx.common.peer_queue_moved_at.max(Some(got_slot_at));
+            return got_slot_at + timing::election_slot_timeout(&self.settings);
         }
-        let moved = cx.common.turn_came_elsewhere.map_or(awaited.since, |came| came.max(awaited.since));
+        let moved = cx.common.peer_queue_moved_at.map_or(awaited.since, |got_slot_at| got_slot_at.max(awaited.since));
         moved + self.settings.complaint_interval
     }
 
     /// Handles a release by the holder. `reserve` is how long the lease is reserved for another node.
     pub(super) fn on_lease_free(&mut self, cx: &mut Context<'_>, reserve: Option<Duration>) {
         match reserve {
-            _ if !self.notices() => {}
-            None => self.on_freed(cx, Freed::Released, false),
+            _ if !self.detects_failure() => {}
+            None => self.on_freed(cx, FreedBy::Release, false),
             Some(reserve) => {
-                self.notice.since = cx.now + reserve - timing::silence_limit(&self.settings);
-                self.notice.answers_count_from = cx.now + self.settings.heartbeat_interval;
+                self.detector.since = cx.now + reserve - timing::silence_limit(&self.settings);
+                self.detector.replies_valid_from = cx.now + self.settings.heartbeat_interval;
             }
         }
     }
 
-    /// Handles a lease that became free before it expired. `is_asked` means that this node is meant to get it, and does
+    /// Handles a lease that became free before it expired. `is_successor` means that this node is meant to get it, and does
     /// not wait for a start slot.
-    pub(super) fn on_freed(&mut self, cx: &mut Context<'_>, why: Freed, is_asked: bool) {
-        self.notice.free(cx.now, self.settings.heartbeat_interval, why);
+    pub(super) fn on_freed(&mut self, cx: &mut Context<'_>, why: FreedBy, is_successor: bool) {
+        self.detector.free(cx.now, self.settings.heartbeat_interval, why);
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);
         // A witness reports a release without naming the successor. A failed round would raise the epoch and disturb
         // the successor's election.
-        let reserved = self.peers.voter().and_then(|voter| voter.reserved_for(cx.now));
-        let is_for_another = reserved.is_some_and(|successor| successor != self.peers.me());
-        let takes_over = self.role == Role::Secondary && (is_asked || (self.takes_over() && !is_for_another));
+        let reserved = self.inbound.voter().and_then(|voter| voter.reserved_for(cx.now));
+        let is_for_another = reserved.is_some_and(|successor| successor != self.inbound.me());
+        let takes_over =
+            self.role == Role::Secondary && (is_successor || (self.takes_over_automatically() && !is_for_another));
         if waits || (takes_over && self.why_stay_secondary(cx.now).is_none()) {
-            if is_asked {
+            if is_successor {
                 self.take_over_now(cx);
             } else {
                 self.take_over(cx, true);
@@ -224,16 +228,16 @@ impl Supervisor {
 
     /// Whether the lease has just become free. The votes then count as free, whatever was last heard about them.
     pub(super) fn is_lease_free(&self, now: Instant) -> bool {
-        self.notice.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < self.settings.heartbeat_interval)
+        self.detector.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < self.settings.heartbeat_interval)
     }
 
     /// Why this node won the lease.
     pub(super) fn why_won(&self, now: Instant) -> RoleReason {
         let complaints = self.complaints(now);
-        match &self.notice.freed {
-            Some((_, Freed::Released)) => RoleReason::LeaseReleased,
-            Some((_, Freed::Fenced(node))) => RoleReason::Fenced { node: node.clone(), complaints },
-            None => RoleReason::NoPrimary { silent_for: now.since(self.notice.since), complaints },
+        match &self.detector.freed {
+            Some((_, FreedBy::Release)) => RoleReason::LeaseReleased,
+            Some((_, FreedBy::Fencing(node))) => RoleReason::Fenced { node: node.clone(), complaints },
+            None => RoleReason::NoPrimary { silent_for: now.since(self.detector.since), complaints },
         }
     }
 }

@@ -6,39 +6,39 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use super::standby::{Standby, standby};
+use super::standby::{TakeoverOutlook, takeover_outlook};
 use super::{Context, Supervisor};
 use crate::event::Event;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
 /// The alert delay without a quorum. Hosts that boot together are up by then.
-const LONG: Duration = Duration::from_secs(2 * 60);
+const NO_QUORUM_ALERT_DELAY: Duration = Duration::from_secs(2 * 60);
 /// The alert delay when a quorum is reachable. Any automatic takeover would have happened by then.
-const SHORT: Duration = Duration::from_secs(20);
+const ALERT_DELAY: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
-pub(super) struct Nowhere {
+pub(super) struct NotRunningAlert {
     /// Since when no node has been running the resource.
     since: Option<Instant>,
     /// The time of the next check; `None` once the alert has been logged.
-    look_at: Option<Instant>,
+    next_check: Option<Instant>,
 }
 
-impl Nowhere {
+impl NotRunningAlert {
     pub(super) const fn deadline(&self) -> Option<Instant> {
-        self.look_at
+        self.next_check
     }
 }
 
 impl Supervisor {
     /// Whether the alert that no node runs the resource has been logged.
     pub(crate) fn runs_nowhere(&self) -> bool {
-        self.nowhere.since.is_some() && self.nowhere.look_at.is_none()
+        self.down_alert.since.is_some() && self.down_alert.next_check.is_none()
     }
 
     /// Whether no alert is needed: a node runs the resource or is about to, or it is not meant to run.
-    fn is_minded(&self, now: Instant) -> bool {
+    fn is_accounted_for(&self, now: Instant) -> bool {
         if self.is_legacy() || self.leaving || self.is_paused() {
             return true;
         }
@@ -47,41 +47,44 @@ impl Supervisor {
             Role::Init => true,
             Role::Primary => state.is_some_and(|state| state != State::Stopped),
             // With a thousand resources, the last ones start late and have heard no node until then.
-            Role::Watchdog => {
+            Role::Witness => {
                 state.is_none_or(|state| state == State::Run)
-                    || self.members().is_some_and(|lease| lease.turn_awaited())
+                    || self.quorum().is_some_and(|lease| lease.peer_awaits_start_slot())
             }
             Role::Secondary => {
-                let holder = self.members().and_then(|lease| lease.renewed_by());
-                self.primary.is_some() || holder.is_some() || self.peers.runs_on_now(now, &self.settings).is_some()
+                let holder = self.quorum().and_then(|lease| lease.renewed_by());
+                self.primary.is_some() || holder.is_some() || self.inbound.runs_on_now(now, &self.settings).is_some()
             }
         }
     }
 
-    fn is_long_nowhere(&self, now: Instant, since: Instant) -> bool {
-        let has_majority = self.members().is_some_and(|lease| lease.in_reach() > lease.voters() / 2);
-        now >= since + if has_majority { SHORT } else { LONG }
+    fn is_down_alert_due(&self, now: Instant, since: Instant) -> bool {
+        let has_quorum = self.quorum().is_some_and(|lease| lease.reachable_voters() > lease.voters() / 2);
+        now >= since + if has_quorum { ALERT_DELAY } else { NO_QUORUM_ALERT_DELAY }
     }
 
     /// Why no node runs the resource; `None` if this node is about to.
-    fn why_nowhere(&self, now: Instant) -> Option<String> {
-        let lease = self.members();
-        match (self.role, standby(now, self)) {
-            (Role::Secondary, Some(Standby::Takes(_)) | None) => None,
+    fn why_not_running(&self, now: Instant) -> Option<String> {
+        let lease = self.quorum();
+        match (self.role, takeover_outlook(now, self)) {
+            (Role::Secondary, Some(TakeoverOutlook::TakesOver(_)) | None) => None,
             // When a thousand resources start together, the last ones get their start slot after the alert delay.
-            (Role::Primary, _) if self.waits_for_turn() => None,
+            (Role::Primary, _) if self.waits_for_slot() => None,
             // This node has just taken over.
             (Role::Primary, _) if self.worker().is_some() && (!self.is_settled() || lease.is_none()) => None,
-            (_, Some(standby)) => Some(format!("this node {}", standby.in_words())),
+            (_, Some(standby)) => Some(format!("this node {}", standby.describe())),
             (Role::Primary, None) => {
-                let waits = self.tenure().and_then(|tenure| tenure.waits(now)).or_else(|| self.worker_is(now));
+                let waits = self
+                    .role_machine()
+                    .and_then(|machine| machine.why_waiting(now))
+                    .or_else(|| self.describe_worker(now));
                 Some(format!("this node is primary, and {}", waits.unwrap_or_else(|| "does not start it".to_string())))
             }
             (_, None) => {
-                if let Some((node, _, state)) = lease.and_then(|lease| lease.that_runs()) {
+                if let Some((node, _, state)) = lease.and_then(|lease| lease.running_peer()) {
                     return Some(format!("{node} reports {state}"));
                 }
-                let missing = lease.into_iter().flat_map(|lease| lease.unreached(&self.settings));
+                let missing = lease.into_iter().flat_map(|lease| lease.unreachable(&self.settings));
                 let missing: Vec<String> = missing.map(|(node, _)| node).collect();
                 Some(match missing.is_empty() {
                     true => "none of those in reach takes it over".to_string(),
@@ -92,18 +95,18 @@ impl Supervisor {
     }
 
     /// Logs the alert once, until some node runs the resource again.
-    pub(super) fn mind_nowhere(&mut self, cx: &mut Context<'_>) {
-        if self.is_minded(cx.now) {
-            self.nowhere = Nowhere::default();
+    pub(super) fn check_not_running(&mut self, cx: &mut Context<'_>) {
+        if self.is_accounted_for(cx.now) {
+            self.down_alert = NotRunningAlert::default();
             return;
         }
         if self.runs_nowhere() {
             return;
         }
-        let since = *self.nowhere.since.get_or_insert(cx.now);
-        self.nowhere.look_at = if !self.is_long_nowhere(cx.now, since) {
-            Some(since + LONG)
-        } else if let Some(why) = self.why_nowhere(cx.now) {
+        let since = *self.down_alert.since.get_or_insert(cx.now);
+        self.down_alert.next_check = if !self.is_down_alert_due(cx.now, since) {
+            Some(since + NO_QUORUM_ALERT_DELAY)
+        } else if let Some(why) = self.why_not_running(cx.now) {
             self.event(cx, Event::RunsNowhere { span: cx.now.since(since), why });
             None
         } else {

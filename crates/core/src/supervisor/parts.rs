@@ -9,13 +9,13 @@ pub(super) mod network;
 
 impl Supervisor {
     /// Why the parts cannot work on this node, according to the latest check.
-    pub(crate) fn why_faulty(&self) -> Option<&str> {
-        self.faulty.as_deref()
+    pub(crate) fn parts_fault(&self) -> Option<&str> {
+        self.parts_fault.as_deref()
     }
 
     /// Handles the result of a check, and logs it if it has changed.
-    pub(crate) fn on_looked(&mut self, cx: &mut Context<'_>, result: Result<(), String>) {
-        match (&self.faulty, &result) {
+    pub(crate) fn on_parts_checked(&mut self, cx: &mut Context<'_>, result: Result<(), String>) {
+        match (&self.parts_fault, &result) {
             (before, Err(why)) if before.as_ref() != Some(why) => {
                 self.event(cx, Event::PartsFaulty { why: why.clone() });
             }
@@ -26,6 +26,6 @@ impl Supervisor {
             }
             _ => {}
         }
-        (self.faulty, self.next.has_checked_parts) = (result.err(), true);
+        (self.parts_fault, self.carryover.has_checked_parts) = (result.err(), true);
     }
 }

@@ -13,19 +13,19 @@ use crate::daemon::action::Action;
 use crate::daemon::ids::{ConnId, WorkerId};
 use crate::event::Event;
 use crate::fence::Fence;
-use crate::fitness::Unfit;
-use crate::lease::record::Record;
-use crate::lease::rules::{Rule, is_off};
-use crate::lease::voter::{Bound, Voter};
-use crate::lease::{GivenBack, Kind, Refusal, Release, Verdict, Voters};
+use crate::fitness::Readiness;
+use crate::lease::record::VoteRecord;
+use crate::lease::rules::{Rule, is_disabled};
+use crate::lease::voter::{BoundVote, Voter};
+use crate::lease::{Refusal, Release, ReleasedLease, VoteKind, VoteReply, Voters};
 use crate::pair::{is_pair, outgrows_pair};
-use crate::pause::Flag;
+use crate::pause::PauseFlag;
 use crate::supervisor::context::Context;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 use crate::types::{Role, State};
-use crate::wire::bundle::Echo;
-use crate::wire::peer::{Heard, Hello, Said, Welcome};
+use crate::wire::bundle::RepeatOutcome;
+use crate::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 
 mod peer;
 mod record;
@@ -33,8 +33,8 @@ mod told;
 mod vote;
 mod voters;
 
-use peer::{PRIMARY_SILENT_BEATS, Peer};
-pub(crate) use peer::{SILENT_BEATS, Word, silence_limit};
+use peer::{InboundPeer, PRIMARY_SILENT_BEATS};
+pub(crate) use peer::{PeerStatus, SILENT_BEATS, silence_limit};
 
 /// The maximum number of sessions per node and resource. A node needs one, but may have left dead ones that are not yet
 /// detected.
@@ -42,33 +42,33 @@ pub(crate) const MAX_SESSIONS_PER_NODE: usize = 4;
 
 /// The status that this node includes in every reply.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Here {
+pub(crate) struct LocalStatus {
     pub(crate) role: Role,
     pub(crate) state: State,
     /// This node is waiting for a start slot.
-    pub(crate) waits_for_turn: bool,
+    pub(crate) waits_for_slot: bool,
     /// The resource runs here because an operator forced it.
     pub(crate) is_forced: bool,
 }
 
 /// The sender of a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     Peer { conn: ConnId, seq: u64 },
     Worker(WorkerId),
 }
 
 /// A vote reply that may be sent only once its record is on disk.
 #[derive(Debug)]
-struct Owed {
+struct PendingVoteReply {
     id: u64,
-    to: Asker,
-    verdict: Verdict,
+    to: Requester,
+    reply: VoteReply,
 }
 
 /// The part of a peer's message that the supervisor must act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum PeerEvent {
     /// A heartbeat from a primary, whether or not this node already follows it.
     Primary { node: String, priority: i32, state: State },
     /// A complaint from a witness.
@@ -77,7 +77,7 @@ pub(crate) enum News {
     /// for the successor.
     Released { to_us: bool, reserve: Option<Duration> },
     /// An operator wants the resource to move to `node`.
-    Wanted { node: String },
+    HandoverRequested { node: String },
     /// `node` should be primary, and lacks only the lease that this node holds.
     Outranked { node: String, priority: i32 },
     /// `node` is shutting down and has stopped the resource.
@@ -87,54 +87,54 @@ pub(crate) enum News {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Peers {
+pub(crate) struct Inbound {
     me: String,
     /// `None` until the vote record has been looked up.
     voter: Option<Voter>,
     /// The daemon is shutting down, or the resource was removed from the configuration.
     is_leaving: bool,
     /// The values are boxed because there are few of them, and a `BTreeMap` node reserves space for eleven entries.
-    sessions: BTreeMap<ConnId, Box<Peer>>,
-    owed: Vec<Owed>,
+    sessions: BTreeMap<ConnId, Box<InboundPeer>>,
+    pending_replies: Vec<PendingVoteReply>,
     /// Vote replies for this node's own role machines.
-    pub(super) own_verdicts: Vec<(WorkerId, Verdict)>,
+    pub(super) own_replies: Vec<(WorkerId, VoteReply)>,
     /// The vote records that are being written, with their write IDs.
-    writing: Vec<(u64, Record)>,
+    writing: Vec<(u64, VoteRecord)>,
     /// A resource that this one may be under a new name. The vote record is not read until that resource has ended
     /// here.
-    follows: Option<String>,
+    predecessor: Option<String>,
     /// Until when the vote given for the resource's possible old name stays bound.
     old_vote_ends: Option<Instant>,
     /// When to retry reading the vote record.
-    find_again: Option<Instant>,
+    retry_read_at: Option<Instant>,
     /// After a failed write, the voter set is not written again before this time.
-    write_again: Instant,
+    retry_write_at: Instant,
     /// The latest error in reading or writing the vote record. It has been logged.
-    no_votes: Option<String>,
-    told_voters: BTreeMap<String, Voters>,
+    record_error: Option<String>,
+    logged_voters: BTreeMap<String, Voters>,
     /// The nodes that connected but could not prove that they have the key, with the reason.
-    turned_away: BTreeMap<String, String>,
+    rejected: BTreeMap<String, String>,
     /// The logged reason why the configured voter set is not active.
-    told_unproven: Option<String>,
+    logged_unproven: Option<String>,
     /// The holder and epoch of the vote that was last logged as given.
-    told_vote: Option<(String, u64)>,
+    logged_vote: Option<(String, u64)>,
     /// The last logged refusal for each node. Requests repeat, so each reason is logged once.
-    told_refusals: BTreeMap<String, Refusal>,
+    logged_refusals: BTreeMap<String, Refusal>,
     /// The pause state of the resource.
-    pause: Flag,
+    pause: PauseFlag,
     /// The nodes that this node misses or has fenced.
     pub(crate) fence: Fence,
     /// Why this node could not vote or take over, as reported to its peers.
-    unfit: Unfit,
+    readiness: Readiness,
     /// Why the state directory is not writable, according to the latest check. A vote could not be recorded either.
-    no_room: Option<String>,
+    state_dir_error: Option<String>,
     /// The most recent lease whose release was received directly from its holder.
-    given_back: Option<GivenBack>,
+    released_lease: Option<ReleasedLease>,
     /// The node and epoch to which this node's vote was bound before the daemon started.
-    before: Option<(String, u64)>,
+    startup_vote: Option<(String, u64)>,
 }
 
-impl Peers {
+impl Inbound {
     pub(crate) fn new(me: &str) -> Self {
         Self { me: me.to_string(), ..Self::default() }
     }
@@ -151,12 +151,12 @@ impl Peers {
         conn: ConnId,
         settings: &Resource,
         seq: u64,
-        verdict: Verdict,
-        here: Here,
+        vote_reply: VoteReply,
+        local: LocalStatus,
     ) {
         if let Some(peer) = self.sessions.get_mut(&conn) {
-            (peer.heard, peer.is_proven) = (cx.now, true);
-            self.answer(cx, conn, settings, seq, Some(verdict), here);
+            (peer.last_heard, peer.is_proven) = (cx.now, true);
+            self.send_reply(cx, conn, settings, seq, Some(vote_reply), local);
         }
     }
 
@@ -165,60 +165,60 @@ impl Peers {
     }
 
     /// This node's name, the active voter set and the fencing state; `None` until the vote record has been looked up.
-    pub(crate) fn fence_of_voters(&mut self) -> Option<(&str, &Voters, &mut Fence)> {
+    pub(crate) fn fence_and_voters(&mut self) -> Option<(&str, &Voters, &mut Fence)> {
         Some((&self.me, self.voter.as_ref()?.voters(), &mut self.fence))
     }
 
     /// The most recently released lease, as long as other nodes may still need to learn of it.
-    pub(crate) fn given_back(&self, now: Instant) -> Option<GivenBack> {
-        self.given_back.clone().filter(|over| now < over.until)
+    pub(crate) fn released_lease(&self, now: Instant) -> Option<ReleasedLease> {
+        self.released_lease.clone().filter(|over| now < over.until)
     }
 
     /// The readiness that is reported to the peers.
-    pub(crate) const fn unfit(&self) -> &Unfit {
-        &self.unfit
+    pub(crate) const fn readiness(&self) -> &Readiness {
+        &self.readiness
     }
 
     /// Sets the readiness to report to the peers.
-    pub(crate) fn set_unfit(&mut self, unfit: Unfit) {
-        self.unfit = unfit;
+    pub(crate) fn set_readiness(&mut self, readiness: Readiness) {
+        self.readiness = readiness;
     }
 
     /// Records whether the state directory is writable.
-    pub(crate) fn set_room(&mut self, room: &Result<(), String>) {
-        self.no_room = room.as_ref().err().cloned();
+    pub(crate) fn set_state_dir_writable(&mut self, writable: &Result<(), String>) {
+        self.state_dir_error = writable.as_ref().err().cloned();
     }
 
     /// The pause state of the resource.
-    pub(crate) const fn pause(&self) -> &Flag {
+    pub(crate) const fn pause(&self) -> &PauseFlag {
         &self.pause
     }
 
     /// This node's vote, if it is bound.
-    pub(crate) fn bound(&self, now: Instant) -> Option<Bound<'_>> {
+    pub(crate) fn bound(&self, now: Instant) -> Option<BoundVote<'_>> {
         self.voter.as_ref()?.bound(now)
     }
 
     /// Whether the bound vote is known only from the record read at startup: its holder has not renewed it since.
-    pub(crate) fn is_from_before(&self, bound: &Bound<'_>) -> bool {
-        let is_it = |(holder, epoch): &(String, u64)| (holder.as_str(), *epoch) == (bound.holder, bound.epoch);
-        !bound.holds && self.before.as_ref().is_some_and(is_it)
+    pub(crate) fn is_from_startup(&self, bound: &BoundVote<'_>) -> bool {
+        let is_match = |(holder, epoch): &(String, u64)| (holder.as_str(), *epoch) == (bound.holder, bound.epoch);
+        !bound.is_renewed && self.startup_vote.as_ref().is_some_and(is_match)
     }
 
     /// The epoch of the vote that this node gave itself before its start, if another node has since renewed a later
     /// lease.
     pub(crate) fn outdated_own_vote(&self, now: Instant) -> Option<u64> {
-        let bound = self.bound(now).filter(|bound| bound.holder == self.me && self.is_from_before(bound))?;
-        (self.voter.as_ref()?.highest() > bound.epoch).then_some(bound.epoch)
+        let bound = self.bound(now).filter(|bound| bound.holder == self.me && self.is_from_startup(bound))?;
+        (self.voter.as_ref()?.highest_epoch() > bound.epoch).then_some(bound.epoch)
     }
 
     /// Sets the pause state.
-    pub(crate) fn set_pause(&mut self, now: Instant, settings: &Resource, pause: Flag) {
+    pub(crate) fn set_pause(&mut self, now: Instant, settings: &Resource, pause: PauseFlag) {
         if self.pause.is_paused() && !pause.is_paused() {
-            self.fence.listen_anew(now);
+            self.fence.reset_silence(now);
         }
         self.pause = pause;
-        self.mind_lost_vote(now, settings);
+        self.check_lost_vote(now, settings);
     }
 
     /// Sets whether this node is leaving. A leaving node does not grant a free vote: no node could rely on it for long,
@@ -230,7 +230,7 @@ impl Peers {
     /// Applies new settings. `highest` is the highest epoch that the role machine has heard of.
     pub(crate) fn reconfigure(&mut self, now: Instant, before: &Resource, settings: &Resource, highest: u64) {
         if let Some(voter) = &mut self.voter {
-            voter.note_epoch(highest);
+            voter.observe_epoch(highest);
             let voters = Voters::of(settings);
             if is_pair(before.nodes.len()) && outgrows_pair(voter.voters().len(), voters.len()) {
                 voter.propose(voters);
@@ -260,24 +260,24 @@ impl Peers {
                 self.me
             ));
         };
-        self.may_call(settings, &hello.node)
+        self.may_connect(settings, &hello.node)
             .map_err(|why| alloc::format!("{} calls from {address}, but {why}", hello.node))?;
         let voters = Voters::of(settings);
         if self.connected().filter(|peer| peer.node == hello.node).count() >= MAX_SESSIONS_PER_NODE {
             return Err(alloc::format!("{} has {MAX_SESSIONS_PER_NODE} connections already", hello.node));
         }
-        self.tell_voters(cx, settings, &hello, &voters);
+        self.log_voter_mismatch(cx, settings, &hello, &voters);
         let welcome = Welcome { protocol, version: version.to_string(), node: self.me.clone(), voters };
         cx.out.push(Action::Welcome { conn, answer: welcome.encode(), key: settings.key.clone() });
-        let peer = Peer {
+        let peer = InboundPeer {
             node: hello.node,
             address,
             role: hello.role,
             priority: hello.priority,
-            life: hello.life,
+            instance: hello.instance_id,
             since: cx.now,
             number: self.connected().map(|peer| peer.number + 1).max().unwrap_or_default(),
-            heard: cx.now,
+            last_heard: cx.now,
             is_proven: false,
             state: State::Unknown,
             voters: hello.voters.digest(),
@@ -285,19 +285,19 @@ impl Peers {
             shared: None,
             has_released: false,
             is_holder: false,
-            no_fetch: None,
+            handover_refusal: None,
             pause: None,
-            votes_kept: 0,
-            said: None,
-            answered: None,
-            echo: None,
+            pinned_votes: 0,
+            last_heartbeat: None,
+            last_reply: None,
+            repeat_outcome: None,
         };
         self.sessions.insert(conn, Box::new(peer));
         Ok(())
     }
 
     /// Checks that `node` is one of the other nodes of the resource. No other node may open a session.
-    pub(crate) fn may_call(&self, settings: &Resource, node: &str) -> Result<(), String> {
+    pub(crate) fn may_connect(&self, settings: &Resource, node: &str) -> Result<(), String> {
         if node != self.me && settings.nodes.iter().any(|known| known == node) {
             return Ok(());
         }
@@ -316,156 +316,176 @@ impl Peers {
         self.sessions.get(&conn).map(|peer| peer.node.as_str())
     }
 
-    /// Handles a message from a peer. `here` is this node's status.
-    pub(crate) fn on_said(
+    /// Handles a message from a peer. `local` is this node's status.
+    pub(crate) fn on_message(
         &mut self,
         cx: &mut Context<'_>,
         conn: ConnId,
         settings: &Resource,
-        said: Said,
-        here: Here,
-    ) -> News {
-        let Some(peer) = self.sessions.get_mut(&conn) else { return News::Nothing };
-        peer.heard = cx.now;
+        message: PeerMessage,
+        local: LocalStatus,
+    ) -> PeerEvent {
+        let Some(peer) = self.sessions.get_mut(&conn) else { return PeerEvent::Nothing };
+        peer.last_heard = cx.now;
         let is_new = !core::mem::replace(&mut peer.is_proven, true);
         let node = peer.node.clone();
         if is_new {
             let (address, role) = (peer.address.to_string(), peer.role);
             cx.event(settings, Event::PeerConnected { node: node.clone(), address, role });
-            self.turned_away.remove(&node);
+            self.rejected.remove(&node);
             self.close_older(cx, conn, &node);
         }
-        let is_kept = vote::is_kept_for(cx.now, settings, self.voter.as_ref(), &node);
-        let Some(peer) = self.sessions.get_mut(&conn) else { return News::Nothing };
-        let is_idle = matches!(&said, Said::Beat { state, ask, .. } if peer.is_idle(*state, ask.as_ref()));
-        self.fence.heard(cx.now, &node, is_idle && !is_kept);
-        match said {
-            Said::Beat { seq, state, voters, ask, shared, pause, votes_kept } => {
-                self.fence.note_end(&node, false);
-                let again =
-                    Said::Beat { seq, state, voters, ask: ask.clone(), shared: None, pause: pause.clone(), votes_kept };
-                peer.said = Some(again);
+        let is_pinned = vote::is_pinned_to(cx.now, settings, self.voter.as_ref(), &node);
+        let Some(peer) = self.sessions.get_mut(&conn) else { return PeerEvent::Nothing };
+        let is_idle = matches!(&message, PeerMessage::Heartbeat { state, vote_request, .. } if peer.is_idle(*state, vote_request.as_ref()));
+        self.fence.on_heard(cx.now, &node, is_idle && !is_pinned);
+        match message {
+            PeerMessage::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes } => {
+                self.fence.set_has_left(&node, false);
+                let again = PeerMessage::Heartbeat {
+                    seq,
+                    state,
+                    voters,
+                    vote_request: vote_request.clone(),
+                    shared: None,
+                    pause: pause.clone(),
+                    pinned_votes,
+                };
+                peer.last_heartbeat = Some(again);
                 // The settings are usually equal to ours, so share the allocation.
                 let shared =
                     shared.map(|theirs| if theirs == settings.shared { settings.shared.clone() } else { theirs });
                 peer.shared = shared.or(peer.shared.take());
                 peer.state = state;
-                (peer.pause, peer.votes_kept) = (pause, votes_kept);
-                peer.is_holder = ask.as_ref().is_some_and(|ask| ask.kind == Kind::Renew)
+                (peer.pause, peer.pinned_votes) = (pause, pinned_votes);
+                peer.is_holder = vote_request.as_ref().is_some_and(|vote_request| vote_request.kind == VoteKind::Renew)
                     || matches!(state, State::Run | State::Starting | State::Stopping | State::Failed);
                 peer.voters = voters;
-                peer.has_released &= ask.is_none();
+                peer.has_released &= vote_request.is_none();
                 let (role, priority, released) = (peer.role, peer.priority, peer.has_released);
-                match ask {
-                    Some(ask) => self.on_ask(cx, settings, Asker::Peer { conn, seq }, &ask, here),
-                    None => self.answer(cx, conn, settings, seq, None, here),
+                match vote_request {
+                    Some(vote_request) => {
+                        self.on_vote_request(cx, settings, Requester::Peer { conn, seq }, &vote_request, local)
+                    }
+                    None => self.send_reply(cx, conn, settings, seq, None, local),
                 }
                 if role == Role::Primary && !released {
-                    return News::Primary { node, priority, state };
+                    return PeerEvent::Primary { node, priority, state };
                 }
-                News::Nothing
+                PeerEvent::Nothing
             }
-            Said::Complaint { released } => News::Complaint { node, released },
-            Said::Release(release) => {
+            PeerMessage::Complaint { released } => PeerEvent::Complaint { node, released },
+            PeerMessage::Release(release) => {
                 // The last heartbeat is obsolete now, so a late repeat of it must not count.
-                peer.said = None;
+                peer.last_heartbeat = None;
                 peer.has_released = release.was_held;
-                self.released(cx, settings, &release)
+                self.on_peer_release(cx, settings, &release)
             }
-            Said::GivenBack { node, epoch } => {
+            PeerMessage::RelayedRelease { node, epoch } => {
                 // This node knows its own lease better than a relayed release does.
                 if node != self.me {
-                    self.on_given_back(cx, settings, &node, epoch);
+                    self.on_relayed_release(cx, settings, &node, epoch);
                 }
-                News::Nothing
+                PeerEvent::Nothing
             }
-            Said::Fenced { node: off, epoch } if off == node => self.on_last_word(cx, settings, node, epoch),
-            Said::Fenced { node, epoch } => {
+            PeerMessage::Fenced { node: off, epoch } if off == node => self.on_peer_shutdown(cx, settings, node, epoch),
+            PeerMessage::Fenced { node, epoch } => {
                 self.on_fenced(cx, settings, &node, epoch);
-                News::Nothing
+                PeerEvent::Nothing
             }
-            Said::Fetch => News::Wanted { node },
+            PeerMessage::RequestHandover => PeerEvent::HandoverRequested { node },
             // With two nodes, a peer with another voter set gets no lease, whoever else has that set.
-            Said::Outranks if is_pair(settings.nodes.len()) && peer.voters != Voters::of(settings).digest() => {
-                News::Nothing
+            PeerMessage::Outranks if is_pair(settings.nodes.len()) && peer.voters != Voters::of(settings).digest() => {
+                PeerEvent::Nothing
             }
-            Said::Outranks => News::Outranked { node, priority: peer.priority },
+            PeerMessage::Outranks => PeerEvent::Outranked { node, priority: peer.priority },
         }
     }
 
     /// Handles the shutdown announcement of the peer in a two-node cluster.
-    fn on_last_word(&mut self, cx: &mut Context<'_>, settings: &Resource, node: String, epoch: u64) -> News {
+    fn on_peer_shutdown(&mut self, cx: &mut Context<'_>, settings: &Resource, node: String, epoch: u64) -> PeerEvent {
         // The peer may have learned that more than two voters are active here, and use that set when it returns.
         if self.voter.as_ref().is_some_and(|voter| voter.voters().len() > 2) {
-            return News::Nothing;
+            return PeerEvent::Nothing;
         }
         // The peer runs nothing, and may not know of a lease from before its start. It will not be fenced from now on,
         // so nothing else would free the vote.
-        if vote::is_kept_for(cx.now, settings, self.voter.as_ref(), &node) {
-            self.on_release(cx, settings, &Release::of_all(&node, epoch));
+        if vote::is_pinned_to(cx.now, settings, self.voter.as_ref(), &node) {
+            self.on_release(cx, settings, &Release::all_votes(&node, epoch));
         }
-        self.fence.note_end(&node, true);
-        News::Left { node, epoch }
+        self.fence.set_has_left(&node, true);
+        PeerEvent::Left { node, epoch }
     }
 
     /// Handles a peer's release of a lease, or of the votes that it had collected.
-    fn released(&mut self, cx: &mut Context<'_>, settings: &Resource, release: &Release) -> News {
+    fn on_peer_release(&mut self, cx: &mut Context<'_>, settings: &Resource, release: &Release) -> PeerEvent {
         if release.was_held {
             let (node, epoch, until) = (release.node.clone(), release.epoch, cx.now + terms(settings).hold());
-            self.given_back = Some(GivenBack { node, epoch, until });
+            self.released_lease = Some(ReleasedLease { node, epoch, until });
         }
         self.on_release(cx, settings, release);
         let to_us = release.successor.as_deref() == Some(&self.me);
         let reserve = release.successor.as_ref().map(|_| release.reserve);
-        if release.was_held { News::Released { to_us, reserve } } else { News::Nothing }
+        if release.was_held { PeerEvent::Released { to_us, reserve } } else { PeerEvent::Nothing }
     }
 
-    /// Returns the peer's last heartbeat, which it is repeating. [`take_echo`](Self::take_echo) then returns the
+    /// Returns the peer's last heartbeat, which it is repeating. [`take_repeat_outcome`](Self::take_repeat_outcome) then returns the
     /// outcome.
-    pub(crate) fn repeat(&mut self, conn: ConnId) -> Option<Said> {
-        let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none())?;
-        let said = peer.said.clone()?;
-        peer.echo = Some(Echo::Other);
-        Some(said)
+    pub(crate) fn begin_repeat(&mut self, conn: ConnId) -> Option<PeerMessage> {
+        let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.handover_refusal.is_none())?;
+        let message = peer.last_heartbeat.clone()?;
+        peer.repeat_outcome = Some(RepeatOutcome::Changed);
+        Some(message)
     }
 
     /// The fast path for a repeated heartbeat: renews what the heartbeat renews. Returns `true` if the reply is the
     /// same as last time and nothing has to be written.
-    pub(crate) fn goes_on(&mut self, now: Instant, settings: &Resource, conn: ConnId, here: Here) -> bool {
-        let Some(peer) = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.no_fetch.is_none()) else {
+    pub(crate) fn try_fast_repeat(
+        &mut self,
+        now: Instant,
+        settings: &Resource,
+        conn: ConnId,
+        local: LocalStatus,
+    ) -> bool {
+        let Some(peer) = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.handover_refusal.is_none())
+        else {
             return false;
         };
-        let Some(Said::Beat { seq, state, ask, pause, .. }) = &peer.said else { return false };
+        let Some(PeerMessage::Heartbeat { seq, state, vote_request, pause, .. }) = &peer.last_heartbeat else {
+            return false;
+        };
         if pause.as_ref().is_some_and(|pause| pause.is_newer_than(self.pause.pause())) {
             return false;
         }
-        peer.heard = now;
-        let is_kept = vote::is_kept_for(now, settings, self.voter.as_ref(), &peer.node);
-        self.fence.heard(now, &peer.node, peer.is_idle(*state, ask.as_ref()) && !is_kept);
-        let verdict = match (ask, &mut self.voter) {
+        peer.last_heard = now;
+        let is_pinned = vote::is_pinned_to(now, settings, self.voter.as_ref(), &peer.node);
+        self.fence.on_heard(now, &peer.node, peer.is_idle(*state, vote_request.as_ref()) && !is_pinned);
+        let vote_reply = match (vote_request, &mut self.voter) {
             (None, _) => None,
             (Some(_), None) => return false,
-            (Some(ask), Some(voter)) => {
-                let Some(verdict) = vote::again(now, settings, voter, ask, &self.me) else { return false };
-                self.fence.voted(&ask.node, ask.epoch, ask.hold);
-                Some(verdict)
+            (Some(vote_request), Some(voter)) => {
+                let Some(vote_reply) = vote::regrant(now, settings, voter, vote_request, &self.me) else {
+                    return false;
+                };
+                self.fence.on_voted(&vote_request.node, vote_request.epoch, vote_request.hold);
+                Some(vote_reply)
             }
         };
         let seq = *seq;
-        let heard = self.heard(now, settings, seq, verdict, here);
-        let answered = self.sessions.get(&conn).and_then(|peer| peer.answered.as_ref());
-        answered.is_some_and(|answered| answered.is_repeated_by(&heard))
+        let reply = self.build_reply(now, settings, seq, vote_reply, local);
+        let last_reply = self.sessions.get(&conn).and_then(|peer| peer.last_reply.as_ref());
+        last_reply.is_some_and(|last_reply| last_reply.is_repeated_by(&reply))
     }
 
     /// The outcome of the repeated heartbeat. A vote that is still waiting for the disk does not count as given.
-    pub(crate) fn take_echo(&mut self, conn: ConnId) -> Echo {
-        self.sessions.get_mut(&conn).and_then(|peer| peer.echo.take()).unwrap_or(Echo::Other)
+    pub(crate) fn take_repeat_outcome(&mut self, conn: ConnId) -> RepeatOutcome {
+        self.sessions.get_mut(&conn).and_then(|peer| peer.repeat_outcome.take()).unwrap_or(RepeatOutcome::Changed)
     }
 
     /// Stores why a peer's handover request is refused. The next reply carries the reason.
-    pub(crate) fn refuse_fetch(&mut self, conn: ConnId, why: String) {
+    pub(crate) fn refuse_handover(&mut self, conn: ConnId, why: String) {
         if let Some(peer) = self.sessions.get_mut(&conn) {
-            peer.no_fetch = Some(why);
+            peer.handover_refusal = Some(why);
         }
     }
 
@@ -474,63 +494,70 @@ impl Peers {
     fn close_older(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str) {
         let number = self.sessions.get(&conn).map_or(0, |peer| peer.number);
         let older = self.sessions.iter().filter(|(_, peer)| peer.node == node && peer.number < number);
-        let older: Vec<ConnId> = older.filter(|_| !is_off(Rule::CloseOlder)).map(|(older, _)| *older).collect();
+        let older: Vec<ConnId> = older.filter(|_| !is_disabled(Rule::CloseOlder)).map(|(older, _)| *older).collect();
         for older in older {
             self.sessions.remove(&older);
             cx.out.push(Action::Close(older));
         }
     }
 
-    fn connected(&self) -> impl Iterator<Item = &Peer> {
+    fn connected(&self) -> impl Iterator<Item = &InboundPeer> {
         self.sessions.values().map(Box::as_ref)
     }
 
     /// Builds the reply to a peer's heartbeat.
-    fn heard(&self, now: Instant, settings: &Resource, seq: u64, verdict: Option<Verdict>, here: Here) -> Heard {
-        let Here { role, state, waits_for_turn, is_forced } = here;
+    fn build_reply(
+        &self,
+        now: Instant,
+        settings: &Resource,
+        seq: u64,
+        vote_reply: Option<VoteReply>,
+        local: LocalStatus,
+    ) -> HeartbeatReply {
+        let LocalStatus { role, state, waits_for_slot, is_forced } = local;
         let bound = self.bound(now);
-        Heard {
+        HeartbeatReply {
             seq,
             role,
             priority: settings.priority,
             state,
-            verdict,
+            vote_reply,
             bound: bound.map(|bound| bound.holder.to_string()),
-            bound_kept: bound.is_some_and(|bound| bound.kept),
-            bound_holds: bound.is_some_and(|bound| bound.holds),
-            waits_for_turn,
+            is_pinned: bound.is_some_and(|bound| bound.pinned),
+            is_renewed: bound.is_some_and(|bound| bound.is_renewed),
+            waits_for_slot,
             is_forced,
             pause: self.pause.message(now),
             bound_for: bound.map_or(Duration::ZERO, |bound| bound.left),
-            epoch: self.voter.as_ref().map_or(0, Voter::highest),
+            epoch: self.voter.as_ref().map_or(0, Voter::highest_epoch),
             voters: self.voter.as_ref().map_or(0, |voter| voter.accepted().digest()),
-            in_force: self.voter.as_ref().map_or(0, Voter::in_force),
-            no_fetch: None,
-            misses: Some(self.fence.missed(now, settings)),
-            unfit: self.unfit.clone(),
+            active_voters: self.voter.as_ref().map_or(0, Voter::active_digest),
+            handover_refusal: None,
+            missing_peers: Some(self.fence.missed(now, settings)),
+            readiness: self.readiness.clone(),
         }
     }
 
-    fn answer(
+    fn send_reply(
         &mut self,
         cx: &mut Context<'_>,
         conn: ConnId,
         settings: &Resource,
         seq: u64,
-        verdict: Option<Verdict>,
-        here: Here,
+        vote_reply: Option<VoteReply>,
+        local: LocalStatus,
     ) {
-        let no_fetch = self.sessions.get_mut(&conn).and_then(|peer| peer.no_fetch.take());
-        let heard = Heard { no_fetch, ..self.heard(cx.now, settings, seq, verdict, here) };
+        let handover_refusal = self.sessions.get_mut(&conn).and_then(|peer| peer.handover_refusal.take());
+        let reply = HeartbeatReply { handover_refusal, ..self.build_reply(cx.now, settings, seq, vote_reply, local) };
         let Some(peer) = self.sessions.get_mut(&conn) else { return };
-        if peer.echo.is_none() {
-            let message = heard.encode();
-            peer.answered = Some(heard);
-            cx.out.push(Action::Tell { conn, message });
-        } else if peer.answered.as_ref().is_some_and(|answered| answered.is_repeated_by(&heard)) {
-            peer.echo = Some(Echo::Same);
-        } else if heard.verdict.is_some_and(|verdict| verdict.refused.is_none()) {
-            peer.echo = Some(Echo::Voted);
+        if peer.repeat_outcome.is_none() {
+            let message = reply.encode();
+            peer.last_reply = Some(reply);
+            cx.out.push(Action::Send { conn, message });
+        } else if peer.last_reply.as_ref().is_some_and(|last_reply| last_reply.is_repeated_by(&reply)) {
+            peer.repeat_outcome = Some(RepeatOutcome::Unchanged);
+        } else if reply.vote_reply.is_some_and(|vote_reply| vote_reply.refused.is_none()) {
+            peer.repeat_outcome = Some(RepeatOutcome::ChangedWithVote);
         }
     }
 
@@ -540,19 +567,23 @@ impl Peers {
         if peer.is_proven {
             cx.event(settings, Event::PeerGone { node: peer.node, why });
         } else if let Some(why) = why {
-            self.turned_away.insert(peer.node, why);
+            self.rejected.insert(peer.node, why);
         }
     }
 
     pub(crate) fn next_deadline(&self, settings: &Resource) -> Option<Instant> {
         let voter = self.voter.as_ref().and_then(Voter::next_deadline);
-        self.connected().map(|peer| peer.heard + silence_limit(settings)).chain(self.find_again).chain(voter).min()
+        self.connected()
+            .map(|peer| peer.last_heard + silence_limit(settings))
+            .chain(self.retry_read_at)
+            .chain(voter)
+            .min()
     }
 
     /// Closes the sessions of peers that have fallen silent.
     pub(crate) fn drop_silent(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         let limit = silence_limit(settings);
-        let silent = self.sessions.iter().filter(|(_, peer)| cx.now.since(peer.heard) >= limit);
+        let silent = self.sessions.iter().filter(|(_, peer)| cx.now.since(peer.last_heard) >= limit);
         for conn in silent.map(|(conn, _)| *conn).collect::<Vec<_>>() {
             self.on_gone(cx, settings, conn, Some(alloc::format!("it has said nothing for {limit:?}")));
             cx.out.push(Action::Close(conn));
@@ -567,20 +598,20 @@ impl Peers {
 
     /// Whether the peer on `conn` is a primary that holds the lease, has not released it, and was heard within the last
     /// heartbeats.
-    pub(crate) fn has_heard(&self, now: Instant, settings: &Resource, conn: ConnId) -> bool {
+    pub(crate) fn is_live_holder(&self, now: Instant, settings: &Resource, conn: ConnId) -> bool {
         let limit = settings.heartbeat_interval * PRIMARY_SILENT_BEATS;
         self.sessions.get(&conn).is_some_and(|peer| {
             peer.is_proven
                 && peer.role == Role::Primary
                 && peer.is_holder
                 && !peer.has_released
-                && now.since(peer.heard) < limit
+                && now.since(peer.last_heard) < limit
         })
     }
 
-    /// The connection of any primary for which `has_heard` is true.
-    pub(crate) fn holder_heard(&self, now: Instant, settings: &Resource) -> Option<ConnId> {
-        self.sessions.keys().copied().find(|conn| self.has_heard(now, settings, *conn))
+    /// The connection of any primary for which `is_live_holder` is true.
+    pub(crate) fn live_holder(&self, now: Instant, settings: &Resource) -> Option<ConnId> {
+        self.sessions.keys().copied().find(|conn| self.is_live_holder(now, settings, *conn))
     }
 
     /// Whether a primary without the lease expects the holder to yield it without a request, as older versions do, and
@@ -593,7 +624,7 @@ impl Peers {
     /// When a primary on this connection will count as silent.
     pub(crate) fn silent_at(&self, settings: &Resource, conn: ConnId) -> Option<Instant> {
         let peer = self.sessions.get(&conn)?;
-        Some(peer.heard + settings.heartbeat_interval * PRIMARY_SILENT_BEATS)
+        Some(peer.last_heard + settings.heartbeat_interval * PRIMARY_SILENT_BEATS)
     }
 
     pub(crate) fn address(&self, conn: ConnId) -> Option<&Address> {

@@ -4,19 +4,19 @@ use alloc::string::ToString;
 
 use super::calm::RESTART_GRACE;
 use super::context::Context;
-use super::turn::Turn;
-use super::{Process, Supervisor};
+use super::turn::StartSlot;
+use super::{Supervisor, WorkerProcess};
 use crate::config::Resource;
 use crate::event::{Event, RoleReason};
-use crate::guardian::words::{Permit, Waiting};
+use crate::guardian::words::{Permit, WaitingWorker};
 use crate::lease::Grant;
 use crate::lease::voter::Voter;
-use crate::lease::{FOR_EVER, Voters};
+use crate::lease::{FOREVER, Voters};
 use crate::pair::{is_pair, outgrows_pair};
-use crate::pause::{Flag, PauseRecord, TOO_LONG};
-use crate::started::Started;
-use crate::succession::Earlier;
-use crate::tenure::Tenure;
+use crate::pause::{LONG_PAUSE_THRESHOLD, PauseFlag, PauseRecord};
+use crate::started::StartedBy;
+use crate::succession::RecoveredResource;
+use crate::tenure::RoleMachine;
 
 use crate::timing::terms;
 use crate::types::{Role, State};
@@ -24,84 +24,89 @@ use crate::types::{Role, State};
 impl Supervisor {
     /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
     /// running resource, with or without a waiting primary worker.
-    pub(crate) fn take_up(&mut self, cx: &mut Context<'_>, earlier: Earlier) {
-        let Earlier { pause: found, waiting, left, role } = if self.is_legacy() { Earlier::default() } else { earlier };
-        let mut left = left.map(|left| left.runs);
-        let in_file = self.settings.role_on_start;
+    pub(crate) fn recover(&mut self, cx: &mut Context<'_>, recovered: RecoveredResource) {
+        let RecoveredResource { pause: found, waiting, leftover, role } =
+            if self.is_legacy() { RecoveredResource::default() } else { recovered };
+        let mut leftover = leftover.map(|leftover| leftover.started_by);
+        let configured = self.settings.role_on_start;
         let mut role = role
-            .and_then(|kept| kept.beside(in_file))
-            .map_or((in_file, RoleReason::Start), |kept| (kept, RoleReason::Kept));
-        if let Some(PauseRecord { pause, role: before, kept, runs, .. }) = found {
-            self.peers.set_pause(cx.now, &self.settings, Flag::new(cx.now, pause));
+            .and_then(|pinned| pinned.role_if_unchanged(configured))
+            .map_or((configured, RoleReason::Start), |pinned| (pinned, RoleReason::Kept));
+        if let Some(PauseRecord { pause, role: before, pinned, started_by, .. }) = found {
+            self.inbound.set_pause(cx.now, &self.settings, PauseFlag::new(cx.now, pause));
             if self.is_paused() {
-                self.event(cx, Event::Paused(self.peers.pause().told(cx.now)));
-                self.notes.too_long_at = Some(cx.now + TOO_LONG);
+                self.event(cx, Event::Paused(self.inbound.pause().current(cx.now)));
+                self.pause_state.too_long_at = Some(cx.now + LONG_PAUSE_THRESHOLD);
                 // The votes of a timed pause stay pinned only until it ends.
-                let until = self.peers.pause().ends().map_or(FOR_EVER, |ends| ends + self.settings.lease);
-                self.lease_until = (kept && before == Role::Primary).then_some(until);
+                let until = self.inbound.pause().ends().map_or(FOREVER, |ends| ends + self.settings.lease);
+                self.lease_until = (pinned && before == Role::Primary).then_some(until);
                 role = (before, RoleReason::Paused);
-                self.note_program(cx, runs.or(left.take()));
+                self.keep_old_program(cx, started_by.or(leftover.take()));
             }
         }
         if let Some(waiting) = waiting {
             return self.adopt(cx, waiting);
         }
-        left.into_iter().for_each(|left| self.end_leftover(cx, left, role.0));
-        self.give_role(cx, role.0, role.1);
+        leftover.into_iter().for_each(|leftover| self.stop_leftover(cx, leftover, role.0));
+        self.assign_role(cx, role.0, role.1);
     }
 
     /// Stops a resource that an earlier worker left running, unless the worker for `role` will detect it by itself.
-    fn end_leftover(&mut self, cx: &mut Context<'_>, left: Started, role: Role) {
-        let looks = matches!(role, Role::Primary | Role::Secondary);
-        if looks && left.exec == self.settings.exec {
+    fn stop_leftover(&mut self, cx: &mut Context<'_>, left: StartedBy, role: Role) {
+        let runs_status = matches!(role, Role::Primary | Role::Secondary);
+        if runs_status && left.exec == self.settings.exec {
             return;
         }
-        if !looks {
+        if !runs_status {
             // This makes a failed `stop` be retried.
-            self.told = Role::Primary;
+            self.script_role = Role::Primary;
         }
         self.event(cx, Event::LeftOver { runs: left.exec.to_string() });
-        self.ends.left_running = Some(left);
+        self.exits.left_running = Some(left);
         self.start_worker(cx);
     }
 
     /// Whether the resource kept running here while the daemon was replaced.
-    pub(crate) const fn has_run_on(&self) -> bool {
+    pub(crate) const fn survived_restart(&self) -> bool {
         self.lease_until.is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
     /// Adopts the waiting worker of a resource that is already running here, together with its lease.
-    fn adopt(&mut self, cx: &mut Context<'_>, Waiting { permit, heritage, runs, is, state, .. }: Waiting) {
+    fn adopt(
+        &mut self,
+        cx: &mut Context<'_>,
+        WaitingWorker { permit, snapshot, started_by, status: activity, state, .. }: WaitingWorker,
+    ) {
         let Permit { epoch, until, budget } = permit;
-        (self.next.force, self.next.promised, self.next.adopted) =
-            (heritage.is_forced, Some(budget), Some((is, state)));
+        (self.carryover.force, self.carryover.promised, self.carryover.adopted) =
+            (snapshot.is_forced, Some(budget), Some((activity, state)));
         // This overrides the lease end from the pause record, which may be outdated.
-        self.lease_until = Some(until).filter(|_| !heritage.is_forced);
-        (self.told, self.told_before) = (Role::Primary, Role::Primary);
-        self.count_as_before(cx.now, &heritage);
-        self.runs_as_before = Some(runs).filter(|runs| runs.exec != self.settings.exec);
+        self.lease_until = Some(until).filter(|_| !snapshot.is_forced);
+        (self.script_role, self.previous_script_role) = (Role::Primary, Role::Primary);
+        self.resume_voters(cx.now, &snapshot);
+        self.old_program = Some(started_by).filter(|started_by| started_by.exec != self.settings.exec);
         // Changed voters or times need new votes, and a candidate gets those sooner than a holder.
         let settings = self.settings_for_worker();
         let terms = terms(&settings);
-        let is_same = heritage.terms == Some(terms) && Voters::new(heritage.voters) == Voters::of(&settings);
-        self.next.grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
-        self.next.highest = epoch.unwrap_or_default();
+        let is_same = snapshot.terms == Some(terms) && Voters::new(snapshot.voters) == Voters::of(&settings);
+        self.carryover.grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
+        self.carryover.highest = epoch.unwrap_or_default();
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
-        self.is_to_follow_file = self.settings.role_on_start == Role::Watchdog;
+        self.witness_change_pending = self.settings.role_on_start == Role::Witness;
         if state == State::Run {
-            self.put_off(cx, RESTART_GRACE);
+            self.defer(cx, RESTART_GRACE);
         }
         // The worker was adopted, so there is nothing to start: free the start slot that `set_role` took.
-        self.turn.end();
-        self.exchange_unless_paused(cx);
+        self.start_slot.end();
+        self.replace_program_unless_paused(cx);
     }
 
     /// Replaces the running script if the configuration has a different one, unless the resource is paused.
-    pub(super) fn exchange_unless_paused(&mut self, cx: &mut Context<'_>) {
-        if !self.is_paused() && self.runs_as_before.take().is_some() {
+    pub(super) fn replace_program_unless_paused(&mut self, cx: &mut Context<'_>) {
+        if !self.is_paused() && self.old_program.take().is_some() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
-            self.exchange_program(cx);
+            self.replace_program(cx);
         }
     }
 
@@ -113,15 +118,15 @@ impl Supervisor {
         self.event(cx, Event::RoleChanged { old: self.role, new: role, reason: reason.clone() });
         self.previous = core::mem::replace(&mut self.role, role);
         self.since = Some((cx.now, reason.clone()));
-        self.note_role(cx.now);
-        self.next.has_held = reason.is_takeover() || reason == RoleReason::RunsOn;
+        self.on_role_changed(cx.now);
+        self.carryover.has_held = reason.is_takeover() || reason == RoleReason::RunsOn;
         self.record_pause(cx);
         if role == Role::Secondary {
             // The complaints were about another primary, or about this node.
             self.complaints.clear();
         }
         if role != Role::Primary {
-            (self.next.grant, self.next.force, self.next.voters) = (None, false, None);
+            (self.carryover.grant, self.carryover.force, self.carryover.voters) = (None, false, None);
         }
         if role != Role::Secondary {
             self.primary = None;
@@ -129,54 +134,56 @@ impl Supervisor {
         let successor = match &reason {
             RoleReason::YieldsTo { node, .. } => Some(node.clone()),
             // The lease that was just won is for this node's next worker.
-            _ if reason.is_takeover() => Some(self.peers.me().to_string()),
+            _ if reason.is_takeover() => Some(self.inbound.me().to_string()),
             _ => None,
         };
         self.hold_off_until.take_if(|_| matches!(reason, RoleReason::Operator(_)));
-        self.originals.iter_mut().for_each(|originals| originals.on_role(cx, &reason));
-        self.gave_away = false;
+        self.legacy.iter_mut().for_each(|legacy| legacy.on_role(cx, &reason));
+        self.handed_over = false;
         match self.worker {
             // No later worker would detect a resource that the secondary fails to stop.
-            Process::Running(id) if matches!(role, Role::Init | Role::Watchdog) && self.previous == Role::Secondary => {
-                self.end_last_worker(cx, id, &reason.to_string(), false);
+            WorkerProcess::Running(id)
+                if matches!(role, Role::Init | Role::Witness) && self.previous == Role::Secondary =>
+            {
+                self.retire_last_worker(cx, id, &reason.to_string(), false);
             }
-            Process::Running(_) => self.end_worker(cx, &reason.to_string(), successor),
-            Process::Ending { .. } => {}
-            Process::None | Process::Pausing(_) => self.start_in_turn(cx),
+            WorkerProcess::Running(_) => self.retire_worker(cx, &reason.to_string(), successor),
+            WorkerProcess::Exiting { .. } => {}
+            WorkerProcess::None | WorkerProcess::RestartAt(_) => self.start_worker_throttled(cx),
         }
     }
 
     /// Stops the resource and starts nothing more, because the daemon is shutting down or the resource was removed from
     /// the configuration.
     ///
-    /// `comes_back` means that a daemon will return, so a paused resource may keep running.
-    pub(crate) fn leave(&mut self, cx: &mut Context<'_>, reason: &str, comes_back: bool) {
-        (self.leaving, self.comes_back) = (true, comes_back);
-        self.peers.set_leaving(true);
-        cx.common.rivals.note(&self.settings, None);
-        self.turn = Turn::default();
-        let goes_on = comes_back && self.is_paused();
-        if goes_on && self.runs_for_ever() {
-            self.ends.left_running = None;
+    /// `daemon_stopping` means that a daemon will return, so a paused resource may keep running.
+    pub(crate) fn leave(&mut self, cx: &mut Context<'_>, reason: &str, daemon_stopping: bool) {
+        (self.leaving, self.daemon_stopping) = (true, daemon_stopping);
+        self.inbound.set_leaving(true);
+        cx.common.shared_fence.set_holder(&self.settings, None);
+        self.start_slot = StartSlot::default();
+        let keep_running = daemon_stopping && self.is_paused();
+        if keep_running && self.is_lease_pinned() {
+            self.exits.left_running = None;
         }
         self.on_hand_over_refused(cx, reason.to_string());
-        self.ends.last_workers = 0;
-        self.originals.iter_mut().for_each(|originals| originals.close_all(cx));
+        self.exits.cleanup_workers = 0;
+        self.legacy.iter_mut().for_each(|legacy| legacy.close_all(cx));
         match self.worker {
-            Process::Running(id) | Process::Ending { id, .. } => {
+            WorkerProcess::Running(id) | WorkerProcess::Exiting { id, .. } => {
                 // With two nodes, announce the shutdown only if the daemon exits: a resource that returns under the
                 // same daemon would have to be asked for its vote again. Do not announce it while a larger previous
                 // voter set is active, because a third node could get this node's vote after its return and win with
                 // it.
-                let voters = self.voters_in_force().map_or(0, Voters::len);
-                if comes_back && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
-                    let highest = self.next.highest.max(self.peers.voter().map_or(0, Voter::highest));
-                    self.attend(cx, |tenure| tenure.have_last_word(highest));
+                let voters = self.active_voters().map_or(0, Voters::len);
+                if daemon_stopping && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
+                    let highest = self.carryover.highest.max(self.inbound.voter().map_or(0, Voter::highest_epoch));
+                    self.update_role(cx, |machine| machine.on_daemon_exit(highest));
                 }
-                self.end_last_worker(cx, id, reason, goes_on);
+                self.retire_last_worker(cx, id, reason, keep_running);
             }
-            Process::Pausing(_) => self.start_worker(cx),
-            Process::None => {}
+            WorkerProcess::RestartAt(_) => self.start_worker(cx),
+            WorkerProcess::None => {}
         }
     }
 
@@ -188,37 +195,37 @@ impl Supervisor {
     /// Applies new settings. Only a changed script restarts the resource.
     pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource) {
         if outgrows_pair(self.settings.nodes.len(), settings.nodes.len()) {
-            self.next.counts.tell(Voters::of(&settings).digest());
+            self.carryover.peer_voters.announce(Voters::of(&settings).digest());
         }
         if core::mem::take(&mut self.leaving) {
             // The resource was removed from the configuration and is back before its worker has exited.
-            self.peers.set_leaving(false);
+            self.inbound.set_leaving(false);
             let role = settings.role_on_start;
-            self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
+            self.inbound.reconfigure(cx.now, &self.settings, &settings, self.carryover.highest);
             self.settings = settings;
-            self.give_role(cx, role, RoleReason::Start);
+            self.assign_role(cx, role, RoleReason::Start);
             return;
         }
-        let has_many = cx.common.has_many();
-        if self.latest.is_one_of_many() != has_many {
-            self.in_role(cx, |tenure| tenure.set_one_of_many(has_many));
+        let sheds_load = cx.common.sheds_load();
+        if self.current.sheds_load() != sheds_load {
+            self.update_active_role(cx, |machine| machine.set_sheds_load(sheds_load));
         }
-        if settings == self.settings && !self.could_not_exchange() {
+        if settings == self.settings && !self.is_stuck_on_old_program() {
             return;
         }
-        self.peers.reconfigure(cx.now, &self.settings, &settings, self.next.highest);
-        self.go_on_as_one_of_two();
-        let runs = Some(self.started()).filter(|_| self.role != Role::Init);
+        self.inbound.reconfigure(cx.now, &self.settings, &settings, self.carryover.highest);
+        self.keep_two_node_voters();
+        let runs = Some(self.started_by()).filter(|_| self.role != Role::Init);
         let restart = runs.as_ref().is_some_and(|runs| runs.exec != settings.exec);
-        let is_witness = |settings: &Resource| settings.role_on_start == Role::Watchdog;
-        self.is_to_follow_file ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
-        if self.latest.runs.exec == settings.exec {
-            self.latest.runs = Started::by(&settings);
+        let is_witness = |settings: &Resource| settings.role_on_start == Role::Witness;
+        self.witness_change_pending ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
+        if self.current.runs.exec == settings.exec {
+            self.current.runs = StartedBy::of(&settings);
         }
         self.settings = settings;
-        self.runs_as_before = None;
+        self.old_program = None;
         if restart && self.is_paused() {
-            self.note_program(cx, runs);
+            self.keep_old_program(cx, runs);
         } else {
             self.event(cx, Event::Reconfigured { restart, after_pause: false });
         }
@@ -226,26 +233,26 @@ impl Supervisor {
             // Failed starts of the old script say nothing about the new one.
             self.hold_off_until = None;
         }
-        if self.follow_file(cx) {
+        if self.apply_witness_change(cx) {
             return;
         }
         if restart && !self.is_paused() {
-            self.exchange_program(cx);
+            self.replace_program(cx);
         } else {
-            self.update_tenure(cx);
+            self.reconfigure_role(cx);
         }
     }
 
     /// Applies a configuration change that turns this node into a witness or back. Returns whether the role changed
     /// now. A primary keeps its role until the resource is moved, and no role changes during a pause.
-    pub(super) fn follow_file(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn apply_witness_change(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self.is_paused() || self.switchover.is_some() || !self.is_settled();
-        if waits || self.is_to_be_moved() || !core::mem::take(&mut self.is_to_follow_file) {
+        if waits || self.must_move_away() || !core::mem::take(&mut self.witness_change_pending) {
             return false;
         }
         let role = match (self.role, self.settings.role_on_start) {
-            (Role::Secondary, Role::Watchdog) => Role::Watchdog,
-            (Role::Watchdog, Role::Secondary | Role::Primary) => Role::Secondary,
+            (Role::Secondary, Role::Witness) => Role::Witness,
+            (Role::Witness, Role::Secondary | Role::Primary) => Role::Secondary,
             _ => return false,
         };
         self.set_role(cx, role, RoleReason::Start);
@@ -253,53 +260,53 @@ impl Supervisor {
     }
 
     /// Whether this node is primary although the configuration has made it a witness.
-    pub(crate) fn is_to_be_moved(&self) -> bool {
-        self.is_to_follow_file && (self.role, self.settings.role_on_start) == (Role::Primary, Role::Watchdog)
+    pub(crate) fn must_move_away(&self) -> bool {
+        self.witness_change_pending && (self.role, self.settings.role_on_start) == (Role::Primary, Role::Witness)
     }
 
     /// Keeps the old script for a paused resource, because the new script would not detect it.
-    fn note_program(&mut self, cx: &mut Context<'_>, runs: Option<Started>) {
-        self.runs_as_before = runs.filter(|runs| runs.exec != self.settings.exec);
-        if self.runs_as_before.is_some() {
+    fn keep_old_program(&mut self, cx: &mut Context<'_>, runs: Option<StartedBy>) {
+        self.old_program = runs.filter(|runs| runs.exec != self.settings.exec);
+        if self.old_program.is_some() {
             self.event(cx, Event::Reconfigured { restart: false, after_pause: true });
         }
     }
 
     /// Whether the resource still uses a previous script because its `stop` failed.
-    pub(crate) const fn could_not_exchange(&self) -> bool {
-        self.runs_as_before.is_some() && !self.is_paused()
+    pub(crate) const fn is_stuck_on_old_program(&self) -> bool {
+        self.old_program.is_some() && !self.is_paused()
     }
 
     /// Updates the script in use after a worker's orderly exit. A resource that could not be stopped keeps the script
     /// that started it, because the new script would not detect it.
-    pub(super) fn mind_exchange(&mut self) {
-        let state = self.latest.state();
-        let is_old = self.latest.runs.exec != self.settings.exec;
+    pub(super) fn update_old_program(&mut self) {
+        let state = self.current.state();
+        let is_old = self.current.runs.exec != self.settings.exec;
         if state == Some(State::Failed) && is_old && matches!(self.role, Role::Primary | Role::Secondary) {
-            self.runs_as_before = Some(self.latest.runs.clone());
-        } else if state == Some(State::Stopped) && self.could_not_exchange() {
-            self.runs_as_before = None;
+            self.old_program = Some(self.current.runs.clone());
+        } else if state == Some(State::Stopped) && self.is_stuck_on_old_program() {
+            self.old_program = None;
         }
     }
 
     /// Switches to the new script once a resource that could not be stopped earlier has stopped.
-    pub(super) fn finish_exchange(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn finish_program_change(&mut self, cx: &mut Context<'_>) {
         let is_stopped = self.state() == Some(State::Stopped);
-        if self.could_not_exchange() && self.role == Role::Secondary && is_stopped {
-            self.exchange_program(cx);
+        if self.is_stuck_on_old_program() && self.role == Role::Secondary && is_stopped {
+            self.replace_program(cx);
         }
     }
 
     /// Stops the resource with the script that started it, and starts it with the configured one.
-    pub(super) fn exchange_program(&mut self, cx: &mut Context<'_>) {
-        let Process::Running(id) = self.worker else { return };
+    pub(super) fn replace_program(&mut self, cx: &mut Context<'_>) {
+        let WorkerProcess::Running(id) = self.worker else { return };
         if self.role == Role::Primary && !self.is_legacy() {
             // The votes stay with this node, which restarts the resource with the new script.
-            let me = self.peers.me().to_string();
-            self.end_worker(cx, "the configuration has a new exec", Some(me));
+            let me = self.inbound.me().to_string();
+            self.retire_worker(cx, "the configuration has a new exec", Some(me));
         } else {
             // The next worker uses the new script, and would not detect what the old one started.
-            self.end_last_worker(cx, id, "the configuration has a new exec", false);
+            self.retire_last_worker(cx, id, "the configuration has a new exec", false);
         }
     }
 
@@ -310,15 +317,15 @@ impl Supervisor {
         }
         // Do not force while another node runs the resource: this node would start nothing now, but run a second copy
         // after a partition. Legacy mode needs no votes anyway.
-        if self.is_legacy() || self.peers.runs_on_now(cx.now, &self.settings).is_some() {
-            return self.give_role(cx, Role::Primary, reason);
+        if self.is_legacy() || self.inbound.runs_on_now(cx.now, &self.settings).is_some() {
+            return self.assign_role(cx, Role::Primary, reason);
         }
         self.event(cx, Event::Forced);
         if self.role == Role::Primary {
-            return self.in_role(cx, Tenure::force);
+            return self.update_active_role(cx, RoleMachine::force);
         }
-        self.next.force = true;
+        self.carryover.force = true;
         self.set_role(cx, Role::Primary, reason);
-        self.next.force = self.role == Role::Primary && self.running().is_none();
+        self.carryover.force = self.role == Role::Primary && self.active_worker().is_none();
     }
 }

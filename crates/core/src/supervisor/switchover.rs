@@ -2,7 +2,7 @@
 //! the new primary. Decides when and what to reply to the operator.
 //!
 //! In a switchover, the primary stops the resource and names a successor in its release (`role/handover.rs`). If the
-//! operator asks on the target node, that node's role machine sends `Said::Fetch` to the primary's daemon, which then
+//! operator asks on the target node, that node's role machine sends `Said::RequestHandover` to the primary's daemon, which then
 //! hands over.
 
 use alloc::format;
@@ -18,14 +18,14 @@ use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 
 /// The time allowed beyond the script timeouts. After that, the operator is told how far the switchover got.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Switchover {
     conn: ConnId,
     began: Instant,
     deadline: Instant,
-    last: Instant,
+    last_step_at: Instant,
     to: Option<String>,
     /// The current primary, if the resource is moving to this node.
     from: Option<String>,
@@ -44,8 +44,8 @@ impl Switchover {
         Self {
             conn,
             began: now,
-            deadline: now + scripts + PATIENCE,
-            last: now,
+            deadline: now + scripts + TIMEOUT_MARGIN,
+            last_step_at: now,
             to: None,
             from: None,
             has_run: false,
@@ -75,17 +75,17 @@ impl Switchover {
         self.to.as_deref()
     }
 
-    fn step(&mut self, now: Instant, what: String) {
-        self.steps.push((what, now.since(self.last)));
-        self.last = now;
+    fn add_step(&mut self, now: Instant, what: String) {
+        self.steps.push((what, now.since(self.last_step_at)));
+        self.last_step_at = now;
     }
 
     /// Records that the role machine has stopped the resource and released the lease.
     pub(crate) fn on_released(&mut self, now: Instant, to: &str) {
         if !core::mem::replace(&mut self.is_stopped, true) {
-            self.step(now, "stopped here".to_string());
+            self.add_step(now, "stopped here".to_string());
         }
-        self.step(now, format!("lease given back for {to}"));
+        self.add_step(now, format!("lease given back for {to}"));
         self.to = Some(to.to_string());
     }
 
@@ -94,20 +94,20 @@ impl Switchover {
         if let Some(from) = self.from.clone().filter(|_| !self.is_released) {
             self.note_stopped_on(now, &from);
             self.is_released = true;
-            self.step(now, "lease given back for this node".to_string());
+            self.add_step(now, "lease given back for this node".to_string());
         }
     }
 
     fn note_stopped_on(&mut self, now: Instant, node: &str) {
         if !core::mem::replace(&mut self.is_stopped, true) {
-            self.step(now, format!("stopped on {node}"));
+            self.add_step(now, format!("stopped on {node}"));
         }
     }
 
     /// Updates the progress of a switchover to this node, and returns the reply once it is over. `role` and `here`
     /// describe this node, `there` is the state on the old primary, and `runs_on` is another node that runs the
     /// resource.
-    pub(crate) fn look_here(
+    pub(crate) fn check_incoming(
         &mut self,
         now: Instant,
         role: Role,
@@ -120,7 +120,7 @@ impl Switchover {
         match there {
             Some(State::Stopped) if self.has_run => self.note_stopped_on(now, &from),
             Some(State::Failed) => {
-                return Some(self.answer(Err(format!(
+                return Some(self.reply(Err(format!(
                     "stop has failed on {from}: it may still run there, and this node starts it when the votes for {from} are over; stop it by hand on {from} now, unless status there says that it is primary again"
                 ))));
             }
@@ -131,34 +131,34 @@ impl Switchover {
                 // The time at which the resource stopped is unknown, so the whole wait counts as downtime.
                 (self.is_stopped, self.is_released) = (true, true);
                 self.steps.push((format!("asked {from}"), Duration::ZERO));
-                self.step(now, format!("{from} was not heard to stop it, and has lost the lease"));
+                self.add_step(now, format!("{from} was not heard to stop it, and has lost the lease"));
             }
             self.on_released_to_us(now);
             if !core::mem::replace(&mut self.is_primary, true) {
-                self.step(now, "this node holds the lease".to_string());
+                self.add_step(now, "this node holds the lease".to_string());
             }
             if here == Some(State::Run) {
-                self.step(now, "runs here".to_string());
-                return Some(self.answer(Ok(())));
+                self.add_step(now, "runs here".to_string());
+                return Some(self.reply(Ok(())));
             }
         }
         if let Some(node) = runs_on.filter(|node| self.is_stopped || *node != from) {
             let again = if node == from { " again" } else { "" };
-            self.step(now, format!("runs on {node}{again}"));
-            return Some(self.answer(Err(format!("this node has not started it, {node} has"))));
+            self.add_step(now, format!("runs on {node}{again}"));
+            return Some(self.reply(Err(format!("this node has not started it, {node} has"))));
         }
         (now >= self.deadline).then(|| {
             let state = here.map_or("not known".to_string(), |state| state.to_string());
             let waited = now.since(self.began);
-            self.answer(Err(format!("it does not run after {waited:.0?}: this node is {role}, its state is {state}")))
+            self.reply(Err(format!("it does not run after {waited:.0?}: this node is {role}, its state is {state}")))
         })
     }
 
-    /// The reply after `stop` failed on this node, which is not the target's fault. `last` is the last failure.
+    /// The reply after `stop` failed on this node, which is not the target's fault. `last_step_at` is the last failure.
     pub(crate) fn not_stopped(&mut self, now: Instant, here: &str, to: &str, last: Option<&Failure>) -> Action {
-        self.step(now, "stop has failed here".to_string());
+        self.add_step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
-        self.answer(Err(format!(
+        self.reply(Err(format!(
             "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} are over; stop it by hand on {here} now, unless status there says that it is primary again"
         )))
     }
@@ -173,53 +173,53 @@ impl Switchover {
     }
 
     /// Updates the progress of a switchover from this node, and returns the reply once it is over. `role` and `here`
-    /// describe this node, and `there` the target. `elsewhere` is a third node that runs the resource, and `unfit` is
+    /// describe this node, and `there` the target. `elsewhere` is a third node that runs the resource, and `why_not` is
     /// why the target would not take over now.
-    pub(crate) fn look(
+    pub(crate) fn check_outgoing(
         &mut self,
         now: Instant,
         role: Role,
         here: Option<State>,
         there: Option<(Role, State)>,
         elsewhere: Option<&str>,
-        unfit: Option<&str>,
+        why_not: Option<&str>,
     ) -> Option<Action> {
         self.has_run |= here.is_some_and(|state| state != State::Stopped);
         if !self.is_stopped && self.has_run && here == Some(State::Stopped) {
             self.is_stopped = true;
-            self.step(now, "stopped here".to_string());
+            self.add_step(now, "stopped here".to_string());
         }
         let to = self.to.clone().unwrap_or_default();
         if let Some((Role::Primary, state)) = there {
             if !core::mem::replace(&mut self.is_primary, true) {
-                self.step(now, format!("{to} holds the lease"));
+                self.add_step(now, format!("{to} holds the lease"));
             }
             if state == State::Run {
-                self.step(now, format!("runs on {to}"));
-                return Some(self.answer(Ok(())));
+                self.add_step(now, format!("runs on {to}"));
+                return Some(self.reply(Ok(())));
             }
         }
         if role == Role::Primary && self.to.is_some() && here == Some(State::Run) {
-            self.step(now, "runs here again".to_string());
-            let why = unfit.map_or(String::new(), |why| format!(": {why}"));
-            return Some(self.answer(Err(match self.is_primary {
+            self.add_step(now, "runs here again".to_string());
+            let why = why_not.map_or(String::new(), |why| format!(": {why}"));
+            return Some(self.reply(Err(match self.is_primary {
                 true => format!("{to} could not start it{why}"),
                 false => format!("{to} has not got the lease{why}"),
             })));
         }
         if let Some(elsewhere) = elsewhere {
-            self.step(now, format!("runs on {elsewhere}"));
-            return Some(self.answer(Err(format!("{to} has not taken it, {elsewhere} has"))));
+            self.add_step(now, format!("runs on {elsewhere}"));
+            return Some(self.reply(Err(format!("{to} has not taken it, {elsewhere} has"))));
         }
         (now >= self.deadline).then(|| {
             let state = there.map_or("nothing is known of it there".to_string(), |(role, state)| {
                 format!("{to} is {role}, state {state}")
             });
-            self.answer(Err(format!("it does not run after {:.0?}: {state}", now.since(self.began))))
+            self.reply(Err(format!("it does not run after {:.0?}: {state}", now.since(self.began))))
         })
     }
 
-    fn answer(&mut self, outcome: Result<(), String>) -> Action {
+    fn reply(&mut self, outcome: Result<(), String>) -> Action {
         let steps = core::mem::take(&mut self.steps);
         Action::Reply { conn: self.conn, message: SwitchoverReply { outcome, steps }.encode(), keep: false }
     }

@@ -1,15 +1,15 @@
 //! Tests of one resource's supervisor on a virtual clock: heartbeat 1 s, complaint_count 3, timeout 2 s, priority 100.
 
-use super::ends::RESTART_PAUSE;
+use super::ends::RESTART_DELAY;
 use super::*;
 use crate::daemon::Action;
 use crate::daemon::Input;
-use crate::event::{StaysSecondary, WorkerNext};
-use crate::testing::{B, C, DaemonBench, RESOURCE, WATCHDOG, address, config, config_of, ms, s};
+use crate::event::{StaysSecondary, WorkerRecovery};
+use crate::testing::{B, C, DaemonBench, RESOURCE, WITNESS, address, config, config_of, ms, s};
 use crate::time::Duration;
 use crate::types::State;
-use crate::wire::session::Answer;
-use crate::wire::session::Refusal;
+use crate::wire::session::HandshakeRefusal;
+use crate::wire::session::LegacyReply;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -51,12 +51,12 @@ fn daemon_after(previous: Role, role: Role) -> DaemonBench {
 
 fn complain(bench: &mut DaemonBench, times: u32) {
     for _ in 0..times {
-        bench.complain(WATCHDOG);
+        bench.complain(WITNESS);
     }
 }
 
 fn stays(bench: &DaemonBench) -> Option<StaysSecondary> {
-    bench.told().into_iter().rev().find_map(|event| match event {
+    bench.events().into_iter().rev().find_map(|event| match event {
         Event::ComplaintHeard { stays, .. } => Some(stays),
         _ => None,
     })?

@@ -5,34 +5,34 @@
 
 use super::{Context, Supervisor};
 use crate::event::Event;
-use crate::tenure::Tenure;
+use crate::tenure::RoleMachine;
 use crate::time::Instant;
 use crate::timing::complaint_after;
 use crate::types::Role;
 
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct WitnessState {
     /// The start of the silence; `None` until the role machine has started.
     since: Option<Instant>,
     /// The number of silent heartbeats for which a complaint was sent.
-    complained: u32,
+    complaints_sent: u32,
     /// A primary that runs the resource sends heartbeats to this node, so no polling is needed.
     pub(super) is_heard: bool,
     /// When a primary last replied to the role machine that it runs the resource.
     answered: Option<Instant>,
     /// Since when another node has been waiting for a start slot.
-    turn_awaited: Option<Instant>,
+    peer_queued_since: Option<Instant>,
 }
 
-impl Watch {
-    const fn begin_anew(&mut self, now: Instant) {
-        (self.since, self.complained) = (Some(now), 0);
+impl WitnessState {
+    const fn reset_silence(&mut self, now: Instant) {
+        (self.since, self.complaints_sent) = (Some(now), 0);
     }
 
     /// Records that a primary runs the resource. Returns `true` if the role machine already knows this.
-    pub(super) const fn goes_on(&mut self, now: Instant) -> bool {
+    pub(super) const fn refresh(&mut self, now: Instant) -> bool {
         if self.is_heard {
-            self.begin_anew(now);
+            self.reset_silence(now);
         }
         self.is_heard
     }
@@ -40,65 +40,71 @@ impl Watch {
 
 impl Supervisor {
     /// The start of the silence, while this node is a witness in lease mode.
-    fn watches_since(&self) -> Option<Instant> {
-        self.latest.watch.since.filter(|_| self.role == Role::Watchdog && self.running().is_some())
+    fn witness_silent_since(&self) -> Option<Instant> {
+        self.current.witness.since.filter(|_| self.role == Role::Witness && self.active_worker().is_some())
     }
 
     /// When the next complaint is due.
-    pub(super) fn complains_at(&self) -> Option<Instant> {
-        Some(self.watches_since()? + complaint_after(&self.settings, self.latest.watch.complained.saturating_add(1)))
+    pub(super) fn next_complaint_at(&self) -> Option<Instant> {
+        Some(
+            self.witness_silent_since()?
+                + complaint_after(&self.settings, self.current.witness.complaints_sent.saturating_add(1)),
+        )
     }
 
     /// Handles a heartbeat in which a primary reports that it runs the resource.
-    pub(super) fn watch_primary(&mut self, cx: &mut Context<'_>) {
-        if self.watches_since().is_some() && !self.latest.watch.goes_on(cx.now) {
-            self.latest.watch.is_heard = true;
-            self.latest.watch.begin_anew(cx.now);
-            self.in_turn(cx, Tenure::hear_primary);
+    pub(super) fn witness_on_primary(&mut self, cx: &mut Context<'_>) {
+        if self.witness_silent_since().is_some() && !self.current.witness.refresh(cx.now) {
+            self.current.witness.is_heard = true;
+            self.current.witness.reset_silence(cx.now);
+            self.update_throttled(cx, RoleMachine::on_primary_running);
         }
     }
 
     /// Handles the peers' replies to the role machine, which may be the only way to hear a primary. A node that waits
     /// for a start slot also suppresses complaints, but for at most `complaint_interval`.
-    pub(super) fn watch_answers(&mut self, now: Instant, answered: Option<Instant>, turn_awaited: bool) {
-        let watch = &mut self.latest.watch;
+    pub(super) fn witness_on_replies(&mut self, now: Instant, answered: Option<Instant>, peer_queued: bool) {
+        let witness = &mut self.current.witness;
 
-        let has_answered = answered > watch.answered;
-        watch.answered = watch.answered.max(answered);
-        watch.turn_awaited = turn_awaited.then(|| watch.turn_awaited.unwrap_or(now));
-        let is_awaited = watch.turn_awaited.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
-        if watch.since.is_none() || (!watch.is_heard && (has_answered || is_awaited)) {
-            watch.begin_anew(now);
+        let has_answered = answered > witness.answered;
+        witness.answered = witness.answered.max(answered);
+        witness.peer_queued_since = peer_queued.then(|| witness.peer_queued_since.unwrap_or(now));
+        let is_awaited =
+            witness.peer_queued_since.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
+        if witness.since.is_none() || (!witness.is_heard && (has_answered || is_awaited)) {
+            witness.reset_silence(now);
         }
     }
 
     /// Reports a released lease, so that no node has to wait for its expiry.
-    pub(super) fn watch_release(&mut self, cx: &mut Context<'_>) {
-        if self.watches_since().is_some() {
-            self.latest.watch.goes_on(cx.now);
+    pub(super) fn witness_on_release(&mut self, cx: &mut Context<'_>) {
+        if self.witness_silent_since().is_some() {
+            self.current.witness.refresh(cx.now);
             self.complain(cx, true);
         }
     }
 
     /// Complains when the silence has lasted for another heartbeat.
-    pub(super) fn mind_watch(&mut self, cx: &mut Context<'_>) {
-        let Some(late) = self.complains_at().filter(|due| cx.now >= *due).map(|due| cx.now.since(due)) else { return };
+    pub(super) fn check_witness(&mut self, cx: &mut Context<'_>) {
+        let Some(late) = self.next_complaint_at().filter(|due| cx.now >= *due).map(|due| cx.now.since(due)) else {
+            return;
+        };
         if late > self.settings.heartbeat_interval / 2 {
             // This daemon woke up late, so the silence may be its own fault.
-            self.latest.watch.begin_anew(cx.now);
+            self.current.witness.reset_silence(cx.now);
             self.event(cx, Event::WokeLate { by: late });
         } else {
-            self.latest.watch.complained = self.latest.watch.complained.saturating_add(1);
+            self.current.witness.complaints_sent = self.current.witness.complaints_sent.saturating_add(1);
             self.complain(cx, false);
         }
     }
 
     fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
-        self.latest.watch.is_heard = false;
-        let complains = self.latest.tenure.as_mut().map(|tenure| tenure.base.count_complaint(cx.now));
-        complains.into_iter().for_each(|complains| self.event(cx, complains));
+        self.current.witness.is_heard = false;
+        let complaint = self.current.machine.as_mut().map(|machine| machine.base.count_complaint(cx.now));
+        complaint.into_iter().for_each(|complaint| self.event(cx, complaint));
         if released || cx.may_complain() {
-            self.in_role(cx, |tenure| tenure.complain(released));
+            self.update_active_role(cx, |machine| machine.complain(released));
         }
     }
 }

@@ -2,28 +2,28 @@
 
 use alloc::string::String;
 
-use crate::event::GiveUp;
-use crate::guardian::charge::Parting;
-use crate::started::Started;
+use crate::event::GiveUpReason;
+use crate::guardian::charge::OrderlyExit;
+use crate::started::StartedBy;
 
 /// Why a role machine ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Farewell {
+pub enum ExitReason {
     /// The supervisor requested the end.
-    AsOrdered,
+    Requested,
     /// The role machine gave up its role.
-    GaveUp(GiveUp),
+    GaveUp(GiveUpReason),
     /// The role machine stopped the resource so that the named node can start it.
     HandedOver(String),
     /// The role machine did not start, because the previous one could not stop what this different script had started.
-    Found(Started),
+    FoundLeftover(StartedBy),
 }
 
-impl From<Parting> for Farewell {
-    fn from(parting: Parting) -> Self {
-        match parting {
-            Parting::Done => Self::AsOrdered,
-            Parting::Found(runs) => Self::Found(runs),
+impl From<OrderlyExit> for ExitReason {
+    fn from(exit: OrderlyExit) -> Self {
+        match exit {
+            OrderlyExit::Done => Self::Requested,
+            OrderlyExit::FoundLeftover(runs) => Self::FoundLeftover(runs),
         }
     }
 }
@@ -32,13 +32,13 @@ impl From<Parting> for Farewell {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerExit {
     /// The worker exited in an orderly way, for this reason.
-    Farewell(Farewell),
+    Orderly(ExitReason),
     /// The worker exited with this code, without reporting a reason.
     Code(i32),
     /// The worker was terminated by this signal.
     Signal(i32),
     /// The worker has died, and its exit status is unknown because its parent is gone.
-    Unseen,
+    Unknown,
     /// The worker could not be started.
     NotStarted(String),
 }

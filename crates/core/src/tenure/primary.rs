@@ -11,74 +11,74 @@ use alloc::vec::Vec;
 use crate::complaints::Complaints;
 use crate::config::{Address, Resource};
 use crate::eligibility::is_eligible_peer;
-use crate::event::{Event, GiveUp};
-use crate::guardian::words::Command;
-use crate::hooks::{Exit, Finished, Hook, Outcome};
-use crate::lease::FOR_EVER;
-use crate::lease::rules::{Rule, is_off};
+use crate::event::{Event, GiveUpReason};
+use crate::guardian::words::WorkerCommand;
+use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome};
+use crate::lease::FOREVER;
+use crate::lease::rules::{Rule, is_disabled};
 use crate::originals::secondaries::Secondaries;
-use crate::tenure::assignment::LeasePart;
-use crate::tenure::base::{Base, answer_of};
-use crate::tenure::members::Members;
+use crate::tenure::assignment::LeaseSetup;
+use crate::tenure::base::{RoleShared, state_from_status};
+use crate::tenure::members::Quorum;
 use crate::tenure::session::RemoteReport;
 use crate::tenure::session::SessionEvent;
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
-use crate::wire::peer::Heard;
+use crate::wire::peer::HeartbeatReply;
 
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
     next_heartbeat: Instant,
-    /// The other nodes in legacy mode. In lease mode, [`Members`] manages them.
-    originals: Option<Secondaries>,
+    /// The other nodes in legacy mode. In lease mode, [`Quorum`] manages them.
+    legacy: Option<Secondaries>,
     /// The last `status` did not find the resource running, so it is to be started as soon as that is allowed.
     wants_start: bool,
     /// The last result of `start` or `status` means that the resource runs.
     believed_running: bool,
     /// An earlier role machine held the lease, and `status` has not answered since.
-    is_heir: bool,
+    resumed_lease: bool,
     /// It has run or started the resource, or was forced to: the eligibility test no longer applies.
     is_incumbent: bool,
     /// The times at which the resource exited unexpectedly.
-    ends: Complaints,
+    exits: Complaints,
     /// The resource has just exited unexpectedly.
-    has_ended: bool,
+    has_just_exited: bool,
     /// When a crash loop was last logged.
-    told_ends: Option<Instant>,
+    crash_loop_logged_at: Option<Instant>,
     /// When to try the next start. Set, and logged, once all attempts have failed and no other node can take over.
-    tries_again_at: Option<Instant>,
+    retry_at: Option<Instant>,
     /// `start` has finished, and the `status` that directly follows it has not. That `status` does not lead to another
     /// attempt.
     just_started: bool,
     /// The last `start` has failed, so the resource may be partly running.
-    runs_in_part: bool,
+    may_run_partly: bool,
     /// Lease mode: when a stop was last ordered because the resource runs without the lease.
-    stopped_without: Option<Instant>,
+    unleased_stop_at: Option<Instant>,
     /// The first and the last time that `status` could not be started, while the resource was last known to be running.
-    unasked: Option<(Instant, Instant)>,
+    spawn_failures: Option<(Instant, Instant)>,
     /// Since when another node has been ready to take over.
     standby_since: Option<Instant>,
     /// Since when the start has been waiting because a peer reports that the resource may be running there.
-    waits_for_others: Option<Instant>,
-    wait: Option<Wait>,
-    outranked: Option<GiveUp>,
+    peer_wait_since: Option<Instant>,
+    wait: Option<StartWait>,
+    outranked: Option<GiveUpReason>,
 }
 
 /// The reason why the start is delayed.
 #[derive(Debug)]
-struct Wait {
+struct StartWait {
     why: String,
     since: Instant,
     /// The reason has been logged.
-    is_told: bool,
+    is_logged: bool,
 }
 
 /// The decision whether to start the resource now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum MayStart {
+enum StartDecision {
     /// No start is wanted now: the resource runs, or a pending hook or handover must finish first.
-    NotAsked,
+    NotNeeded,
     /// The start must wait, for this reason.
     Waits(String),
     /// All allowed start attempts have been used.
@@ -88,24 +88,24 @@ enum MayStart {
 
 impl Primary {
     /// `replaces` is the legacy node whose failure made this node primary.
-    pub(crate) fn new(now: Instant, base: &Base, replaces: Option<&Address>, lease: Option<&LeasePart>) -> Self {
+    pub(crate) fn new(now: Instant, base: &RoleShared, replaces: Option<&Address>, lease: Option<&LeaseSetup>) -> Self {
         Self {
             next_heartbeat: now,
-            originals: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
+            legacy: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
             believed_running: base.state == State::Run,
-            is_heir: lease.is_some_and(|part| part.keep_until.is_some()),
-            is_incumbent: lease.is_some_and(|part| part.keep_until.is_some() || part.force),
+            resumed_lease: lease.is_some_and(|setup| setup.keep_until.is_some()),
+            is_incumbent: lease.is_some_and(|setup| setup.keep_until.is_some() || setup.force),
             ..Self::default()
         }
     }
 
     /// Records that this node must give up its role to another primary.
-    pub(crate) fn outranked_by(&mut self, give_up: GiveUp) {
+    pub(crate) fn outranked_by(&mut self, give_up: GiveUpReason) {
         self.outranked = Some(give_up);
     }
 
     /// Whether the next heartbeat has only the regular work to do.
-    pub(crate) const fn is_calm(&self) -> bool {
+    pub(crate) const fn is_steady(&self) -> bool {
         self.believed_running && !self.wants_start && !self.just_started && self.outranked.is_none()
     }
 
@@ -114,150 +114,161 @@ impl Primary {
         self.next_heartbeat = at;
     }
 
-    pub(crate) fn next_deadline(&self, base: &Base) -> Instant {
-        let alone = self.originals.as_ref().and_then(|originals| originals.alone_at(&base.resource));
-        self.next_touch(base).min(alone.unwrap_or(FOR_EVER))
+    pub(crate) fn next_deadline(&self, base: &RoleShared) -> Instant {
+        let alone = self.legacy.as_ref().and_then(|legacy| legacy.isolated_at(&base.resource));
+        self.next_contact(base).min(alone.unwrap_or(FOREVER))
     }
 
-    /// When [`stay_in_touch`](Self::stay_in_touch) must be called next.
-    pub(crate) fn next_touch(&self, base: &Base) -> Instant {
-        let answer = self.originals.as_ref().and_then(|originals| originals.next_answer(&base.resource));
-        self.next_heartbeat.min(answer.unwrap_or(FOR_EVER))
+    /// When [`keep_contact`](Self::keep_contact) must be called next.
+    pub(crate) fn next_contact(&self, base: &RoleShared) -> Instant {
+        let answer = self.legacy.as_ref().and_then(|legacy| legacy.reply_deadline(&base.resource));
+        self.next_heartbeat.min(answer.unwrap_or(FOREVER))
     }
 
     /// Keeps sending heartbeats to legacy nodes during the final stop. Without them, a legacy node might take over
     /// before the resource has stopped.
-    pub(crate) fn stay_in_touch(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn keep_contact(&mut self, now: Instant, base: &mut RoleShared) {
         let is_due = now >= self.next_heartbeat;
         if is_due {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
         }
-        if let Some(originals) = &mut self.originals {
-            originals.drop_silent(now, base);
+        if let Some(legacy) = &mut self.legacy {
+            legacy.drop_silent(now, base);
             if is_due {
-                originals.beat(now, base, false);
+                legacy.on_heartbeat(now, base, false);
             }
         }
     }
 
     /// The other nodes in legacy mode.
-    pub(crate) const fn originals(&mut self) -> Option<&mut Secondaries> {
-        self.originals.as_mut()
+    pub(crate) const fn legacy(&mut self) -> Option<&mut Secondaries> {
+        self.legacy.as_mut()
     }
 
     pub(crate) fn remotes(&self) -> Vec<RemoteReport> {
-        self.originals.as_ref().map_or_else(Vec::new, Secondaries::reports)
+        self.legacy.as_ref().map_or_else(Vec::new, Secondaries::reports)
     }
 
     /// Legacy mode: checks whether this node has been out of contact for too long. (A lease covers that by itself.)
     /// This runs before any input is handled, because input is outdated after this process was frozen.
-    pub(crate) fn look_at_the_clock(&mut self, now: Instant, base: &Base) -> Option<GiveUp> {
-        self.originals.as_mut()?.look_at_the_clock(now, &base.resource)
+    pub(crate) fn check_isolation(&mut self, now: Instant, base: &RoleShared) -> Option<GiveUpReason> {
+        self.legacy.as_mut()?.check_isolation(now, &base.resource)
     }
 
     /// Does what is due: the next `status`, a delayed start, or the stop of a resource without the lease. Returns a
     /// reason if the role must be given up.
-    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
-        if let Some(originals) = &mut self.originals {
-            originals.mind_beginning(now, &base.resource);
+    pub(crate) fn on_timer(
+        &mut self,
+        now: Instant,
+        base: &mut RoleShared,
+        quorum: Option<&Quorum>,
+    ) -> Option<GiveUpReason> {
+        if let Some(legacy) = &mut self.legacy {
+            legacy.check_startup_grace(now, &base.resource);
         }
         if base.is_paused() {
             self.outranked = None;
         }
-        if let Some(give_up) = self.outranked.take().or_else(|| self.look_at_the_clock(now, base)) {
+        if let Some(give_up) = self.outranked.take().or_else(|| self.check_isolation(now, base)) {
             return Some(give_up);
         }
-        if let Some(originals) = &mut self.originals {
-            originals.drop_silent(now, base);
+        if let Some(legacy) = &mut self.legacy {
+            legacy.drop_silent(now, base);
         }
         if now >= self.next_heartbeat {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
             self.beat(now, base);
         }
         // Giving up helps only if another node would start the resource.
-        let has_standby = members.is_none_or(Members::has_standby);
+        let has_standby = quorum.is_none_or(Quorum::has_standby);
         self.standby_since = has_standby.then(|| self.standby_since.unwrap_or(now));
-        if let Some(silence) = self.is_helpless(now, base) {
-            return Some(GiveUp::ScriptFails(silence));
+        if let Some(silence) = self.script_failed_too_long(now, base) {
+            return Some(GiveUpReason::ScriptFails(silence));
         }
-        self.stop_without_lease(now, base, members);
-        let has_begun = |members: &Members| members.is_forced() || (self.believed_running && members.holds(now));
-        self.is_incumbent |= members.is_some_and(has_begun);
-        let movable = members.filter(|_| !base.is_paused() && !base.hands_over);
+        self.stop_without_lease(now, base, quorum);
+        let has_begun = |quorum: &Quorum| quorum.is_forced() || (self.believed_running && quorum.holds(now));
+        self.is_incumbent |= quorum.is_some_and(has_begun);
+        let movable = quorum.filter(|_| !base.is_paused() && !base.is_handing_over);
         let give_up =
-            movable.and_then(|members| self.why_withdraw(base, members).or_else(|| why_leave_network(base, members)));
-        give_up.or_else(|| self.start_if_allowed(now, base, members))
+            movable.and_then(|quorum| self.why_withdraw(base, quorum).or_else(|| why_leave_network(base, quorum)));
+        give_up.or_else(|| self.start_if_allowed(now, base, quorum))
     }
 
     /// A node that got the role without an election takes the eligibility test before its first `start`.
-    fn why_withdraw(&self, base: &Base, members: &Members) -> Option<GiveUp> {
+    fn why_withdraw(&self, base: &RoleShared, quorum: &Quorum) -> Option<GiveUpReason> {
         // A holder that was asked for the lease and keeps running has declined, and the test may be long ago.
-        let has_passed = base.has_passed_test && members.primary_answered().is_none();
+        let has_passed = base.has_passed_test && quorum.last_primary_reply().is_none();
         if self.is_incumbent || has_passed || !self.wants_start {
             return None;
         }
-        base.eligibility().veto(|| members.has_alternative()).map(|why| GiveUp::Ineligible(why.to_string()))
+        base.eligibility().veto(|| quorum.has_alternative()).map(|why| GiveUpReason::Ineligible(why.to_string()))
     }
 
     /// How long the script could not be started, if that has lasted too long. The resource may have died in the
     /// meantime, and no other node can start it while this one holds the lease.
-    fn is_helpless(&self, now: Instant, base: &Base) -> Option<Duration> {
-        let patience = (base.heartbeat() * base.resource.attempts).max(MIN_SCRIPT_PATIENCE);
+    fn script_failed_too_long(&self, now: Instant, base: &RoleShared) -> Option<Duration> {
+        let grace = (base.heartbeat() * base.resource.attempts).max(MIN_SCRIPT_FAILURE_GRACE);
         // Require a failure since a standby became ready: a script that was missing on all nodes may be back here too.
-        let (since, _) = self.unasked.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
+        let (since, _) =
+            self.spawn_failures.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
         let silence = now.since(since);
-        (self.originals.is_none() && !base.is_paused() && silence >= patience).then_some(silence)
+        (self.legacy.is_none() && !base.is_paused() && silence >= grace).then_some(silence)
     }
 
     /// Stops a resource that runs here without the lease, whoever started it, because it may be running elsewhere too.
-    fn stop_without_lease(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) {
-        let is_let = members.is_none() || base.ward.permit().is_some();
-        if is_let || base.state == State::Stopped {
+    fn stop_without_lease(&mut self, now: Instant, base: &mut RoleShared, quorum: Option<&Quorum>) {
+        let is_permitted = quorum.is_none() || base.worker.permit().is_some();
+        if is_permitted || base.state == State::Stopped {
             base.must_stop = false;
         }
-        let is_early = self.stopped_without.is_some_and(|last| now.since(last) < base.heartbeat());
-        if is_let || is_early || is_off(Rule::KeepUntil) || !self.believed_running || base.is_calling(Hook::Stop) {
+        let is_early = self.unleased_stop_at.is_some_and(|last| now.since(last) < base.heartbeat());
+        if is_permitted
+            || is_early
+            || is_disabled(Rule::KeepUntil)
+            || !self.believed_running
+            || base.has_hook(Hook::Stop)
+        {
             return;
         }
-        self.stopped_without = Some(now);
+        self.unleased_stop_at = Some(now);
         self.wants_start = false;
         // An earlier role machine ran the resource under a lease that may expire at any moment.
         if base.must_stop {
-            base.ward.tell(Command::Hurry);
+            base.worker.send(WorkerCommand::SetUrgent);
         }
         base.event(Event::RunsWithoutLease);
         base.stop_now("it runs without the lease");
     }
 
-    pub(crate) fn on_finished(&mut self, now: Instant, base: &mut Base, finished: &Finished) {
+    pub(crate) fn on_finished(&mut self, now: Instant, base: &mut RoleShared, finished: &FinishedHook) {
         match finished.hook {
             Hook::Start => {
                 self.just_started = true;
                 self.believed_running = finished.outcome.is_success();
-                self.runs_in_part = !self.believed_running;
-                base.call(Hook::Status, "start has ended");
+                self.may_run_partly = !self.believed_running;
+                base.run_hook(Hook::Status, "start has ended");
             }
             Hook::Stop | Hook::Kill => {
                 let stopped = finished.outcome.is_success();
-                (self.believed_running, self.runs_in_part) = (false, false);
+                (self.believed_running, self.may_run_partly) = (false, false);
                 base.set_state(if stopped { State::Stopped } else { State::Failed });
                 if !stopped {
                     base.event(Event::MayStillRun);
                 }
-                base.call(Hook::Status, "stop has ended");
+                base.run_hook(Hook::Status, "stop has ended");
             }
-            Hook::Status if finished.outcome.is_unasked() && (self.believed_running || self.is_heir) => {
-                self.leave_alone(now, base)
+            Hook::Status if finished.outcome.failed_to_spawn() && (self.believed_running || self.resumed_lease) => {
+                self.on_spawn_failure(now, base)
             }
             Hook::Status => {
                 // Only an exit code counts here: a `status` that times out indicates a problem of the host, not of the
                 // resource.
-                let is_answer = matches!(finished.outcome, Outcome::Ended(Exit::Code(_)));
-                let answer = answer_of(&finished.outcome);
+                let is_answer = matches!(finished.outcome, HookOutcome::Ended(Exit::Code(_)));
+                let answer = state_from_status(&finished.outcome);
                 if is_answer && answer != State::Run && self.believed_running && !self.just_started && !base.is_paused()
                 {
-                    self.ends.add(now);
-                    self.has_ended = true;
+                    self.exits.add(now);
+                    self.has_just_exited = true;
                 }
                 self.on_status(base, answer);
             }
@@ -265,14 +276,14 @@ impl Primary {
         }
     }
 
-    fn on_status(&mut self, base: &mut Base, answer: State) {
+    fn on_status(&mut self, base: &mut RoleShared, answer: State) {
         let just_started = core::mem::take(&mut self.just_started);
-        (self.unasked, self.is_heir) = (None, false);
+        (self.spawn_failures, self.resumed_lease) = (None, false);
         self.believed_running = answer == State::Run;
         if answer == State::Run {
-            (base.attempts, self.tries_again_at, self.runs_in_part) = (0, None, false);
+            (base.attempts, self.retry_at, self.may_run_partly) = (0, None, false);
             base.set_state(State::Run);
-            base.watch(true);
+            base.start_monitor(true);
         } else if !just_started {
             // After a failed stop, an inconclusive `status` leaves the state failed, because the resource may still
             // run.
@@ -284,19 +295,19 @@ impl Primary {
     }
 
     /// The number of recent unexpected exits, if the resource is in a crash loop. It counts as recovered once it has
-    /// stayed up for `OFTEN_WITHIN` / `OFTEN`.
-    pub(crate) fn ended_often(&self, now: Instant) -> Option<u32> {
-        let stays_up = self.ends.within(now, OFTEN_WITHIN / OFTEN) == 0;
-        Some(self.ends.within(now, OFTEN_WITHIN)).filter(|times| *times >= OFTEN && !stays_up)
+    /// stayed up for `CRASH_LOOP_WINDOW` / `CRASH_LOOP_EXITS`.
+    pub(crate) fn crash_loop_exits(&self, now: Instant) -> Option<u32> {
+        let stays_up = self.exits.count_within(now, CRASH_LOOP_WINDOW / CRASH_LOOP_EXITS) == 0;
+        Some(self.exits.count_within(now, CRASH_LOOP_WINDOW)).filter(|times| *times >= CRASH_LOOP_EXITS && !stays_up)
     }
 
     /// Leaves the resource as it is when the script cannot be started, for example because the host is out of processes
     /// or the file is missing. That says nothing about the resource, so it keeps running until the problem has lasted
-    /// too long ([`is_helpless`](Self::is_helpless)).
-    fn leave_alone(&mut self, now: Instant, base: &mut Base) {
+    /// too long ([`script_failed_too_long`](Self::script_failed_too_long)).
+    fn on_spawn_failure(&mut self, now: Instant, base: &mut RoleShared) {
         self.just_started = false;
         self.wants_start = false;
-        self.unasked = Some((self.unasked.map_or(now, |(since, _)| since), now));
+        self.spawn_failures = Some((self.spawn_failures.map_or(now, |(since, _)| since), now));
         if base.state != State::Unknown {
             base.event(Event::LeftAlone);
             base.set_state(State::Unknown);
@@ -304,10 +315,16 @@ impl Primary {
     }
 
     /// Handles an event of a connection to a legacy node.
-    pub(crate) fn on_link(&mut self, now: Instant, base: &mut Base, link: SessionId, event: SessionEvent) {
-        let Some(originals) = &mut self.originals else { return };
-        let is_answer = matches!(event, SessionEvent::Answer { .. });
-        if let Some(better) = originals.on_link(now, base, link, event) {
+    pub(crate) fn on_legacy_session(
+        &mut self,
+        now: Instant,
+        base: &mut RoleShared,
+        session: SessionId,
+        event: SessionEvent,
+    ) {
+        let Some(legacy) = &mut self.legacy else { return };
+        let is_answer = matches!(event, SessionEvent::LegacyReply { .. });
+        if let Some(better) = legacy.on_link(now, base, session, event) {
             self.outranked = Some(better);
         }
         if is_answer {
@@ -315,31 +332,31 @@ impl Primary {
         }
     }
 
-    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base, before: &Resource) {
-        if let Some(originals) = &mut self.originals {
-            originals.reconfigure(now, base, before);
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut RoleShared, before: &Resource) {
+        if let Some(legacy) = &mut self.legacy {
+            legacy.reconfigure(now, base, before);
         }
         self.next_heartbeat = self.next_heartbeat.min(now + base.heartbeat());
     }
 
-    fn beat(&mut self, now: Instant, base: &mut Base) {
-        if let Some(originals) = &mut self.originals {
-            originals.beat(now, base, true);
+    fn beat(&mut self, now: Instant, base: &mut RoleShared) {
+        if let Some(legacy) = &mut self.legacy {
+            legacy.on_heartbeat(now, base, true);
         }
-        let is_spared = (self.is_calm() && base.watch.spares_status(now)) || base.spacing.spares_status(now);
-        if !is_spared && !base.is_busy() {
-            base.call(Hook::Status, "heartbeat");
+        let skips_status = (self.is_steady() && base.monitor.skips_status(now)) || base.backoff.skips_status(now);
+        if !skips_status && !base.is_busy() {
+            base.run_hook(Hook::Status, "heartbeat");
         }
         self.stop_if_remote_runs(base);
     }
 
-    fn stop_if_remote_runs(&mut self, base: &mut Base) {
-        if !matches!(base.state, State::Run | State::Starting | State::Failed) || base.is_calling(Hook::Stop) {
+    fn stop_if_remote_runs(&mut self, base: &mut RoleShared) {
+        if !matches!(base.state, State::Run | State::Starting | State::Failed) || base.has_hook(Hook::Stop) {
             return;
         }
         // Ignore a remote that is only stopping: its `status` may just have been inconclusive, which is no reason to
         // stop a healthy resource here.
-        if let Some((remote, state)) = self.originals.as_ref().and_then(Secondaries::that_runs) {
+        if let Some((remote, state)) = self.legacy.as_ref().and_then(Secondaries::find_running) {
             base.event(Event::RemoteRunsToo { remote: remote.clone(), state });
             self.wants_start = false;
             self.just_started = false;
@@ -347,40 +364,45 @@ impl Primary {
         }
     }
 
-    fn start_if_allowed(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
-        if let Some(give_up) = self.mind_ends(now, base, members) {
+    fn start_if_allowed(
+        &mut self,
+        now: Instant,
+        base: &mut RoleShared,
+        quorum: Option<&Quorum>,
+    ) -> Option<GiveUpReason> {
+        if let Some(give_up) = self.check_crash_loop(now, base, quorum) {
             return Some(give_up);
         }
-        self.mind_others(now, base, members);
-        let verdict = self.may_start(now, base, members);
-        let wait = match &verdict {
-            MayStart::NotAsked => return None,
-            MayStart::Waits(why) => Some(why.clone()),
-            MayStart::Yes | MayStart::TooManyAttempts(_) => None,
+        self.track_running_peers(now, base, quorum);
+        let decision = self.may_start(now, base, quorum);
+        let wait = match &decision {
+            StartDecision::NotNeeded => return None,
+            StartDecision::Waits(why) => Some(why.clone()),
+            StartDecision::Yes | StartDecision::TooManyAttempts(_) => None,
         };
-        if let Some(why) = wait.as_ref().filter(|_| !base.is_paused() && core::mem::take(&mut self.runs_in_part)) {
+        if let Some(why) = wait.as_ref().filter(|_| !base.is_paused() && core::mem::take(&mut self.may_run_partly)) {
             // Stop what the failed start has left, because another node may run the resource during the wait.
             base.stop_now(format!("its start has failed, and another one waits: {why}"));
         }
-        self.tell_wait(now, base, wait);
-        match verdict {
-            MayStart::NotAsked | MayStart::Waits(_) => return None,
+        self.log_wait(now, base, wait);
+        match decision {
+            StartDecision::NotNeeded | StartDecision::Waits(_) => return None,
             // No other node can take over, and the cause of the failure may disappear at any moment, so keep trying
             // here.
-            MayStart::TooManyAttempts(attempts) if members.is_some_and(|members| !members.has_standby()) => {
-                if self.tries_again_at.is_some_and(|at| now < at) {
+            StartDecision::TooManyAttempts(attempts) if quorum.is_some_and(|quorum| !quorum.has_standby()) => {
+                if self.retry_at.is_some_and(|at| now < at) {
                     return None;
                 }
                 self.wants_start = false;
-                if self.tries_again_at.replace(now + base.heartbeat().max(VAIN_PAUSE)).is_none() {
+                if self.retry_at.replace(now + base.heartbeat().max(FAILED_START_RETRY_DELAY)).is_none() {
                     base.event(Event::StartsInVain { attempts });
                 }
             }
-            MayStart::TooManyAttempts(attempts) => {
+            StartDecision::TooManyAttempts(attempts) => {
                 self.wants_start = false;
-                return Some(GiveUp::StartsFailed(attempts));
+                return Some(GiveUpReason::StartsFailed(attempts));
             }
-            MayStart::Yes => self.wants_start = false,
+            StartDecision::Yes => self.wants_start = false,
         }
         let limit = base.resource.attempts;
         base.attempts = (base.attempts + 1).min(limit);
@@ -388,102 +410,107 @@ impl Primary {
         base.event(Event::Starting { attempt, of: limit });
         self.is_incumbent = true;
         base.set_state(State::Starting);
-        base.call(Hook::Start, format!("attempt {attempt} of {limit}"));
+        base.run_hook(Hook::Start, format!("attempt {attempt} of {limit}"));
         None
     }
 
     /// Gives up the role in a crash loop if a standby is ready, and otherwise logs it. A resource that is always
     /// restarted looks healthy to an occasional observer, and may do better on another node.
-    fn mind_ends(&mut self, now: Instant, base: &mut Base, members: Option<&Members>) -> Option<GiveUp> {
-        let times = self.ended_often(now).filter(|_| core::mem::take(&mut self.has_ended))?;
-        if members.is_some_and(Members::has_standby) {
-            return Some(GiveUp::EndsOften { times, within: OFTEN_WITHIN });
+    fn check_crash_loop(
+        &mut self,
+        now: Instant,
+        base: &mut RoleShared,
+        quorum: Option<&Quorum>,
+    ) -> Option<GiveUpReason> {
+        let times = self.crash_loop_exits(now).filter(|_| core::mem::take(&mut self.has_just_exited))?;
+        if quorum.is_some_and(Quorum::has_standby) {
+            return Some(GiveUpReason::EndsOften { times, within: CRASH_LOOP_WINDOW });
         }
-        if self.told_ends.is_none_or(|told| now.since(told) >= OFTEN_WITHIN) {
-            self.told_ends = Some(now);
-            base.event(Event::EndsOften { times, within: OFTEN_WITHIN });
+        if self.crash_loop_logged_at.is_none_or(|logged| now.since(logged) >= CRASH_LOOP_WINDOW) {
+            self.crash_loop_logged_at = Some(now);
+            base.event(Event::EndsOften { times, within: CRASH_LOOP_WINDOW });
         }
         None
     }
 
     /// Logs why the start is delayed, once the same reason has lasted half a heartbeat. Replies arrive one by one, so
     /// the reason changes quickly at first.
-    fn tell_wait(&mut self, now: Instant, base: &mut Base, wait: Option<String>) {
+    fn log_wait(&mut self, now: Instant, base: &mut RoleShared, wait: Option<String>) {
         if self.wait.as_ref().map(|wait| &wait.why) != wait.as_ref() {
-            self.wait = wait.map(|why| Wait { why, since: now, is_told: false });
+            self.wait = wait.map(|why| StartWait { why, since: now, is_logged: false });
         }
         if let Some(wait) = &mut self.wait
-            && !wait.is_told
+            && !wait.is_logged
             && now.since(wait.since) >= base.heartbeat() / 2
         {
-            wait.is_told = true;
+            wait.is_logged = true;
             base.event(Event::StartWaits { why: wait.why.clone() });
         }
     }
 
     /// Decides whether to start the resource now.
-    fn may_start(&self, now: Instant, base: &Base, members: Option<&Members>) -> MayStart {
-        if !self.wants_start || base.is_busy() || base.hands_over {
-            return MayStart::NotAsked;
+    fn may_start(&self, now: Instant, base: &RoleShared, quorum: Option<&Quorum>) -> StartDecision {
+        if !self.wants_start || base.is_busy() || base.is_handing_over {
+            return StartDecision::NotNeeded;
         }
-        let wait = match members {
-            _ if base.is_paused() => Some(base.flag.without_end().to_string()),
-            None => self.originals.as_ref().and_then(|originals| originals.why_not_start(now, base)),
-            Some(members) if !base.ward.may_start(now) => Some(members.why_no_lease(None)),
-            Some(members) => self.others_may_run(now, base, members),
+        let wait = match quorum {
+            _ if base.is_paused() => Some(base.pause.without_end().to_string()),
+            None => self.legacy.as_ref().and_then(|legacy| legacy.why_not_start(now, base)),
+            Some(quorum) if !base.worker.may_start(now) => Some(quorum.why_no_lease(None)),
+            Some(quorum) => self.why_wait_for_peer(now, base, quorum),
         };
         match wait {
-            Some(why) => MayStart::Waits(why),
-            None if base.attempts >= base.resource.attempts => MayStart::TooManyAttempts(base.attempts),
-            None => MayStart::Yes,
+            Some(why) => StartDecision::Waits(why),
+            None if base.attempts >= base.resource.attempts => StartDecision::TooManyAttempts(base.attempts),
+            None => StartDecision::Yes,
         }
     }
 
     /// Records since when peers have reported that the resource may run there although the lease is held here, so that
     /// all start attempts share one deadline.
-    fn mind_others(&mut self, now: Instant, base: &Base, members: Option<&Members>) {
-        let says_so =
-            !base.is_paused() && members.is_some_and(|members| members.holds(now) && members.that_runs().is_some());
-        self.waits_for_others = says_so.then(|| self.waits_for_others.unwrap_or(now));
+    fn track_running_peers(&mut self, now: Instant, base: &RoleShared, quorum: Option<&Quorum>) {
+        let peer_may_run =
+            !base.is_paused() && quorum.is_some_and(|quorum| quorum.holds(now) && quorum.running_peer().is_some());
+        self.peer_wait_since = peer_may_run.then(|| self.peer_wait_since.unwrap_or(now));
     }
 
     /// The reason to delay the start if a peer reports that the resource may run there. The lease is held here, so that
     /// peer must stop it within a bounded time. A peer that reports "stopping" for longer has another problem, and no
     /// longer delays the start. Only a primary that runs the resource is waited for indefinitely, because an operator
     /// has forced it.
-    fn others_may_run(&self, now: Instant, base: &Base, members: &Members) -> Option<String> {
-        let (remote, role, state) = members.that_runs()?;
+    fn why_wait_for_peer(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> Option<String> {
+        let (remote, role, state) = quorum.running_peer()?;
         // The peer notices at its next heartbeat, and then runs a clean `stop` for the resource that has no lease.
-        let patience = base.patience_with_others(base.heartbeat() + base.resource.stop_timeout);
-        let is_patient = self.waits_for_others.is_none_or(|since| now.since(since) < patience);
-        (is_patient || (role, state) == (Role::Primary, State::Run)).then(|| format!("{remote} reports {state}"))
+        let grace = base.peer_stop_timeout(base.heartbeat() + base.resource.stop_timeout);
+        let is_within_grace = self.peer_wait_since.is_none_or(|since| now.since(since) < grace);
+        (is_within_grace || (role, state) == (Role::Primary, State::Run)).then(|| format!("{remote} reports {state}"))
     }
 
     /// The reason why the start was delayed at the last decision.
-    pub(crate) fn waits_for(&self) -> Option<&str> {
+    pub(crate) fn wait_reason(&self) -> Option<&str> {
         self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
     }
 }
 
 /// Clients cannot reach this primary, and could reach an eligible standby.
-fn why_leave_network(base: &Base, members: &Members) -> Option<GiveUp> {
+fn why_leave_network(base: &RoleShared, quorum: &Quorum) -> Option<GiveUpReason> {
     let why = base.host.network.as_ref()?;
-    let is_better = |heard: &Heard| is_eligible_peer(heard) && heard.unfit.reaches_network;
-    members.answers().any(|(_, heard)| is_better(heard)).then(|| GiveUp::NetworkLost(why.clone()))
+    let is_better = |heard: &HeartbeatReply| is_eligible_peer(heard) && heard.readiness.reaches_network;
+    quorum.replies().any(|(_, heard)| is_better(heard)).then(|| GiveUpReason::NetworkLost(why.clone()))
 }
 
 /// The minimum delay between further starts once all attempts have failed, so that retries do not push the first
 /// failure out of the history.
-const VAIN_PAUSE: Duration = Duration::from_secs(5);
+const FAILED_START_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Crash loop: this many unexpected exits within `OFTEN_WITHIN`. The primary then gives up if a standby is ready.
-const OFTEN: u32 = 5;
+/// Crash loop: this many unexpected exits within `CRASH_LOOP_WINDOW`. The primary then gives up if a standby is ready.
+const CRASH_LOOP_EXITS: u32 = 5;
 /// The period in which unexpected exits count towards a crash loop.
-const OFTEN_WITHIN: Duration = Duration::from_secs(10 * 60);
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// The minimum time for which a primary continues when its script cannot be started. A host may be out of processes for
 /// a moment, and a file may be missing while it is replaced.
-const MIN_SCRIPT_PATIENCE: Duration = Duration::from_secs(10);
+const MIN_SCRIPT_FAILURE_GRACE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

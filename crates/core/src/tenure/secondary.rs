@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 
 use crate::config::{Program, Resource};
 use crate::event::Event;
-use crate::guardian::words::Command;
-use crate::hooks::{Finished, Hook};
-use crate::lease::FOR_EVER;
-use crate::originals::input::OriginalInput;
-use crate::originals::served::Served;
-use crate::tenure::base::{Base, answer_of};
+use crate::guardian::words::WorkerCommand;
+use crate::hooks::{FinishedHook, Hook};
+use crate::lease::FOREVER;
+use crate::originals::input::LegacyInput;
+use crate::originals::served::ServedPrimary;
+use crate::tenure::base::{RoleShared, state_from_status};
 use crate::tenure::session::RemoteReport;
 use crate::time::{Instant, next_beat};
 use crate::types::State;
@@ -20,16 +20,16 @@ use crate::types::State;
 pub(crate) struct Secondary {
     next_heartbeat: Instant,
     /// The connection from a legacy primary.
-    served: Served,
+    legacy_primary: ServedPrimary,
     /// Lease mode: the primary whose heartbeats the supervisor receives.
     pub(super) primary: Option<String>,
     /// The primary that the script was last notified of. If a primary returns before its loss was reported, the script
     /// is not notified.
-    script_knows: Option<String>,
+    notified_primary: Option<String>,
     /// Set while the pending `status` verifies a `stop`. The value is whether that `stop` reported success.
-    confirms: Option<bool>,
+    verifying_stop: Option<bool>,
     /// The state that `status` reported after the last `stop`, if it was not "stopped".
-    left_by_stop: Option<State>,
+    state_after_stop: Option<State>,
     /// The last `status` that could be started reported "stopped".
     seen_stopped: bool,
 }
@@ -41,8 +41,8 @@ impl Secondary {
 
     /// Whether the resource is known not to run here. It does not matter whether a primary is heard: the supervisor
     /// handles complaints and start slots.
-    pub(crate) const fn is_calm(&self) -> bool {
-        self.seen_stopped && self.confirms.is_none() && self.left_by_stop.is_none()
+    pub(crate) const fn is_steady(&self) -> bool {
+        self.seen_stopped && self.verifying_stop.is_none() && self.state_after_stop.is_none()
     }
 
     /// Sets the time of the next heartbeat, on leaving the steady path.
@@ -50,46 +50,46 @@ impl Secondary {
         self.next_heartbeat = at;
     }
 
-    pub(crate) fn next_deadline(&self, base: &Base) -> Instant {
-        self.next_heartbeat.min(self.served.silent_at(base).unwrap_or(FOR_EVER))
+    pub(crate) fn next_deadline(&self, base: &RoleShared) -> Instant {
+        self.next_heartbeat.min(self.legacy_primary.silent_at(base).unwrap_or(FOREVER))
     }
 
     pub(crate) fn remotes(&self, resource: &Resource) -> Vec<RemoteReport> {
-        self.served.reports(resource)
+        self.legacy_primary.reports(resource)
     }
 
-    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut Base) {
-        self.served.on_timer(now, base);
-        self.tell_of_primary(base);
+    pub(crate) fn on_timer(&mut self, now: Instant, base: &mut RoleShared) {
+        self.legacy_primary.on_timer(now, base);
+        self.notify_of_primary(base);
         if now >= self.next_heartbeat {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
-            let is_spared = (self.is_calm() && base.watch.spares_status(now)) || base.spacing.spares_status(now);
-            if !is_spared && !base.is_calling(Hook::Status) && !base.is_calling(Hook::Stop) {
-                base.call(Hook::Status, "heartbeat");
+            let skips_status = (self.is_steady() && base.monitor.skips_status(now)) || base.backoff.skips_status(now);
+            if !skips_status && !base.has_hook(Hook::Status) && !base.has_hook(Hook::Stop) {
+                base.run_hook(Hook::Status, "heartbeat");
             }
         }
     }
 
-    pub(crate) fn on_finished(&mut self, base: &mut Base, finished: &Finished) {
+    pub(crate) fn on_finished(&mut self, base: &mut RoleShared, finished: &FinishedHook) {
         match finished.hook {
             // Verify every `stop` with `status`, whatever its exit code.
             Hook::Stop | Hook::Kill => {
-                self.confirms = Some(finished.outcome.is_success());
-                base.call(Hook::Status, "stop has ended");
+                self.verifying_stop = Some(finished.outcome.is_success());
+                base.run_hook(Hook::Status, "stop has ended");
             }
             // Do not try to stop: nobody has started the resource since it was seen stopped, and a `stop` could not be
             // spawned either.
-            Hook::Status if finished.outcome.is_unasked() && self.seen_stopped => base.set_state(State::Unknown),
+            Hook::Status if finished.outcome.failed_to_spawn() && self.seen_stopped => base.set_state(State::Unknown),
             Hook::Status => {
-                let found = answer_of(&finished.outcome);
+                let found = state_from_status(&finished.outcome);
                 self.seen_stopped = found == State::Stopped;
-                match self.confirms.take() {
+                match self.verifying_stop.take() {
                     _ if found == State::Stopped => {
                         // If the resource runs after this point, somebody has started it on purpose.
                         base.must_stop = false;
-                        self.left_by_stop = None;
+                        self.state_after_stop = None;
                         base.set_state(State::Stopped);
-                        base.watch(false);
+                        base.start_monitor(false);
                     }
                     Some(stop_succeeded) => self.after_stop(base, stop_succeeded, found),
                     None => self.stop(base, found),
@@ -99,7 +99,7 @@ impl Secondary {
         }
     }
 
-    fn stop(&mut self, base: &mut Base, found: State) {
+    fn stop(&mut self, base: &mut RoleShared, found: State) {
         if base.is_paused() && !base.must_stop {
             if found == State::Run && base.state != State::Run {
                 base.event(Event::RunsWhilePaused);
@@ -107,7 +107,7 @@ impl Secondary {
             return base.set_state(found);
         }
         // If the last `stop` had no effect, it is repeated at every heartbeat without changing the state.
-        if self.left_by_stop != Some(found) {
+        if self.state_after_stop != Some(found) {
             // A killed primary has left the resource running, and another node may have started it since.
             if found == State::Run && base.must_stop {
                 base.event(Event::RunsWithoutLease);
@@ -118,36 +118,36 @@ impl Secondary {
         let can_hurry = base.resource.kill_timeout.is_some() || matches!(base.resource.exec, Program::Parts(_));
         if base.must_stop && can_hurry {
             // Nobody renews the lease under which the resource runs, so it may expire at any moment.
-            base.ward.tell(Command::Hurry);
+            base.worker.send(WorkerCommand::SetUrgent);
             return base.stop_now("it runs under a lease that nobody renews");
         }
-        base.call(Hook::Stop, "a secondary does not run the resource");
+        base.run_hook(Hook::Stop, "a secondary does not run the resource");
     }
 
     /// Handles a `status` that does not report "stopped" after a `stop`. If `status` is inconclusive, a successful
     /// `stop` is believed. If it reports that the resource runs, the stop has failed.
-    fn after_stop(&mut self, base: &mut Base, stop_succeeded: bool, found: State) {
+    fn after_stop(&mut self, base: &mut RoleShared, stop_succeeded: bool, found: State) {
         let may_run = !stop_succeeded || found == State::Run;
         if may_run && base.state != State::Failed {
             base.event(Event::MayStillRun);
         }
         base.set_state(if may_run { State::Failed } else { State::Unknown });
-        self.left_by_stop = Some(found);
+        self.state_after_stop = Some(found);
     }
 
-    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut Base) {
+    pub(crate) fn reconfigure(&mut self, now: Instant, base: &mut RoleShared) {
         self.next_heartbeat = self.next_heartbeat.min(now + base.heartbeat());
-        self.served.reconfigure(now, base);
+        self.legacy_primary.reconfigure(now, base);
     }
 
     /// Notifies the script that a primary has connected to this node, or has disconnected.
-    fn tell_of_primary(&mut self, base: &mut Base) {
-        if self.script_knows.take_if(|known| Some(&*known) != self.primary.as_ref()).is_some() {
-            base.call(Hook::Disconnect, "connection from the primary lost");
+    fn notify_of_primary(&mut self, base: &mut RoleShared) {
+        if self.notified_primary.take_if(|known| Some(&*known) != self.primary.as_ref()).is_some() {
+            base.run_hook(Hook::Disconnect, "connection from the primary lost");
         }
-        if self.script_knows != self.primary {
-            self.script_knows.clone_from(&self.primary);
-            base.call(Hook::Connect, "a primary has connected");
+        if self.notified_primary != self.primary {
+            self.notified_primary.clone_from(&self.primary);
+            base.run_hook(Hook::Connect, "a primary has connected");
         }
     }
 
@@ -157,25 +157,25 @@ impl Secondary {
     }
 
     /// Handles an input from a legacy primary, which may ask for this node's state.
-    pub(crate) fn hear_original(&mut self, now: Instant, base: &mut Base, said: OriginalInput) {
+    pub(crate) fn on_legacy(&mut self, now: Instant, base: &mut RoleShared, input: LegacyInput) {
         let state = match base.state {
             // Until the first `status` has finished, report "stopping", so that a waiting primary does not start
             // however long that takes.
             _ if !base.has_status() => State::Stopping,
             // If the resource is known to run here after a failed stop, report "run", so that the primary does not
             // start it.
-            State::Failed if self.left_by_stop == Some(State::Run) => State::Run,
+            State::Failed if self.state_after_stop == Some(State::Run) => State::Run,
             state => state,
         };
-        self.served.hear(now, base, said, state);
+        self.legacy_primary.on_input(now, base, input, state);
     }
 
-    pub(crate) fn close(&mut self, base: &mut Base) {
+    pub(crate) fn close(&mut self, base: &mut RoleShared) {
         self.primary = None;
-        if self.script_knows.take().is_some() {
-            base.call(Hook::Disconnect, "connection from the primary closed");
+        if self.notified_primary.take().is_some() {
+            base.run_hook(Hook::Disconnect, "connection from the primary closed");
         }
-        self.served.close(base);
+        self.legacy_primary.close(base);
     }
 }
 

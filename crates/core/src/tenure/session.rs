@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use crate::types::Role;
 use crate::types::State;
-use crate::wire::peer::Heard;
+use crate::wire::peer::HeartbeatReply;
 
 /// Identifies one connection attempt and the resulting session. Never used twice within a role machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,7 +19,7 @@ pub enum SessionEvent {
     /// Protocol 1: the peer has accepted the session and identified itself with this name.
     Welcome(String),
     /// Protocol 1: the peer has replied to a heartbeat.
-    Heard(Box<Heard>),
+    Reply(Box<HeartbeatReply>),
     /// The peer has refused the session.
     Refused {
         /// The reason that the peer gave.
@@ -28,20 +28,20 @@ pub enum SessionEvent {
         priority: Option<i32>,
     },
     /// Protocol 0: the peer has replied to a heartbeat, with its state or an error number.
-    Answer {
+    LegacyReply {
         /// The number of the heartbeat.
         seq: u64,
         /// The state, or an error number.
         state: Result<State, i16>,
     },
     /// Protocol 1: the session's link has failed silently, and a new link works.
-    Dead,
+    LinkReplaced,
     /// The host is up, and nothing listens on the port.
     NotListening(String),
     /// The session could not be established, or was lost.
     Failed(String),
     /// The peer accepts connections, but did not answer the handshake in time.
-    Silent(String),
+    HandshakeTimeout(String),
 }
 
 /// What `hastmonctl status` shows about a remote.

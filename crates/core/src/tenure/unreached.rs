@@ -4,38 +4,38 @@
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString as _};
 
-use super::base::Base;
+use super::base::RoleShared;
 use crate::event::Event;
 use crate::reason::{NoContact, Reason};
 
 /// The number of logged reasons to remember, which is more than the ways a connection can fail. Some reasons contain
 /// text from the peer, so after this many the set is cleared and reasons are logged again.
-const MAX_TOLD: usize = 16;
+const MAX_LOGGED: usize = 16;
 
 #[derive(Debug, Default)]
-pub(crate) struct Unreached {
+pub(crate) struct Unreachable {
     why: Option<Reason<NoContact>>,
     /// The reasons logged since the peer was last connected.
-    told: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
-impl Unreached {
+impl Unreachable {
     /// The most recent reason.
     pub(crate) const fn why(&self) -> Option<&Reason<NoContact>> {
         self.why.as_ref()
     }
 
     /// Records why the peer is unreachable, without logging it.
-    pub(crate) fn keep(&mut self, why: Reason<NoContact>) {
+    pub(crate) fn record(&mut self, why: Reason<NoContact>) {
         self.why = Some(why);
     }
 
     /// Records why the peer is unreachable, and logs each reason once.
-    pub(crate) fn tell(&mut self, base: &mut Base, remote: String, why: Reason<NoContact>) {
-        if self.told.len() == MAX_TOLD {
-            self.told.clear();
+    pub(crate) fn record_and_log(&mut self, base: &mut RoleShared, remote: String, why: Reason<NoContact>) {
+        if self.logged.len() == MAX_LOGGED {
+            self.logged.clear();
         }
-        if self.told.insert(why.to_string()) {
+        if self.logged.insert(why.to_string()) {
             base.event(Event::Unreachable { remote, why: why.to_string() });
         }
         self.why = Some(why);
@@ -50,18 +50,18 @@ mod tests {
     use crate::types::Role;
 
     #[test]
-    fn reasons_that_come_by_turns_are_told_once_and_anew_after_a_connection() {
+    fn alternating_reasons_are_logged_once_and_again_after_a_connection() {
         let mut bench = Bench::new(Role::Secondary, "");
-        let base = &mut bench.worker.tenure.as_mut().unwrap().base;
-        let mut told = |unreached: &mut Unreached| {
+        let base = &mut bench.worker.machine.as_mut().unwrap().base;
+        let mut count_logged = |unreachable: &mut Unreachable| {
             for why in ["no answer", "no route", "no answer", "no route"] {
-                unreached.tell(base, "b".to_string(), why.into());
-                assert_eq!(unreached.why(), Some(&why.into()));
+                unreachable.record_and_log(base, "b".to_string(), why.into());
+                assert_eq!(unreachable.why(), Some(&why.into()));
             }
             base.out.drain(..).filter(|action| matches!(action, Action::Event(Event::Unreachable { .. }))).count()
         };
-        let mut unreached = Unreached::default();
-        assert_eq!((told(&mut unreached), told(&mut unreached)), (2, 0));
-        assert_eq!(told(&mut Unreached::default()), 2);
+        let mut unreachable = Unreachable::default();
+        assert_eq!((count_logged(&mut unreachable), count_logged(&mut unreachable)), (2, 0));
+        assert_eq!(count_logged(&mut Unreachable::default()), 2);
     }
 }

@@ -11,10 +11,10 @@ use super::lease::lease_config;
 use super::*;
 use crate::daemon::{Action, Input};
 use crate::lease::Voters;
-use crate::lease::record::Record;
-use crate::succession::Found;
+use crate::lease::record::VoteRecord;
+use crate::succession::RecoveredState;
 use crate::told::status;
-use crate::wire::detail::Detail;
+use crate::wire::detail::StatusDetail;
 
 /// Maximum number of inputs that one input may trigger; more indicates an endless loop.
 const MAX_STEPS: usize = 100_000;
@@ -25,7 +25,7 @@ pub(crate) struct DaemonBench {
     /// The daemon's actions since the last check, and the events that its workers have logged.
     pub(crate) actions: Vec<Action>,
     pub(crate) host: guards::Host,
-    pub(crate) others: others::Others,
+    pub(crate) others: others::FakePeers,
     /// If set, this node's vote for itself is written to disk only when the test says so, like its votes for other
     /// nodes.
     pub(crate) disk_is_slow: bool,
@@ -41,18 +41,18 @@ impl DaemonBench {
     }
 
     pub(crate) fn of(config: Config) -> Self {
-        Self::speaking(config, PeerProtocol::Legacy)
+        Self::with_protocol(config, PeerProtocol::Legacy)
     }
 
     /// Creates a daemon in lease mode whose vote record has not been loaded yet.
     pub(crate) fn without_record(config: Config) -> Self {
-        Self::speaking(config, PeerProtocol::Lease)
+        Self::with_protocol(config, PeerProtocol::Lease)
     }
 
     /// Creates a daemon in lease mode, in a cluster of the nodes `a`, `b` and `c`.
     pub(crate) fn with_lease(here: &str, inside: &str) -> Self {
         let mut bench = Self::without_record(lease_config(&["b", "c"], here, inside));
-        bench.finds_vote("", 0, s(0), false);
+        bench.load_vote("", 0, s(0), false);
         bench
     }
 
@@ -62,14 +62,14 @@ impl DaemonBench {
         config.resources[0].exec =
             config_of(&format!("resource r {{ {part}\n on a {{ remote {B} }} }}")).resources.remove(0).exec;
         let mut bench = Self::without_record(config);
-        bench.finds_vote("", 0, s(0), false);
+        bench.load_vote("", 0, s(0), false);
         bench
     }
 
     /// Creates one of two nodes whose vote is recorded as bound to `b`, either for `hold` or pinned.
-    pub(crate) fn bound_to_b(inside: &str, hold: Duration, kept: bool) -> Self {
+    pub(crate) fn bound_to_b(inside: &str, hold: Duration, pinned: bool) -> Self {
         let mut bench = Self::without_record(lease_config(&["b"], "", inside));
-        bench.finds_vote("b", 2, hold, kept);
+        bench.load_vote("b", 2, hold, pinned);
         bench
     }
 
@@ -80,13 +80,18 @@ impl DaemonBench {
     }
 
     /// Creates a daemon without the bench.
-    pub(crate) fn bare(now: Instant, config: Config, peers: PeerProtocol, found: Found) -> (Daemon, Vec<Action>) {
-        Daemon::with_found(now, config, peers, 1, Found { ..found })
+    pub(crate) fn bare(
+        now: Instant,
+        config: Config,
+        protocol: PeerProtocol,
+        found: RecoveredState,
+    ) -> (Daemon, Vec<Action>) {
+        Daemon::with_recovered(now, config, protocol, 1, RecoveredState { ..found })
     }
 
-    fn speaking(config: Config, peers: PeerProtocol) -> Self {
-        let others = others::Others::of(&config);
-        let (daemon, first) = Self::bare(START, config, peers, Found::default());
+    fn with_protocol(config: Config, protocol: PeerProtocol) -> Self {
+        let others = others::FakePeers::of(&config);
+        let (daemon, first) = Self::bare(START, config, protocol, RecoveredState::default());
         let (actions, host, inbox) = Default::default();
         let mut bench = Self {
             daemon,
@@ -105,8 +110,8 @@ impl DaemonBench {
     }
 
     /// Kills the daemon and starts the next one, which recovers `found` and the waiting workers.
-    pub(crate) fn restart(&mut self, config: Config, found: Found) {
-        let found = Found { waiting: self.orphan(), ..found };
+    pub(crate) fn restart(&mut self, config: Config, found: RecoveredState) {
+        let found = RecoveredState { waiting: self.orphan(), ..found };
         self.others.links.clear();
         self.take();
         let (daemon, first) = Self::bare(self.now, config, PeerProtocol::Lease, found);
@@ -116,11 +121,17 @@ impl DaemonBench {
     }
 
     /// Delivers this vote record for all resources.
-    pub(crate) fn finds_vote(&mut self, holder: &str, epoch: u64, hold: Duration, kept: bool) {
+    pub(crate) fn load_vote(&mut self, holder: &str, epoch: u64, hold: Duration, pinned: bool) {
         for settings in self.daemon.resources().iter().map(|resource| resource.settings()) {
-            let record =
-                Record { holder: holder.to_string(), epoch, hold, voters: Voters::of(settings), kept, kept_for: None };
-            self.inbox.push_back(Input::RecordFound { resource: settings.name.clone(), found: Ok(Some(record)) });
+            let record = VoteRecord {
+                holder: holder.to_string(),
+                epoch,
+                hold,
+                voters: Voters::of(settings),
+                pinned,
+                pinned_for: None,
+            };
+            self.inbox.push_back(Input::VoteRecordLoaded { resource: settings.name.clone(), found: Ok(Some(record)) });
         }
         self.settle();
     }
@@ -151,11 +162,11 @@ impl DaemonBench {
         for action in actions {
             self.on_host(&action);
             self.inbox.extend(self.others.answer(self.now, &action));
-            if let Action::Record { id, resource, record } = &action
+            if let Action::RecordVote { id, resource, record } = &action
                 && record.holder == "a"
                 && !self.disk_is_slow
             {
-                self.inbox.push_back(Input::Recorded { resource: resource.clone(), id: *id, result: Ok(()) });
+                self.inbox.push_back(Input::VoteRecorded { resource: resource.clone(), id: *id, result: Ok(()) });
             }
             self.actions.push(action);
         }
@@ -166,9 +177,9 @@ impl DaemonBench {
     }
 
     /// Waits at most `span` for a condition, and returns whether it became true.
-    pub(crate) fn within(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> bool {
+    pub(crate) fn within(&mut self, span: Duration, condition: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + span;
-        while !is_so(self) {
+        while !condition(self) {
             let of_daemon = self.daemon.next_deadline();
             let Some(due) = of_daemon.into_iter().chain(self.host.next_deadline()).min().filter(|due| *due <= end)
             else {
@@ -191,14 +202,14 @@ impl DaemonBench {
 
     /// Returns the logged events, except for hook results, state changes and worker starts.
     pub(crate) fn decided(&self) -> Vec<Event> {
-        let mut told = self.told();
-        told.retain(|event| {
+        let mut logged = self.events();
+        logged.retain(|event| {
             !matches!(event, Event::HookEnded { .. } | Event::StateChanged { .. } | Event::WorkerStarted { .. })
         });
-        told
+        logged
     }
 
-    pub(crate) fn told(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         let event = |action: &Action| match action {
             Action::Event(_, event) => Some(event.clone()),
             _ => None,
@@ -219,11 +230,11 @@ impl DaemonBench {
     }
 
     /// Returns the vote records that the daemon wants written.
-    pub(crate) fn records(&self) -> Vec<(u64, Record)> {
+    pub(crate) fn records(&self) -> Vec<(u64, VoteRecord)> {
         self.actions
             .iter()
             .filter_map(|action| match action {
-                Action::Record { id, record, .. } => Some((*id, record.clone())),
+                Action::RecordVote { id, record, .. } => Some((*id, record.clone())),
                 _ => None,
             })
             .collect()
@@ -231,7 +242,7 @@ impl DaemonBench {
 
     pub(crate) fn recorded(&mut self, id: u64, result: Result<(), &str>) {
         let result = result.map_err(ToString::to_string);
-        self.give(Input::Recorded { resource: RESOURCE.to_string(), id, result });
+        self.give(Input::VoteRecorded { resource: RESOURCE.to_string(), id, result });
     }
 
     pub(crate) fn reload(&mut self, config: Config) {
@@ -239,9 +250,9 @@ impl DaemonBench {
     }
 
     /// Returns the detailed status of the first resource.
-    pub(crate) fn detail(&self) -> Detail {
+    pub(crate) fn detail(&self) -> StatusDetail {
         let resource = &self.daemon.resources()[0];
-        status::detail(self.now, resource, self.daemon.why_no_turn(resource))
+        status::detail(self.now, resource, self.daemon.queue_reason(resource))
     }
 
     /// Returns the status lines about the lease.

@@ -1,12 +1,12 @@
 //! A test harness for lease mode: a role machine and its worker, with simulated peers that reply to it.
 
 use super::*;
-use crate::fitness::Unfit;
-use crate::lease::counts::Counts;
-use crate::lease::{Ask, Grant, Kind, Refusal, Terms, Verdict, Voters};
+use crate::fitness::Readiness;
+use crate::lease::counts::PeerVoterSets;
+use crate::lease::{Grant, LeaseTerms, Refusal, VoteKind, VoteReply, VoteRequest, Voters};
 use crate::pause::Pause;
-use crate::tenure::LeasePart;
-use crate::wire::peer::{Heard, Said};
+use crate::tenure::LeaseSetup;
+use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
 /// Builds the configuration of the local node `a` with the given peers: heartbeat 1 s, timeout 2 s, lease 3 s and stop
 /// budget 1 s. `inside` adds settings to the resource, and `here` to its section for this node.
@@ -30,15 +30,15 @@ pub(crate) fn lease_config(nodes: &[&str], here: &str, inside: &str) -> Config {
 }
 
 /// Returns the known voter sets if `b` has reported this digest; `None` means that `b` has never been heard.
-pub(crate) fn counts_of_b(voters: Option<u64>) -> Counts {
-    let mut counts = Counts::default();
-    voters.into_iter().for_each(|voters| counts.note("b", Some(voters)));
+pub(crate) fn voter_sets_of_b(voters: Option<u64>) -> PeerVoterSets {
+    let mut counts = PeerVoterSets::default();
+    voters.into_iter().for_each(|voters| counts.set("b", Some(voters)));
     counts
 }
 
 /// A simulated peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub(crate) struct ClusterPeer {
     pub(crate) node: String,
     address: Address,
     pub(crate) link: Option<SessionId>,
@@ -56,20 +56,20 @@ pub(crate) struct Peer {
     /// If set, the peer does not report its active voter set.
     pub(crate) is_unsettled: bool,
     /// Whether the peer's vote is pinned to this node.
-    pub(crate) keeps: bool,
+    pub(crate) is_pinned: bool,
     /// Whether the peer reports that it is waiting for a start slot.
-    pub(crate) waits_for_turn: bool,
+    pub(crate) waits_for_slot: bool,
     pub(crate) is_forced: bool,
     pub(crate) pause: Option<Pause>,
     /// The nodes that the peer has lost contact with.
-    pub(crate) misses: Vec<crate::fence::Missed>,
-    pub(crate) unfit: Unfit,
+    pub(crate) missing_peers: Vec<crate::fence::MissedNode>,
+    pub(crate) readiness: Readiness,
 }
 
 /// A role machine on node `a`, with peers that reply at once.
 pub(crate) struct Cluster {
     pub(crate) bench: Bench,
-    pub(crate) peers: Vec<Peer>,
+    pub(crate) peers: Vec<ClusterPeer>,
     /// If set, the local voter refuses for this reason.
     pub(crate) refuses: Option<Refusal>,
     /// All actions of the role machine and its worker.
@@ -91,36 +91,36 @@ impl Cluster {
     /// `left`.
     pub(crate) fn left_running(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let lease = LeasePart { keep_until: Some(START + left), ..Self::part(None) };
+        let lease = LeaseSetup { keep_until: Some(START + left), ..Self::part(None) };
         Self::with_part(Role::Primary, resource, up, lease, Script { runs: true, ..Script::GOOD })
     }
 
     /// Creates a primary that has won epoch 5, with `left` remaining on its lease.
     pub(crate) fn granted(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let grant = Grant { epoch: 5, until: START + left, terms: Terms::with_stop(s(3), s(1)) };
+        let grant = Grant { epoch: 5, until: START + left, terms: LeaseTerms::with_stop(s(3), s(1)) };
         Self::with_grant(Role::Primary, resource, up, Some(grant))
     }
 
     /// Creates a primary that finds its paused resource left running by an earlier worker, with votes pinned until
-    /// `kept_until`.
-    pub(crate) fn paused_since(pause: Pause, kept_until: Instant, up: &[&str]) -> Self {
+    /// `pinned_until`.
+    pub(crate) fn paused_since(pause: Pause, pinned_until: Instant, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let part = LeasePart { pause, keep_until: Some(kept_until), ..Self::part(None) };
+        let part = LeaseSetup { pause, keep_until: Some(pinned_until), ..Self::part(None) };
         Self::with_part(Role::Primary, resource, up, part, Script { runs: true, ..Script::GOOD })
     }
 
-    pub(crate) fn part(grant: Option<Grant>) -> LeasePart {
-        LeasePart { grant, seed: 7, ..LeasePart::default() }
+    pub(crate) fn part(grant: Option<Grant>) -> LeaseSetup {
+        LeaseSetup { grant, seed: 7, ..LeaseSetup::default() }
     }
 
     fn with_grant(role: Role, resource: Resource, up: &[&str], grant: Option<Grant>) -> Self {
         Self::with_part(role, resource, up, Self::part(grant), Script::GOOD)
     }
 
-    pub(crate) fn with_part(role: Role, resource: Resource, up: &[&str], part: LeasePart, script: Script) -> Self {
+    pub(crate) fn with_part(role: Role, resource: Resource, up: &[&str], part: LeaseSetup, script: Script) -> Self {
         let voters = Voters::of(&resource).digest();
-        let peer = |node: &str| Peer {
+        let peer = |node: &str| ClusterPeer {
             node: node.to_string(),
             address: address(&format!("tcp4://10.0.0.{}", node.as_bytes()[0] - b'a' + 1)),
             link: None,
@@ -133,26 +133,26 @@ impl Cluster {
             epoch: 0,
             voters,
             is_unsettled: false,
-            keeps: false,
-            waits_for_turn: false,
+            is_pinned: false,
+            waits_for_slot: false,
             is_forced: false,
             pause: None,
-            misses: Vec::new(),
-            unfit: Unfit::default(),
+            missing_peers: Vec::new(),
+            readiness: Readiness::default(),
         };
         let peers = ["b", "c", "d"].map(peer).into();
-        let assignment =
-            Assignment { resource: resource.into(), lease: Some(part), in_haste: true, ..super::assignment(role, "") };
-        let mut cluster = Self { bench: Bench::of(assignment, Some(script)), peers, refuses: None, log: Vec::new() };
+        let setup =
+            RoleSetup { resource: resource.into(), lease: Some(part), uses_lease: true, ..super::role_setup(role, "") };
+        let mut cluster = Self { bench: Bench::of(setup, Some(script)), peers, refuses: None, log: Vec::new() };
         cluster.settle();
         cluster
     }
 
-    pub(crate) fn peer(&mut self, node: &str) -> &mut Peer {
+    pub(crate) fn peer(&mut self, node: &str) -> &mut ClusterPeer {
         self.peers.iter_mut().find(|peer| peer.node == node).unwrap()
     }
 
-    fn of_link(&self, link: SessionId) -> Option<&Peer> {
+    fn of_link(&self, link: SessionId) -> Option<&ClusterPeer> {
         self.peers.iter().find(|peer| peer.link == Some(link))
     }
 
@@ -161,7 +161,7 @@ impl Cluster {
         while !self.bench.actions.is_empty() {
             for (at, action) in core::mem::take(&mut self.bench.actions) {
                 self.log.push((at, action.clone()));
-                if self.bench.farewell.is_none() {
+                if self.bench.exit_reason.is_none() {
                     self.react(action);
                 }
             }
@@ -179,23 +179,23 @@ impl Cluster {
                     }
                     None => SessionEvent::Failed("no route".to_string()),
                 };
-                self.bench.news(link, event);
+                self.bench.session_event(link, event);
             }
-            Action::Say(link, Said::Beat { seq, ask, .. }) => {
-                if let Some(heard) =
-                    self.of_link(link).filter(|peer| !peer.is_mute).map(|peer| peer.answer(seq, ask.as_ref()))
+            Action::Send(link, PeerMessage::Heartbeat { seq, vote_request: request, .. }) => {
+                if let Some(reply) =
+                    self.of_link(link).filter(|peer| !peer.is_mute).map(|peer| peer.answer(seq, request.as_ref()))
                 {
-                    self.bench.news(link, SessionEvent::Heard(Box::new(heard)));
+                    self.bench.session_event(link, SessionEvent::Reply(Box::new(reply)));
                 }
             }
-            Action::Ask(ask) => {
-                let verdict = Verdict {
-                    round: ask.round,
-                    highest: ask.epoch,
+            Action::RequestVote(request) => {
+                let vote_reply = VoteReply {
+                    round: request.round,
+                    highest_epoch: request.epoch,
                     refused: self.refuses.clone(),
-                    kept: ask.kept && self.refuses.is_none(),
+                    pinned: request.pinned && self.refuses.is_none(),
                 };
-                self.bench.order(Order::Verdict(verdict));
+                self.bench.order(RoleCall::VoteReply(vote_reply));
             }
             Action::Disconnect(link) => {
                 self.peers.iter_mut().filter(|peer| peer.link == Some(link)).for_each(|peer| peer.link = None);
@@ -206,7 +206,7 @@ impl Cluster {
 
     pub(crate) fn wait(&mut self, span: Duration) {
         let until = self.bench.now + span;
-        while self.bench.farewell.is_none()
+        while self.bench.exit_reason.is_none()
             && let Some(deadline) = self.bench.worker.next_deadline().filter(|deadline| *deadline <= until)
         {
             self.bench.now = deadline;
@@ -216,14 +216,14 @@ impl Cluster {
     }
 
     pub(crate) fn give(&mut self, input: Input) {
-        if self.bench.farewell.is_none() {
+        if self.bench.exit_reason.is_none() {
             self.bench.give(input);
             self.settle();
         }
     }
 
-    pub(crate) fn order(&mut self, order: Order) {
-        self.give(Input::Order(order));
+    pub(crate) fn order(&mut self, order: RoleCall) {
+        self.give(Input::Call(order));
     }
 
     /// Takes the actions since the last check, each with the time since the start.
@@ -232,29 +232,29 @@ impl Cluster {
     }
 
     /// Returns the messages sent to a peer since the last check, without clearing the log.
-    pub(crate) fn said(&self, node: &str) -> Vec<(Duration, Said)> {
+    pub(crate) fn sent_to(&self, node: &str) -> Vec<(Duration, PeerMessage)> {
         let peer = self.peers.iter().find(|peer| peer.node == node).unwrap();
         self.log
             .iter()
             .filter_map(|(at, action)| match action {
-                Action::Say(link, said) if Some(*link) == peer.link => Some((*at, said.clone())),
+                Action::Send(link, message) if Some(*link) == peer.link => Some((*at, message.clone())),
                 _ => None,
             })
             .collect()
     }
 
     /// Returns the vote requests of this kind made to the local voter, with their times.
-    pub(crate) fn asked(&self, kind: Kind) -> Vec<(Duration, Ask)> {
+    pub(crate) fn vote_requests(&self, kind: VoteKind) -> Vec<(Duration, VoteRequest)> {
         self.log
             .iter()
             .filter_map(|(at, action)| match action {
-                Action::Ask(ask) if ask.kind == kind => Some((*at, ask.clone())),
+                Action::RequestVote(request) if request.kind == kind => Some((*at, request.clone())),
                 _ => None,
             })
             .collect()
     }
 
-    pub(crate) fn told(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         self.log
             .iter()
             .filter_map(|(_, action)| match action {
@@ -279,43 +279,43 @@ impl Cluster {
         self.log.iter().filter(|(_, action)| is(action)).count()
     }
 
-    pub(crate) fn lease(&self) -> &crate::tenure::Members {
-        self.bench.tenure().members().unwrap()
+    pub(crate) fn quorum(&self) -> &crate::tenure::Quorum {
+        self.bench.machine().quorum().unwrap()
     }
 }
 
-impl Peer {
-    pub(crate) fn answer(&self, seq: u64, ask: Option<&Ask>) -> Heard {
+impl ClusterPeer {
+    pub(crate) fn answer(&self, seq: u64, request: Option<&VoteRequest>) -> HeartbeatReply {
         let bound = match &self.refuses {
             Some(Refusal::Bound { holder, left }) => Some((holder.clone(), *left)),
-            Some(Refusal::Kept { holder }) => Some((holder.clone(), Duration::ZERO)),
-            _ if self.keeps => Some(("a".to_string(), Duration::ZERO)),
+            Some(Refusal::Pinned { holder }) => Some((holder.clone(), Duration::ZERO)),
+            _ if self.is_pinned => Some(("a".to_string(), Duration::ZERO)),
             _ => None,
         };
-        Heard {
+        HeartbeatReply {
             seq,
             role: self.role,
             priority: self.priority,
             state: self.state,
-            verdict: ask.map(|ask| Verdict {
-                round: ask.round,
-                highest: self.epoch.max(ask.epoch),
+            vote_reply: request.map(|request| VoteReply {
+                round: request.round,
+                highest_epoch: self.epoch.max(request.epoch),
                 refused: self.refuses.clone(),
-                kept: ask.kept && self.refuses.is_none(),
+                pinned: request.pinned && self.refuses.is_none(),
             }),
             bound: bound.as_ref().map(|(holder, _)| holder.clone()),
             bound_for: bound.map_or(Duration::ZERO, |(_, left)| left),
             epoch: self.epoch,
             voters: self.voters,
-            in_force: if self.is_unsettled { 0 } else { self.voters },
-            no_fetch: None,
-            bound_kept: matches!(self.refuses, Some(Refusal::Kept { .. })) || self.keeps,
-            bound_holds: false,
-            waits_for_turn: self.waits_for_turn,
+            active_voters: if self.is_unsettled { 0 } else { self.voters },
+            handover_refusal: None,
+            is_pinned: matches!(self.refuses, Some(Refusal::Pinned { .. })) || self.is_pinned,
+            is_renewed: false,
+            waits_for_slot: self.waits_for_slot,
             is_forced: self.is_forced,
             pause: self.pause.clone(),
-            misses: Some(self.misses.clone()),
-            unfit: self.unfit.clone(),
+            missing_peers: Some(self.missing_peers.clone()),
+            readiness: self.readiness.clone(),
         }
     }
 }

@@ -9,8 +9,8 @@ use alloc::collections::BTreeMap;
 use super::*;
 use crate::daemon::{Action, Input};
 use crate::lease::Voters;
-use crate::lease::record::Record;
-use crate::succession::{Found, Left};
+use crate::lease::record::VoteRecord;
+use crate::succession::{LeftoverResource, RecoveredState};
 use crate::supervisor::Supervisor;
 use hosts::Host;
 use wires::Wire;
@@ -49,8 +49,8 @@ fn config_at(at: usize, file: &str) -> Config {
 pub(crate) struct Node {
     daemon: Option<Daemon>,
     /// Incremented whenever the node's daemon exits.
-    life: u64,
-    records: BTreeMap<String, Record>,
+    generation: u64,
+    records: BTreeMap<String, VoteRecord>,
     /// If set, the node does not support bundles.
     pub(crate) is_old: bool,
     /// If set, connection attempts from and to the node time out.
@@ -82,18 +82,18 @@ impl Net {
     }
 
     /// Creates only the daemon of `a`, in legacy mode.
-    pub(crate) fn among_originals(file: &str) -> Self {
+    pub(crate) fn legacy(file: &str) -> Self {
         let mut net = Self { now: START, ..Self::default() };
         net.start_with(A, file, PeerProtocol::Legacy);
         net
     }
 
     /// Creates a cluster in which the resources have been running on `a` for a while.
-    pub(crate) fn calm(resources: &[&str]) -> Self {
+    pub(crate) fn steady(resources: &[&str]) -> Self {
         let mut net = Self::of([&file(resources); 3].map(String::as_str));
         net.wait(s(15));
-        assert_eq!(net.nodes[A].host.running.len(), resources.len(), "{:?}", net.told(A));
-        net.forget();
+        assert_eq!(net.nodes[A].host.running.len(), resources.len(), "{:?}", net.events(A));
+        net.clear_logs();
         net
     }
 
@@ -105,10 +105,13 @@ impl Net {
     fn start_with(&mut self, at: usize, file: &str, peers: PeerProtocol) {
         let (config, waiting) = (config_at(at, file), self.nodes[at].host.waiting());
         let gone = waiting.iter().filter(|(name, _)| config.resources.iter().all(|resource| resource.name != **name));
-        let left =
-            gone.map(|(name, waits)| (name.clone(), Left { runs: waits.runs.clone(), is_in_hand: true })).collect();
-        let found = Found { waiting, left, ..Found::default() };
-        let (daemon, actions) = Daemon::with_found(self.now, config, peers, self.count, found);
+        let leftovers = gone
+            .map(|(name, waits)| {
+                (name.clone(), LeftoverResource { started_by: waits.started_by.clone(), is_being_stopped: true })
+            })
+            .collect();
+        let found = RecoveredState { waiting, leftovers, ..RecoveredState::default() };
+        let (daemon, actions) = Daemon::with_recovered(self.now, config, peers, self.count, found);
         self.nodes[at].daemon = Some(daemon);
         self.carry_out(at, actions);
     }
@@ -116,7 +119,7 @@ impl Net {
     /// Kills a daemon but not its workers.
     pub(crate) fn kill(&mut self, at: usize) {
         self.nodes[at].daemon = None;
-        self.nodes[at].life += 1;
+        self.nodes[at].generation += 1;
         self.reset(at);
         self.orphan(at);
     }
@@ -135,13 +138,13 @@ impl Net {
     }
 
     pub(crate) fn control(&mut self, at: usize, request: &Request) {
-        self.ask(at, Caller::ControlSocket(None), request);
+        self.ask(at, Client::ControlSocket(None), request);
     }
 
-    pub(crate) fn ask(&mut self, at: usize, caller: Caller, request: &Request) {
-        let via = if matches!(caller, Caller::Network { .. }) { Via::Network(None) } else { Via::ControlSocket };
+    pub(crate) fn ask(&mut self, at: usize, client: Client, request: &Request) {
+        let via = if matches!(client, Client::Network { .. }) { Via::Network(None) } else { Via::ControlSocket };
         let (conn, message) = (ConnId(1 << 32), request.encode(via));
-        self.give(at, Input::Message { conn, caller, message, unix_now_s: 0, random: [0; 16] });
+        self.give(at, Input::Message { conn, client, message, unix_now_s: 0, random: [0; 16] });
     }
 
     pub(crate) fn set_role(&mut self, at: usize, role: Role) {
@@ -155,9 +158,9 @@ impl Net {
 
     /// Schedules an input for the current daemon of a node. It is dropped if that daemon exits first.
     fn post(&mut self, at: usize, span: Duration, input: Input) {
-        let life = self.nodes[at].life;
+        let generation = self.nodes[at].generation;
         self.after(span, move |net| {
-            if net.nodes[at].life == life {
+            if net.nodes[at].generation == generation {
                 net.give(at, input);
             }
         });
@@ -179,20 +182,21 @@ impl Net {
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
         let Node { daemon, records, .. } = &mut self.nodes[at];
         Some(match action {
-            Action::FindRecord(resource) => {
+            Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
-                let new = Record { holder: String::new(), epoch: 0, hold: s(0), voters, kept: false, kept_for: None };
+                let new =
+                    VoteRecord { holder: String::new(), epoch: 0, hold: s(0), voters, pinned: false, pinned_for: None };
                 let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));
-                Input::RecordFound { resource: resource.clone(), found }
+                Input::VoteRecordLoaded { resource: resource.clone(), found }
             }
-            Action::Record { id, resource, record } => {
+            Action::RecordVote { id, resource, record } => {
                 records.insert(resource.clone(), record.clone());
-                Input::Recorded { resource: resource.clone(), id: *id, result: Ok(()) }
+                Input::VoteRecorded { resource: resource.clone(), id: *id, result: Ok(()) }
             }
             Action::RecordPause { id, record } => {
                 Input::PauseRecorded { resource: record.resource.clone(), id: *id, result: Ok(()) }
             }
-            Action::HearOut(id) => Input::HeardOut(*id),
+            Action::DrainWorker(id) => Input::WorkerDrained(*id),
             _ => return None,
         })
     }
@@ -203,16 +207,16 @@ impl Net {
 
     /// Waits for a condition, which must become true within `span`, and returns how long that took.
     #[track_caller]
-    pub(crate) fn until(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) -> Duration {
+    pub(crate) fn until(&mut self, span: Duration, condition: impl Fn(&Self) -> bool) -> Duration {
         let since = self.now;
-        self.run(span, &is_so);
-        assert!(is_so(self), "not within {span:?}: {:?}", [A, B, C].map(|at| self.told(at)));
+        self.run(span, &condition);
+        assert!(condition(self), "not within {span:?}: {:?}", [A, B, C].map(|at| self.events(at)));
         self.now.since(since)
     }
 
-    fn run(&mut self, span: Duration, is_so: impl Fn(&Self) -> bool) {
+    fn run(&mut self, span: Duration, condition: impl Fn(&Self) -> bool) {
         let end = self.now + span;
-        assert!((0..MAX_STEPS).any(|_| is_so(self) || !self.step(end)), "it spins");
+        assert!((0..MAX_STEPS).any(|_| condition(self) || !self.step(end)), "it spins");
     }
 
     /// Performs the earliest pending work, messages before timers. Returns false if nothing is due by `end`.
@@ -226,13 +230,13 @@ impl Net {
         } else if let Some(at) = self.nodes.iter().position(|node| due.is_some() && of_daemon(node) == due) {
             self.give(at, Input::Timer);
         } else {
-            [A, B, C].into_iter().for_each(|at| self.wake_guardians(at));
+            [A, B, C].into_iter().for_each(|at| self.wake_workers(at));
         }
         due.is_some()
     }
 
     /// Clears the recorded actions and hooks.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear_logs(&mut self) {
         for node in &mut self.nodes {
             node.log.clear();
             node.host.hooks.clear();
@@ -243,7 +247,7 @@ impl Net {
         self.nodes[at].log.iter().filter(|action| is(action)).count()
     }
 
-    pub(crate) fn told(&self, at: usize) -> Vec<&Event> {
+    pub(crate) fn events(&self, at: usize) -> Vec<&Event> {
         let log = self.nodes[at].log.iter();
         log.filter_map(|action| if let Action::Event(_, event) = action { Some(event) } else { None }).collect()
     }
@@ -262,7 +266,7 @@ impl Net {
     }
 
     /// Returns the detailed status of a resource.
-    pub(crate) fn detail(&self, at: usize, resource: &str) -> crate::wire::detail::Detail {
+    pub(crate) fn detail(&self, at: usize, resource: &str) -> crate::wire::detail::StatusDetail {
         crate::told::status::detail(self.now, self.resource(at, resource), None)
     }
 
@@ -270,7 +274,7 @@ impl Net {
     #[track_caller]
     pub(crate) fn assert_undisturbed(&self) {
         for at in [A, B, C] {
-            assert_eq!(self.calls(at, Hook::Start) + self.calls(at, Hook::Stop), 0, "{:?}", self.told(at));
+            assert_eq!(self.calls(at, Hook::Start) + self.calls(at, Hook::Stop), 0, "{:?}", self.events(at));
         }
     }
 }

@@ -7,25 +7,25 @@ use alloc::boxed::Box;
 use alloc::string::String;
 
 use super::machines::config::Resource;
-use super::machines::lease::{GivenBack, Verdict};
+use super::machines::lease::{ReleasedLease, VoteReply};
 use super::machines::pause::Pause;
-use super::machines::tenure::Tenure;
+use super::machines::tenure::RoleMachine;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum RoleCall {
     End { reason: String, successor: Option<String> },
     Leave { reason: String, goes_on: bool },
-    LastWord { highest: u64 },
+    FinalMessage { highest: u64 },
     Pause(Pause),
     MustStop,
     Polled,
     Complaint,
     Reconfigure(Box<Resource>),
-    OneOfMany(bool),
-    Bridge,
-    Verdict(Verdict),
-    Stand { highest: u64, released: bool, given_back: Option<GivenBack> },
-    StandDown,
+    ShedsLoad(bool),
+    ExtendForRestart,
+    VoteReply(VoteReply),
+    Campaign { highest: u64, released: bool, given_back: Option<ReleasedLease> },
+    StopCampaign,
     ServedBy(Option<String>),
     PrimaryRuns,
     Complain { released: bool },
@@ -34,28 +34,28 @@ pub(crate) enum Order {
     Fenced { node: String, epoch: u64 },
 }
 
-impl Order {
-    pub(crate) fn call(self, tenure: &mut Tenure) {
+impl RoleCall {
+    pub(crate) fn apply(self, machine: &mut RoleMachine) {
         match self {
-            Self::End { reason, successor } => tenure.make_way(reason, successor),
-            Self::Leave { reason, goes_on } => tenure.leave(reason, goes_on),
-            Self::LastWord { highest } => tenure.have_last_word(highest),
-            Self::Pause(pause) => tenure.on_pause(pause),
-            Self::MustStop => tenure.must_stop(),
-            Self::Polled => tenure.on_polled(),
-            Self::Complaint => tenure.on_complaint(),
-            Self::Reconfigure(resource) => tenure.reconfigure(resource),
-            Self::OneOfMany(is) => tenure.set_one_of_many(is),
-            Self::Bridge => tenure.bridge(),
-            Self::Verdict(verdict) => tenure.on_own_verdict(&verdict),
-            Self::Stand { highest, released, given_back } => tenure.stand(highest, released, given_back),
-            Self::StandDown => tenure.stand_down(),
-            Self::ServedBy(primary) => tenure.served_by(primary),
-            Self::PrimaryRuns => tenure.hear_primary(),
-            Self::Complain { released } => tenure.complain(released),
-            Self::HandOver(to) => tenure.switch_over(to),
-            Self::Force => tenure.force(),
-            Self::Fenced { node, epoch } => tenure.on_fenced(node, epoch, true),
+            Self::End { reason, successor } => machine.shut_down_for_next(reason, successor),
+            Self::Leave { reason, goes_on } => machine.shut_down_final(reason, goes_on),
+            Self::FinalMessage { highest } => machine.on_daemon_exit(highest),
+            Self::Pause(pause) => machine.on_pause(pause),
+            Self::MustStop => machine.require_stop(),
+            Self::Polled => machine.on_polled(),
+            Self::Complaint => machine.on_complaint(),
+            Self::Reconfigure(resource) => machine.reconfigure(resource),
+            Self::ShedsLoad(is) => machine.set_sheds_load(is),
+            Self::ExtendForRestart => machine.extend_for_restart(),
+            Self::VoteReply(reply) => machine.on_own_vote_reply(&reply),
+            Self::Campaign { highest, released, given_back } => machine.campaign(highest, released, given_back),
+            Self::StopCampaign => machine.stop_campaign(),
+            Self::ServedBy(primary) => machine.set_primary(primary),
+            Self::PrimaryRuns => machine.on_primary_running(),
+            Self::Complain { released } => machine.complain(released),
+            Self::HandOver(to) => machine.switch_over(to),
+            Self::Force => machine.force(),
+            Self::Fenced { node, epoch } => machine.on_fenced(node, epoch, true),
         }
     }
 }

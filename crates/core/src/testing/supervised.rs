@@ -4,7 +4,7 @@
 use super::DaemonBench;
 use crate::types::Role;
 
-pub(crate) fn of(role: Role, here: &str, inside: &str) -> DaemonBench {
+pub(crate) fn daemon_in_role(role: Role, here: &str, inside: &str) -> DaemonBench {
     let bench = DaemonBench::with_lease(here, inside).in_role(role);
     assert_eq!(bench.runs(), role == Role::Primary);
     bench

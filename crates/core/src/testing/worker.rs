@@ -10,27 +10,27 @@ use alloc::vec::Vec;
 
 use super::machines::config::Address;
 use super::machines::event::Event;
-use super::machines::guardian::{self, Account, Charge, Guardian};
-use super::machines::hooks::{Call, Exit};
-use super::machines::lease::{Ask, Release};
+use super::machines::guardian::{self, Worker, WorkerReport, WorkerSetup};
+use super::machines::hooks::{Exit, HookRun};
+use super::machines::lease::{Release, VoteRequest};
 use super::machines::tenure::{
-    self, Assignment, Farewell, OriginalAction, OriginalInput, SessionEvent, SessionId, Tenure,
+    self, ExitReason, LegacyAction, LegacyInput, RoleMachine, RoleSetup, SessionEvent, SessionId,
 };
 use super::machines::time::{Duration, Instant};
-use super::machines::wire::peer::Said;
-use super::orders::Order;
+use super::machines::wire::peer::PeerMessage;
+use super::orders::RoleCall;
 
 /// Maximum number of worker reports that one input may cause; more indicates an endless exchange.
-const MAX_ACCOUNTS: usize = 100;
+const MAX_REPORTS: usize = 100;
 
 /// An input to the role machine or the worker.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
     Timer,
-    Order(Order),
+    Call(RoleCall),
     /// A session event, in whichever protocol is in use.
     Link(SessionId, SessionEvent),
-    Original(OriginalInput),
+    Legacy(LegacyInput),
     /// The daemon is gone, and the role machine with it.
     DaemonGone,
     Dismissed,
@@ -40,150 +40,153 @@ pub(crate) enum Input {
         output: Vec<String>,
     },
     FenceExited(Exit, Vec<String>),
-    Watched(Duration),
-    Noticed,
+    Monitoring(Duration),
+    ChangeDetected,
 }
 
 /// An external action of the role machine or the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Connect(SessionId, Address),
-    Say(SessionId, Said),
+    Send(SessionId, PeerMessage),
     Disconnect(SessionId),
-    Original(OriginalAction),
-    Ask(Ask),
+    Legacy(LegacyAction),
+    RequestVote(VoteRequest),
     Release(Release),
     NoHandOver(String),
     Event(Event),
-    RunHook(Call),
+    RunHook(HookRun),
     TerminateHook(u64),
     KillHook(u64),
     Watch { runs: bool },
     FenceMyself,
     Reboot,
-    Exit(Farewell),
+    Exit(ExitReason),
 }
 
 #[derive(Debug)]
-pub(crate) struct Worker {
-    pub(crate) tenure: Option<Box<Tenure>>,
-    pub(crate) guardian: Box<Guardian>,
+pub(crate) struct RoleAndWorker {
+    pub(crate) machine: Option<Box<RoleMachine>>,
+    pub(crate) worker: Box<Worker>,
     has_lease: bool,
-    prolonged: Option<Instant>,
-    accounts: VecDeque<Account>,
+    extended_until: Option<Instant>,
+    reports: VecDeque<WorkerReport>,
     has_exited: bool,
     out: Vec<Action>,
 }
 
-impl Worker {
-    pub(crate) fn new(now: Instant, assignment: Assignment) -> (Box<Self>, Vec<Action>) {
-        let (charge, has_lease) = (assignment.charge(), assignment.lease.is_some());
-        let mut tenure = Tenure::new(now, assignment);
-        let (first, wanted) = (tenure.first_brief(), tenure.finish_turn());
-        let (guardian, done) = Guardian::new(now, Charge { first, ..charge }, None, false);
-        let (tenure, (prolonged, accounts, out)) = (Some(tenure), Default::default());
-        let mut worker = Box::new(Self { tenure, guardian, has_lease, prolonged, accounts, has_exited: false, out });
-        worker.for_guardian(done);
-        worker.for_tenure(now, wanted);
-        let actions = worker.settle(now);
-        (worker, actions)
+impl RoleAndWorker {
+    pub(crate) fn new(now: Instant, role_setup: RoleSetup) -> (Box<Self>, Vec<Action>) {
+        let (setup, has_lease) = (role_setup.worker_setup(), role_setup.lease.is_some());
+        let mut machine = RoleMachine::new(now, role_setup);
+        let (first_request, wanted) = (machine.first_request(), machine.finish_step());
+        let (worker, done) = Worker::new(now, WorkerSetup { first_request, ..setup }, None, false);
+        let (machine, (extended_until, reports, out)) = (Some(machine), Default::default());
+        let mut combined =
+            Box::new(Self { machine, worker, has_lease, extended_until, reports, has_exited: false, out });
+        combined.run_worker_actions(done);
+        combined.run_machine_actions(now, wanted);
+        let actions = combined.settle(now);
+        (combined, actions)
     }
 
     pub(crate) fn handle(&mut self, now: Instant, input: Input) -> Vec<Action> {
         match input {
-            Input::Timer => self.tell_tenure(now, |_| {}),
-            Input::Order(order) => self.tell_tenure(now, |tenure| order.call(tenure)),
-            Input::Link(id, event) if self.has_lease => self.tell_tenure(now, |tenure| tenure.on_session(id, event)),
+            Input::Timer => self.drive_machine(now, |_| {}),
+            Input::Call(order) => self.drive_machine(now, |machine| order.apply(machine)),
+            Input::Link(id, event) if self.has_lease => {
+                self.drive_machine(now, |machine| machine.on_session(id, event))
+            }
             Input::Link(id, event) => {
-                self.tell_tenure(now, |tenure| tenure.on_original(OriginalInput::Link(id, event)))
+                self.drive_machine(now, |machine| machine.on_legacy(LegacyInput::Link(id, event)))
             }
-            Input::Original(said) => self.tell_tenure(now, |tenure| tenure.on_original(said)),
-            Input::DaemonGone if self.tenure.take().is_none() => {}
-            Input::DaemonGone => self.tell_guardian(now, guardian::Input::DaemonGone),
-            Input::Dismissed => self.tell_guardian(now, guardian::Input::Dismissed),
+            Input::Legacy(message) => self.drive_machine(now, |machine| machine.on_legacy(message)),
+            Input::DaemonGone if self.machine.take().is_none() => {}
+            Input::DaemonGone => self.drive_worker(now, guardian::Input::DaemonGone),
+            Input::Dismissed => self.drive_worker(now, guardian::Input::Dismissed),
             Input::HookExited { id, exit, output } => {
-                self.tell_guardian(now, guardian::Input::HookExited { id, exit, output });
+                self.drive_worker(now, guardian::Input::HookExited { id, exit, output });
             }
-            Input::FenceExited(exit, output) => self.tell_guardian(now, guardian::Input::FenceExited(exit, output)),
-            Input::Watched(span) => self.tell_guardian(now, guardian::Input::Watched(span)),
-            Input::Noticed => self.tell_guardian(now, guardian::Input::Noticed),
+            Input::FenceExited(exit, output) => self.drive_worker(now, guardian::Input::FenceExited(exit, output)),
+            Input::Monitoring(span) => self.drive_worker(now, guardian::Input::Monitoring(span)),
+            Input::ChangeDetected => self.drive_worker(now, guardian::Input::ChangeDetected),
         }
         self.settle(now)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        [self.tenure_deadline(), self.guardian.next_deadline(), self.guardian.permit_ends()].into_iter().flatten().min()
+        [self.machine_deadline(), self.worker.next_deadline(), self.worker.permit_expiry()].into_iter().flatten().min()
     }
 
-    fn tenure_deadline(&self) -> Option<Instant> {
-        self.tenure.as_ref()?.next_deadline()
+    fn machine_deadline(&self) -> Option<Instant> {
+        self.machine.as_ref()?.next_deadline()
     }
 
     fn settle(&mut self, now: Instant) -> Vec<Action> {
-        self.tell_guardian(now, guardian::Input::Timer);
-        if self.accounts.is_empty() && self.tenure_deadline().is_some_and(|at| at <= now) {
-            self.tell_tenure(now, |_| {});
+        self.drive_worker(now, guardian::Input::Timer);
+        if self.reports.is_empty() && self.machine_deadline().is_some_and(|at| at <= now) {
+            self.drive_machine(now, |_| {});
         }
-        for _ in 0..MAX_ACCOUNTS {
-            let Some(account) = self.accounts.pop_front() else { break };
-            self.tell_tenure(now, |tenure| tenure.on_account(account));
+        for _ in 0..MAX_REPORTS {
+            let Some(report) = self.reports.pop_front() else { break };
+            self.drive_machine(now, |machine| machine.on_report(report));
         }
-        assert!(self.accounts.is_empty(), "{:?}", self.accounts);
+        assert!(self.reports.is_empty(), "{:?}", self.reports);
         if self.has_exited {
-            let farewell = self.tenure.as_ref().and_then(|tenure| tenure.farewell().cloned());
-            self.out.push(Action::Exit(farewell.unwrap_or(Farewell::AsOrdered)));
+            let reason = self.machine.as_ref().and_then(|machine| machine.exit_reason().cloned());
+            self.out.push(Action::Exit(reason.unwrap_or(ExitReason::Requested)));
         }
         core::mem::take(&mut self.out)
     }
 
-    fn tell_tenure(&mut self, now: Instant, change: impl FnOnce(&mut Tenure)) {
-        let Some(tenure) = self.tenure.as_mut().and_then(|tenure| tenure.attend(now)) else { return };
-        change(tenure);
-        let wanted = tenure.finish_turn();
-        self.for_tenure(now, wanted);
+    fn drive_machine(&mut self, now: Instant, change: impl FnOnce(&mut RoleMachine)) {
+        let Some(machine) = self.machine.as_mut().and_then(|machine| machine.begin_step(now)) else { return };
+        change(machine);
+        let wanted = machine.finish_step();
+        self.run_machine_actions(now, wanted);
     }
 
-    fn tell_guardian(&mut self, now: Instant, input: guardian::Input) {
+    fn drive_worker(&mut self, now: Instant, input: guardian::Input) {
         if !self.has_exited {
-            let done = self.guardian.handle(now, self.prolonged, input);
-            self.for_guardian(done);
+            let done = self.worker.handle(now, self.extended_until, input);
+            self.run_worker_actions(done);
         }
     }
 
-    fn for_tenure(&mut self, now: Instant, wanted: Vec<tenure::Action>) {
-        let mut briefs = Vec::new();
+    fn run_machine_actions(&mut self, now: Instant, wanted: Vec<tenure::Action>) {
+        let mut requests = Vec::new();
         for action in wanted {
             match action {
-                tenure::Action::Brief(brief) => briefs.push(brief),
-                tenure::Action::Deadline(until) => self.prolonged = Some(until),
-                tenure::Action::Connect(id, to) | tenure::Action::Original(OriginalAction::Connect(id, to)) => {
+                tenure::Action::WorkerRequest(request) => requests.push(request),
+                tenure::Action::Deadline(until) => self.extended_until = Some(until),
+                tenure::Action::Connect(id, to) | tenure::Action::Legacy(LegacyAction::Connect(id, to)) => {
                     self.out.push(Action::Connect(id, to));
                 }
-                tenure::Action::Disconnect(id) | tenure::Action::Original(OriginalAction::Disconnect(id)) => {
+                tenure::Action::Disconnect(id) | tenure::Action::Legacy(LegacyAction::Disconnect(id)) => {
                     self.out.push(Action::Disconnect(id));
                 }
-                tenure::Action::Say(id, said) => self.out.push(Action::Say(id, said)),
-                tenure::Action::Original(action) => self.out.push(Action::Original(action)),
-                tenure::Action::Ask(ask) => self.out.push(Action::Ask(ask)),
+                tenure::Action::Send(id, message) => self.out.push(Action::Send(id, message)),
+                tenure::Action::Legacy(action) => self.out.push(Action::Legacy(action)),
+                tenure::Action::RequestVote(ask) => self.out.push(Action::RequestVote(ask)),
                 tenure::Action::Release(release) => self.out.push(Action::Release(release)),
-                tenure::Action::NoHandOver(why) => self.out.push(Action::NoHandOver(why)),
-                tenure::Action::Count(_) => {}
+                tenure::Action::RefuseHandover(why) => self.out.push(Action::NoHandOver(why)),
+                tenure::Action::CountStatus(_) => {}
                 tenure::Action::Event(event) => self.out.push(Action::Event(event)),
             }
         }
-        briefs.into_iter().for_each(|brief| self.tell_guardian(now, guardian::Input::Brief(brief)));
+        requests.into_iter().for_each(|request| self.drive_worker(now, guardian::Input::Request(request)));
     }
 
-    fn for_guardian(&mut self, done: Vec<guardian::Action>) {
+    fn run_worker_actions(&mut self, done: Vec<guardian::Action>) {
         for action in done {
             match action {
-                guardian::Action::Tell(account) => self.accounts.push_back(account),
+                guardian::Action::Report(report) => self.reports.push_back(report),
                 guardian::Action::Exit => self.has_exited = true,
                 guardian::Action::RunHook(call) => self.out.push(Action::RunHook(call)),
                 guardian::Action::TerminateHook(id) => self.out.push(Action::TerminateHook(id)),
                 guardian::Action::KillHook(id) => self.out.push(Action::KillHook(id)),
-                guardian::Action::Watch { runs } => self.out.push(Action::Watch { runs }),
-                guardian::Action::FenceMyself => self.out.push(Action::FenceMyself),
+                guardian::Action::Monitor { runs } => self.out.push(Action::Watch { runs }),
+                guardian::Action::FenceSelf => self.out.push(Action::FenceMyself),
                 guardian::Action::Reboot => self.out.push(Action::Reboot),
                 guardian::Action::Event(event) => self.out.push(Action::Event(event)),
             }

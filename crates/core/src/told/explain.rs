@@ -14,11 +14,11 @@ use alloc::vec::Vec;
 use crate::event::RoleReason;
 use crate::pause::TimeOfDay;
 use crate::supervisor::Supervisor;
-use crate::supervisor::peers::Word;
+use crate::supervisor::peers::PeerStatus;
 use crate::time::{Duration, Instant};
 use crate::told::reserve;
 use crate::types::{Role, State};
-use crate::wire::detail::{Detail, LostWay};
+use crate::wire::detail::{LostPath, StatusDetail};
 
 /// The sentences of an explanation, by section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub(crate) struct Explanation {
 impl Explanation {
     /// Adds the lost network paths to other nodes. hastmon works without them, but the clients of the resource may need
     /// them.
-    pub(crate) fn with_ways(mut self, unix_now_s: u64, name: &str, lost: &[LostWay]) -> Self {
+    pub(crate) fn with_lost_paths(mut self, unix_now_s: u64, name: &str, lost: &[LostPath]) -> Self {
         self.protection.extend(lost.iter().map(|lost| {
-            let LostWay { node, address, lost_for, why } = lost;
+            let LostPath { node, address, lost_for, why } = lost;
             let since = TimeOfDay(unix_now_s.saturating_sub(lost_for.as_secs()));
             format!(
                 "{node} has not been reached at {address} since {since}: {why}. It is reached at another address, so that alone does not move {name}. \
@@ -77,82 +77,83 @@ impl Explanation {
 }
 
 /// The resource being explained, with the data collected for it.
-struct Subject<'a> {
+struct Explainer<'a> {
     now: Instant,
     supervisor: &'a Supervisor,
-    detail: Detail,
+    detail: StatusDetail,
     /// The secondaries connected to this node.
     secondaries: Vec<&'a str>,
     /// A primary connected to this node, if any.
     primary: Option<&'a str>,
 }
 
-/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `no_turn` says why
+/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says why
 /// a queued resource has not started.
 pub(crate) fn explain(
     (now, unix_now_s): (Instant, u64),
     supervisor: &Supervisor,
-    no_turn: Option<String>,
+    queue_reason: Option<String>,
 ) -> Explanation {
-    let words = supervisor.peers().words(now, supervisor.settings());
-    let is_there = |role: Role, word: &Word| word.role == role && word.silent_for.is_none();
-    let of = |role: Role| words.iter().filter(move |(_, word)| is_there(role, word)).map(|(node, _)| *node);
-    let subject = Subject {
+    let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
+    let is_connected = |role: Role, status: &PeerStatus| status.role == role && status.silent_for.is_none();
+    let nodes_with =
+        |role: Role| statuses.iter().filter(move |(_, status)| is_connected(role, status)).map(|(node, _)| *node);
+    let explainer = Explainer {
         now,
         supervisor,
-        detail: crate::told::status::detail(now, supervisor, no_turn),
-        secondaries: of(Role::Secondary).collect(),
-        primary: of(Role::Primary).next(),
+        detail: crate::told::status::detail(now, supervisor, queue_reason),
+        secondaries: nodes_with(Role::Secondary).collect(),
+        primary: nodes_with(Role::Primary).next(),
     };
     let mut why = match supervisor.role() {
-        _ if supervisor.is_left_running() => subject.why_left_running(),
-        Role::Init => subject.why_init(),
-        Role::Primary => subject.why_primary(),
-        Role::Secondary | Role::Watchdog => subject.why_elsewhere(),
+        _ if supervisor.is_left_running() => explainer.why_left_running(),
+        Role::Init => explainer.why_init(),
+        Role::Primary => explainer.why_primary(),
+        Role::Secondary | Role::Witness => explainer.why_elsewhere(),
     };
     if supervisor.is_left_running() && supervisor.is_leaving() {
-        return Explanation { why, script: subject.script(), ..Explanation::default() };
+        return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
     }
-    let failed = crate::told::status::failed_starts(now, supervisor, &subject.detail);
+    let failed = crate::told::status::failed_starts(now, supervisor, &explainer.detail);
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
     why.extend(supervisor.role_since().map(|(since, reason)| {
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
         match reason {
             RoleReason::RunsOn => {
-                format!("hastmon on {} was started again at {time}, and the resource has run on.", subject.me())
+                format!("hastmon on {} was started again at {time}, and the resource has run on.", explainer.me())
             }
-            _ => format!("{} became {} at {time}: {reason}.", subject.me(), supervisor.role()),
+            _ => format!("{} became {} at {time}: {reason}.", explainer.me(), supervisor.role()),
         }
     }));
-    let worker_is = supervisor.worker_is(now).filter(|_| !supervisor.is_left_running());
-    why.extend(worker_is.map(|what| format!("On {}: {what}.", subject.me())));
-    let though = if subject.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
-    why.extend(subject.detail.around.iter().map(|around| format!("{though} all is well: {around}.")));
-    why.extend(crate::told::status::to_be_moved(supervisor).map(|move_it| capital(&move_it) + "."));
-    why.extend(subject.silent());
+    let worker_problem = supervisor.describe_worker(now).filter(|_| !supervisor.is_left_running());
+    why.extend(worker_problem.map(|what| format!("On {}: {what}.", explainer.me())));
+    let though = if explainer.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
+    why.extend(explainer.detail.part_problems.iter().map(|around| format!("{though} all is well: {around}.")));
+    why.extend(crate::told::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
+    why.extend(explainer.describe_silent_nodes());
     let mut change = match supervisor.role() {
-        Role::Init => subject.change_init(),
-        Role::Primary => subject.change_primary(),
-        Role::Secondary => subject.change_secondary(),
-        Role::Watchdog => subject.change_watchdog(),
+        Role::Init => explainer.change_init(),
+        Role::Primary => explainer.change_primary(),
+        Role::Secondary => explainer.change_secondary(),
+        Role::Witness => explainer.change_witness(),
     };
     if supervisor.is_paused() {
-        let resume = subject.resume();
+        let resume = explainer.resume_command();
         change.insert(0, format!("The end of the pause ({resume}). Before that nothing of what follows is done."));
     }
-    let script = subject.script();
-    Explanation { paused: subject.paused(), why, protection: subject.protection(), change, script }
+    let script = explainer.script_failures();
+    Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as
 /// known.
-pub(crate) fn refusal(now: Instant, supervisor: &Supervisor, why: String) -> String {
+pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String) -> String {
     let detail = crate::told::status::detail(now, supervisor, None);
-    let holds = detail.lease_left.is_some() || detail.is_kept || detail.is_forced;
+    let holds = detail.lease_left.is_some() || detail.is_lease_pinned || detail.is_forced;
     // The holder still connects to this node, but this node no longer connects to the holder.
     let holder = detail.runs_on.as_ref().or(detail.bound.as_ref().map(|(holder, _)| holder));
-    let stranger = holder.filter(|node| !supervisor.settings().nodes.contains(node));
-    if let Some(node) = stranger.filter(|_| supervisor.role() == Role::Secondary) {
+    let unlisted = holder.filter(|node| !supervisor.settings().nodes.contains(node));
+    if let Some(node) = unlisted.filter(|_| supervisor.role() == Role::Secondary) {
         let (name, me) = (&supervisor.settings().name, &detail.node);
         return format!(
             "{node} runs {name}, and is not among its nodes in the file of {me}, which cannot ask it for that reason. On {node}: hastmonctl \
@@ -163,7 +164,7 @@ pub(crate) fn refusal(now: Instant, supervisor: &Supervisor, why: String) -> Str
         return why;
     }
     let (name, me) = (&supervisor.settings().name, &detail.node);
-    let reach = format!("{} of {} nodes are in reach of it", detail.in_reach.unwrap_or(0), detail.voters);
+    let reach = format!("{} of {} nodes are in reach of it", detail.reachable.unwrap_or(0), detail.voters);
     let next = match holder.filter(|holder| *holder != me) {
         Some(holder) => format!("{holder} has it, as far as {me} knows: hastmonctl switchover {name} there"),
         None => format!("who does is not known here: hastmonctl explain {name}, on another node, too"),
@@ -171,7 +172,7 @@ pub(crate) fn refusal(now: Instant, supervisor: &Supervisor, why: String) -> Str
     format!("{why}: {reach}; {next}")
 }
 
-impl Subject<'_> {
+impl Explainer<'_> {
     fn me(&self) -> &str {
         &self.detail.node
     }
@@ -185,22 +186,22 @@ impl Subject<'_> {
     }
 
     /// Whether a quorum is reachable; `None` if this node does not know.
-    fn has_majority(&self) -> Option<bool> {
-        self.detail.in_reach.map(|in_reach| in_reach >= reserve::needed(self.supervisor))
+    fn has_quorum(&self) -> Option<bool> {
+        self.detail.reachable.map(|in_reach| in_reach >= reserve::votes_needed(self.supervisor))
     }
 
-    fn reach(&self) -> String {
-        let Detail { in_reach, voters, .. } = &self.detail;
-        let needed = match reserve::needed(self.supervisor) {
+    fn describe_reach(&self) -> String {
+        let StatusDetail { reachable, voters, .. } = &self.detail;
+        let needed = match reserve::votes_needed(self.supervisor) {
             1 => "1 is".to_string(),
             needed => format!("{needed} are"),
         };
-        format!("{} of {voters} nodes are in reach, and {needed} needed", in_reach.unwrap_or(0))
+        format!("{} of {voters} nodes are in reach, and {needed} needed", reachable.unwrap_or(0))
     }
 }
 
 /// Capitalizes the first letter.
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())
 }

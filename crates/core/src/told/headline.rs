@@ -15,40 +15,45 @@ const MAX_NAMES: usize = 3;
 /// Returns the summary line for all resources of a node.
 pub fn headline(resources: &[Supervisor]) -> String {
     // A resource in a crash loop runs only intermittently, so show it as starting.
-    let state = |of: &Supervisor| match of.tenure() {
-        Some(tenure) if tenure.ended_often().is_some() => State::Starting,
+    let state = |of: &Supervisor| match of.role_machine() {
+        Some(machine) if machine.crash_loop_exits().is_some() => State::Starting,
         _ => of.state().unwrap_or(State::Unknown),
     };
-    let line = line(resources.iter().map(|of| (of.settings().name.as_str(), of.role(), state(of), of.is_paused())));
-    let nobody = names(resources.iter().filter(|of| of.runs_nowhere()).map(|of| of.settings().name.as_str()));
-    match nobody {
+    let line =
+        format_groups(resources.iter().map(|of| (of.settings().name.as_str(), of.role(), state(of), of.is_paused())));
+    let not_running =
+        format_names(resources.iter().filter(|of| of.runs_nowhere()).map(|of| of.settings().name.as_str()));
+    match not_running {
         _ if line.is_empty() => "no resource is configured for this node".to_string(),
         Some(names) => format!("NOBODY RUNS {names}; {line}"),
         None => line,
     }
 }
 
-fn line<'a>(resources: impl Iterator<Item = (&'a str, Role, State, bool)> + Clone) -> String {
+fn format_groups<'a>(resources: impl Iterator<Item = (&'a str, Role, State, bool)> + Clone) -> String {
     let of = |is: fn(Role, State) -> bool| {
-        names(resources.clone().filter(move |(_, role, state, _)| is(*role, *state)).map(first))
+        format_names(resources.clone().filter(move |(_, role, state, _)| is(*role, *state)).map(resource_name))
     };
     let parts = [
-        ("PAUSED, nothing fails over", names(resources.clone().filter(|(.., is_paused)| *is_paused).map(first))),
+        (
+            "PAUSED, nothing fails over",
+            format_names(resources.clone().filter(|(.., is_paused)| *is_paused).map(resource_name)),
+        ),
         ("runs", of(|role, state| (role, state) == (Role::Primary, State::Run))),
         ("primary, does not run", of(|role, state| role == Role::Primary && state != State::Run)),
         ("stands by", of(|role, _| role == Role::Secondary)),
-        ("watches", of(|role, _| role == Role::Watchdog)),
+        ("watches", of(|role, _| role == Role::Witness)),
         ("off", of(|role, _| role == Role::Init)),
     ];
-    let told = parts.iter().filter_map(|(what, names)| names.as_ref().map(|names| format!("{what}: {names}")));
-    told.collect::<Vec<_>>().join("; ")
+    let groups = parts.iter().filter_map(|(what, names)| names.as_ref().map(|names| format!("{what}: {names}")));
+    groups.collect::<Vec<_>>().join("; ")
 }
 
-fn first((name, ..): (&str, Role, State, bool)) -> &str {
+fn resource_name((name, ..): (&str, Role, State, bool)) -> &str {
     name
 }
 
-fn names<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names: Vec<&str> = names.collect();
     match names.as_slice() {
         [] => None,
@@ -65,27 +70,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_told_with_its_names_and_a_pause_first() {
+    fn summary_lists_each_group_with_paused_resources_first() {
         let resources = [
             ("web", Role::Primary, State::Run, true),
             ("db", Role::Primary, State::Starting, false),
             ("mail", Role::Secondary, State::Stopped, false),
-            ("x", Role::Watchdog, State::Run, false),
+            ("x", Role::Witness, State::Run, false),
             ("y", Role::Init, State::Unknown, false),
         ];
         assert_eq!(
-            line(resources.into_iter()),
+            format_groups(resources.into_iter()),
             "PAUSED, nothing fails over: web; runs: web; primary, does not run: db; stands by: mail; watches: x; off: y"
         );
-        assert_eq!(line([].into_iter()), "");
+        assert_eq!(format_groups([].into_iter()), "");
     }
 
     #[test]
-    fn of_a_thousand_resources_three_have_a_name() {
+    fn summary_names_at_most_three_resources_per_group() {
         let resources = |count: usize| {
             ["a", "b", "c", "d", "e"].map(|name| (name, Role::Primary, State::Run, false)).into_iter().take(count)
         };
-        assert_eq!(line(resources(3)), "runs: a, b, c");
-        assert_eq!(line(resources(5)), "runs: a, b, c and 2 more");
+        assert_eq!(format_groups(resources(3)), "runs: a, b, c");
+        assert_eq!(format_groups(resources(5)), "runs: a, b, c and 2 more");
     }
 }

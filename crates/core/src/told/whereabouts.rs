@@ -7,17 +7,17 @@ use crate::supervisor::Supervisor;
 use crate::time::Instant;
 use crate::told::reserve;
 use crate::types::{Role, State};
-use crate::wire::detail::Detail;
+use crate::wire::detail::StatusDetail;
 
 /// Where the resource runs, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Whereabouts {
+pub(crate) enum Location {
     /// The resource runs on the named node: this node, or a peer that reports it.
-    Runs(String),
+    Running(String),
     /// The named node is primary and connected, but does not report the resource as running.
-    Down(String, State),
+    NotRunning(String, State),
     /// The resource was paused on the named node, where hastmon is now off. Whether it is still running is unknown.
-    Left(String),
+    LeftPaused(String),
     /// The named node was the last holder of the lease and is silent.
     MayRun(String),
     /// Too few nodes are reachable to know the holder of the lease.
@@ -26,42 +26,42 @@ pub(crate) enum Whereabouts {
     Nowhere,
 }
 
-impl Whereabouts {
+impl Location {
     /// Whether the resource may be running on a node that this node cannot see.
-    pub(crate) const fn is_unsure(&self) -> bool {
-        matches!(self, Self::Left(_) | Self::MayRun(_) | Self::Unknown)
+    pub(crate) const fn is_uncertain(&self) -> bool {
+        matches!(self, Self::LeftPaused(_) | Self::MayRun(_) | Self::Unknown)
     }
 }
 
 /// Determines the location. `detail` must be complete except for its list of problems.
-pub(crate) fn whereabouts(now: Instant, supervisor: &Supervisor, detail: &Detail) -> Whereabouts {
+pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Location {
     if let Some(node) = &detail.runs_on {
-        return Whereabouts::Runs(node.clone());
+        return Location::Running(node.clone());
     }
-    let words = supervisor.peers().words(now, supervisor.settings());
-    let heard = |node: &str| words.get(node).filter(|word| word.silent_for.is_none());
-    let primary = words.iter().find(|(_, word)| word.role == Role::Primary && word.silent_for.is_none());
-    let down = primary.map(|(node, word)| Whereabouts::Down((*node).to_string(), word.state));
-    let holds_here = detail.lease_left.is_some() || detail.is_kept || detail.is_forced;
+    let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
+    let live_status = |node: &str| statuses.get(node).filter(|status| status.silent_for.is_none());
+    let primary = statuses.iter().find(|(_, status)| status.role == Role::Primary && status.silent_for.is_none());
+    let down = primary.map(|(node, status)| Location::NotRunning((*node).to_string(), status.state));
+    let holds_here = detail.lease_left.is_some() || detail.is_lease_pinned || detail.is_forced;
     if holds_here {
-        return Whereabouts::Nowhere;
+        return Location::Nowhere;
     }
     if supervisor.is_legacy() {
-        return down.unwrap_or(Whereabouts::Nowhere);
+        return down.unwrap_or(Location::Nowhere);
     }
     if let Some(node) = detail.left_on() {
-        return Whereabouts::Left(node.to_string());
+        return Location::LeftPaused(node.to_string());
     }
-    let lease = supervisor.members();
+    let quorum = supervisor.quorum();
     let bound = detail.bound.as_ref().map(|(holder, _)| holder.as_str());
-    let holders = bound.into_iter().chain(lease.and_then(|lease| lease.renewed_by()));
+    let holders = bound.into_iter().chain(quorum.and_then(|quorum| quorum.renewed_by()));
     // A holder that is in contact reports its state itself.
-    if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && heard(holder).is_none()) {
-        return Whereabouts::MayRun(holder.to_string());
+    if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && live_status(holder).is_none()) {
+        return Location::MayRun(holder.to_string());
     }
-    let needed = if reserve::off(supervisor).is_some() { 1 } else { detail.needed };
-    match detail.in_reach {
-        Some(in_reach) if in_reach < needed => Whereabouts::Unknown,
-        _ => down.unwrap_or(Whereabouts::Nowhere),
+    let needed = if reserve::offline_peer(supervisor).is_some() { 1 } else { detail.needed };
+    match detail.reachable {
+        Some(in_reach) if in_reach < needed => Location::Unknown,
+        _ => down.unwrap_or(Location::Nowhere),
     }
 }

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::nv::{Fields, List};
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
-use crate::pause::Paused;
+use crate::pause::PauseDetails;
 use crate::types::{Role, State};
 
 /// Maximum number of items read from one list in a message. There are never this many nodes or settings.
@@ -43,10 +43,10 @@ impl Protection {
 
 /// A problem shown in `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct StatusProblem {
     /// Whether the resource is not running, may be running where it should not, or is unusable for some clients. Other
     /// problems reduce only the redundancy.
-    pub is_grave: bool,
+    pub is_severe: bool,
     /// The only part that a decision may depend on.
     pub kind: TroubleKind,
     /// A short description.
@@ -62,16 +62,16 @@ pub enum TroubleKind {
     Other,
 }
 
-impl Trouble {
+impl StatusProblem {
     /// A trouble that is only displayed.
-    pub const fn new(is_grave: bool, text: String) -> Self {
-        Self { is_grave, kind: TroubleKind::Other, text }
+    pub const fn new(is_severe: bool, text: String) -> Self {
+        Self { is_severe, kind: TroubleKind::Other, text }
     }
 }
 
 /// A setting that has a different value in a peer's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct ConfigDifference {
     /// The peer's name.
     pub node: String,
     /// The name of the setting.
@@ -84,7 +84,7 @@ pub struct Difference {
 
 /// One of several addresses of a peer, at which the peer is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostWay {
+pub struct LostPath {
     /// The peer's name.
     pub node: String,
     /// The address, as configured.
@@ -110,13 +110,13 @@ pub struct NodeDetail {
     /// How long the peer has been connected to this node; `None` for this node itself.
     pub connected_for: Option<Duration>,
     /// For a silent peer: its last reported role and state, and the age of that report.
-    pub was: Option<(Role, State, Duration)>,
+    pub last_report: Option<(Role, State, Duration)>,
 }
 
 impl NodeDetail {
     /// Describes a silent peer and its last report.
-    pub fn silent(&self) -> Option<String> {
-        let (role, state, silent_for) = self.was?;
+    pub fn describe_silence(&self) -> Option<String> {
+        let (role, state, silent_for) = self.last_report?;
         let ago = silent_for.as_secs_f64();
         Some(format!("{} for {ago:.1} s; before that it was {role}, state {state}", self.node))
     }
@@ -124,7 +124,7 @@ impl NodeDetail {
 
 /// The status of a resource beyond the legacy fields. Durations have microsecond precision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Detail {
+pub struct StatusDetail {
     /// The name of this node.
     pub node: String,
     /// The mechanism that prevents two nodes from running the resource.
@@ -138,7 +138,7 @@ pub struct Detail {
     /// The number of votes that this node has.
     pub votes: Option<u32>,
     /// The number of reachable nodes, including this one.
-    pub in_reach: Option<u32>,
+    pub reachable: Option<u32>,
     /// The number of voters.
     pub voters: u32,
     /// The number of votes in a quorum.
@@ -148,54 +148,54 @@ pub struct Detail {
     /// The node that runs the resource, as far as this one knows.
     pub runs_on: Option<String>,
     /// For a secondary that can take over: the approximate failover time.
-    pub standby: Option<Duration>,
+    pub takeover_time: Option<Duration>,
     /// For a secondary: a description of what it would do if the primary failed now, or why it could not take over.
-    pub standby_told: Option<String>,
+    pub takeover_outlook: Option<String>,
     /// Why this node does not vote.
-    pub no_votes: Option<String>,
+    pub why_no_votes: Option<String>,
     /// What a primary, or a secondary that wants to take over, is waiting for.
-    pub waits: Option<String>,
+    pub waiting_for: Option<String>,
     /// The failed hooks that are still relevant, each with its last line of output.
-    pub script: Vec<String>,
+    pub script_failures: Vec<String>,
     /// Problems of the running resource, here or on the named node: for example, clients may not reach it, or it cannot
     /// write.
-    pub around: Vec<String>,
+    pub part_problems: Vec<String>,
     /// The worst wake-up delay in the last minute.
     pub lateness: Option<Duration>,
     /// If the resource is paused: the node on which the pause was requested, by whom, since when and for how long.
-    pub pause: Option<(String, Paused)>,
+    pub pause: Option<(String, PauseDetails)>,
     /// The node on which the paused resource must be renamed first.
     pub renames_first: Option<String>,
     /// The primary to which votes are pinned, and their number.
-    pub kept: Option<(String, u32)>,
+    pub pinned_votes: Option<(String, u32)>,
     /// Whether the lease held here has no end because a quorum of votes is pinned.
-    pub is_kept: bool,
+    pub is_lease_pinned: bool,
     /// Whether this node's vote is pinned without a time limit.
-    pub is_bound_kept: bool,
+    pub is_vote_pinned: bool,
     /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
     /// silent since then.
-    pub is_bound_old: bool,
+    pub is_vote_recovered: bool,
     /// Whether the resource may be running although no primary reports it.
-    pub is_unsure: bool,
+    pub is_location_uncertain: bool,
     /// All problems: a pause first, then the severe ones, then the rest.
-    pub troubles: Vec<Trouble>,
+    pub problems: Vec<StatusProblem>,
     /// The nodes of the resource, in the order of the configuration.
     pub nodes: Vec<NodeDetail>,
     /// The settings that differ in a peer's configuration.
-    pub differences: Vec<Difference>,
+    pub differences: Vec<ConfigDifference>,
     /// The addresses at which peers with several addresses are unreachable.
-    pub lost_ways: Vec<LostWay>,
+    pub lost_paths: Vec<LostPath>,
     /// The timeout after which the hardware watchdog resets a frozen host, or why it is not armed; `None` if none is
     /// configured.
     pub hardware_watchdog: Option<Result<Duration, String>>,
     /// How many nodes may fail now while the resource keeps running or fails over; `None` if this node does not know.
     pub may_fail: Option<u32>,
     /// The nodes that currently do not contribute to redundancy, each with a description of its problem.
-    pub lacking: Vec<(String, String)>,
-    /// Those of `lacking` whose host is up while nothing listens on the daemon's port.
+    pub node_problems: Vec<(String, String)>,
+    /// Those of `node_problems` whose host is up while nothing listens on the daemon's port.
     pub not_listening: Vec<String>,
     /// The number of recent unexpected exits, if the resource is in a crash loop on this node.
-    pub ended: Option<u32>,
+    pub recent_exits: Option<u32>,
 }
 
 impl NodeDetail {
@@ -208,7 +208,7 @@ impl NodeDetail {
             state: fields.u8(&name("peer_state")).map(State::from_wire),
             priority: fields.i32(&name("peer_priority")),
             connected_for: fields.u64(&name("peer_us")).map(Duration::from_micros),
-            was: fields.u8(&name("peer_was")).and_then(Role::from_wire).and_then(|role| {
+            last_report: fields.u8(&name("peer_was")).and_then(Role::from_wire).and_then(|role| {
                 let state = State::from_wire(fields.u8(&name("peer_was_state"))?);
                 Some((role, state, Duration::from_micros(fields.u64(&name("peer_silent_us"))?)))
             }),
@@ -216,7 +216,7 @@ impl NodeDetail {
     }
 }
 
-impl Detail {
+impl StatusDetail {
     /// Returns the node on which the resource was left during a pause: the resource last ran there, hastmon is off
     /// there, and this node's vote has not been released.
     pub fn left_on(&self) -> Option<&str> {
@@ -238,20 +238,20 @@ impl Detail {
         for (field, span) in [
             ("lease_left_us", self.lease_left),
             ("bound_us", bound),
-            ("standby_us", self.standby),
+            ("standby_us", self.takeover_time),
             ("lateness_us", self.lateness),
             ("paused_left_us", self.pause.as_ref().and_then(|(_, paused)| paused.left)),
             ("reset_us", self.hardware_watchdog.as_ref().and_then(|armed| armed.as_ref().ok()).copied()),
         ] {
             list = list.with_some(span, |list, span| list.with_u64(&name(field), micros(span)));
         }
-        let kept = self.kept.as_ref().map(|(_, votes)| *votes);
+        let pinned = self.pinned_votes.as_ref().map(|(_, votes)| *votes);
         for (field, count) in [
             ("votes", self.votes),
-            ("in_reach", self.in_reach),
-            ("kept", kept),
+            ("in_reach", self.reachable),
+            ("kept", pinned),
             ("may_fail", self.may_fail),
-            ("ended", self.ended),
+            ("ended", self.recent_exits),
         ] {
             list = list.with_some(count, |list, count| list.with_u64(&name(field), count.into()));
         }
@@ -259,11 +259,11 @@ impl Detail {
         for (field, text) in [
             ("bound", bound),
             ("runs_on", self.runs_on.as_ref()),
-            ("no_votes", self.no_votes.as_ref()),
+            ("no_votes", self.why_no_votes.as_ref()),
             ("renames_first", self.renames_first.as_ref()),
-            ("waits", self.waits.as_ref()),
-            ("standby_told", self.standby_told.as_ref()),
-            ("kept_for", self.kept.as_ref().map(|(node, _)| node)),
+            ("waits", self.waiting_for.as_ref()),
+            ("standby_told", self.takeover_outlook.as_ref()),
+            ("kept_for", self.pinned_votes.as_ref().map(|(node, _)| node)),
             ("paused_on", self.pause.as_ref().map(|(node, _)| node)),
             ("paused_by", self.pause.as_ref().map(|(_, paused)| &paused.by)),
             ("no_reset", self.hardware_watchdog.as_ref().and_then(|armed| armed.as_ref().err())),
@@ -273,39 +273,39 @@ impl Detail {
         if let Some((_, paused)) = &self.pause {
             list = list.with_u64(&name("paused_since"), paused.since_unix_s);
         }
-        for (field, is_so) in [
-            ("is_kept", self.is_kept),
-            ("is_bound_kept", self.is_bound_kept),
-            ("is_bound_old", self.is_bound_old),
-            ("is_unsure", self.is_unsure),
+        for (field, flag) in [
+            ("is_kept", self.is_lease_pinned),
+            ("is_bound_kept", self.is_vote_pinned),
+            ("is_bound_old", self.is_vote_recovered),
+            ("is_unsure", self.is_location_uncertain),
         ] {
-            list = list.with_u8(&name(field), u8::from(is_so));
+            list = list.with_u8(&name(field), u8::from(flag));
         }
         self.append_lists(list, i)
     }
 
     fn append_lists(&self, mut list: List, i: usize) -> List {
-        for (j, failure) in self.script.iter().enumerate() {
+        for (j, failure) in self.script_failures.iter().enumerate() {
             list = list.with_str(&format!("script{i}.{j}"), failure);
         }
-        for (j, trouble) in self.around.iter().enumerate() {
-            list = list.with_str(&format!("around{i}.{j}"), trouble);
+        for (j, problem) in self.part_problems.iter().enumerate() {
+            list = list.with_str(&format!("around{i}.{j}"), problem);
         }
-        for (j, (node, what)) in self.lacking.iter().enumerate() {
+        for (j, (node, what)) in self.node_problems.iter().enumerate() {
             // A node's first entry says why it is not reached.
-            let is_first = self.lacking.iter().position(|(other, _)| other == node) == Some(j);
+            let is_first = self.node_problems.iter().position(|(other, _)| other == node) == Some(j);
             let what =
                 if is_first && self.not_listening.contains(node) { NOT_LISTENING.add_to(what) } else { what.clone() };
             list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), &what);
         }
-        for (j, trouble) in self.troubles.iter().enumerate() {
-            let text = match trouble.kind {
-                TroubleKind::StopFailed => STOP_FAILED.add_to(&trouble.text),
-                TroubleKind::Other => trouble.text.clone(),
+        for (j, problem) in self.problems.iter().enumerate() {
+            let text = match problem.kind {
+                TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
+                TroubleKind::Other => problem.text.clone(),
             };
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
-                .with_u8(&format!("is_grave{i}.{j}"), u8::from(trouble.is_grave));
+                .with_u8(&format!("is_grave{i}.{j}"), u8::from(problem.is_severe));
         }
         for (j, node) in self.nodes.iter().enumerate() {
             let name = |field: &str| format!("{field}{i}.{j}");
@@ -315,7 +315,7 @@ impl Detail {
                 .with_some(node.state, |list, state| list.with_u8(&name("peer_state"), state.to_wire()))
                 .with_some(node.priority, |list, priority| list.with_i32(&name("peer_priority"), priority))
                 .with_some(node.connected_for, |list, span| list.with_u64(&name("peer_us"), micros(span)))
-                .with_some(node.was, |list, (role, state, silent_for)| {
+                .with_some(node.last_report, |list, (role, state, silent_for)| {
                     list.with_u8(&name("peer_was"), role.to_wire())
                         .with_u8(&name("peer_was_state"), state.to_wire())
                         .with_u64(&name("peer_silent_us"), micros(silent_for))
@@ -328,12 +328,12 @@ impl Detail {
                 .with_str(&format!("differs_here{i}.{j}"), &other.here)
                 .with_str(&format!("differs_there{i}.{j}"), &other.there);
         }
-        for (j, way) in self.lost_ways.iter().enumerate() {
+        for (j, path) in self.lost_paths.iter().enumerate() {
             list = list
-                .with_str(&format!("lost_way{i}.{j}"), &way.address)
-                .with_str(&format!("lost_way_to{i}.{j}"), &way.node)
-                .with_u64(&format!("lost_way_us{i}.{j}"), micros(way.lost_for))
-                .with_str(&format!("lost_way_why{i}.{j}"), &way.why);
+                .with_str(&format!("lost_way{i}.{j}"), &path.address)
+                .with_str(&format!("lost_way_to{i}.{j}"), &path.node)
+                .with_u64(&format!("lost_way_us{i}.{j}"), micros(path.lost_for))
+                .with_str(&format!("lost_way_why{i}.{j}"), &path.why);
         }
         list
     }
@@ -344,48 +344,48 @@ impl Detail {
         let text = |field: &str| fields.str(&name(field)).map(ToOwned::to_owned);
         let count = |field: &str| fields.u64(&name(field)).map(|number| u32::try_from(number).unwrap_or(u32::MAX));
         let span = |field: &str| fields.u64(&name(field)).map(Duration::from_micros);
-        let word = text("protection")?;
+        let protection_name = text("protection")?;
         let item = |field: &str, j: usize| fields.str(&format!("{field}{i}.{j}")).map(ToOwned::to_owned);
-        let (lacking, not_listening) = decode_lacking(fields, i);
+        let (node_problems, not_listening) = decode_lacking(fields, i);
         Some(Self {
             node: text("node")?,
-            protection: Protection::ALL.into_iter().find(|known| known.as_str() == word).unwrap_or_default(),
+            protection: Protection::ALL.into_iter().find(|known| known.as_str() == protection_name).unwrap_or_default(),
             epoch: fields.u64(&name("epoch"))?,
             is_forced: fields.u8(&name("is_forced"))? != 0,
             lease_left: span("lease_left_us"),
             votes: count("votes"),
-            in_reach: count("in_reach"),
+            reachable: count("in_reach"),
             voters: count("voters")?,
             needed: count("needed")?,
             bound: text("bound").zip(span("bound_us")),
             runs_on: text("runs_on"),
-            standby: span("standby_us"),
-            no_votes: text("no_votes"),
+            takeover_time: span("standby_us"),
+            why_no_votes: text("no_votes"),
             renames_first: text("renames_first"),
-            waits: text("waits"),
-            standby_told: text("standby_told"),
+            waiting_for: text("waits"),
+            takeover_outlook: text("standby_told"),
             lateness: span("lateness_us"),
             pause: text("paused_on").zip(text("paused_by")).map(|(node, by)| {
                 let since_unix_s = fields.u64(&name("paused_since")).unwrap_or_default();
-                (node, Paused { by, since_unix_s, left: span("paused_left_us") })
+                (node, PauseDetails { by, since_unix_s, left: span("paused_left_us") })
             }),
-            kept: text("kept_for").zip(count("kept")),
-            is_kept: fields.flag(&name("is_kept")),
-            is_bound_kept: fields.flag(&name("is_bound_kept")),
-            is_bound_old: fields.flag(&name("is_bound_old")),
-            is_unsure: fields.flag(&name("is_unsure")),
+            pinned_votes: text("kept_for").zip(count("kept")),
+            is_lease_pinned: fields.flag(&name("is_kept")),
+            is_vote_pinned: fields.flag(&name("is_bound_kept")),
+            is_vote_recovered: fields.flag(&name("is_bound_old")),
+            is_location_uncertain: fields.flag(&name("is_unsure")),
             hardware_watchdog: span("reset_us").map(Ok).or_else(|| text("no_reset").map(Err)),
             may_fail: count("may_fail"),
-            ended: count("ended"),
-            lacking,
+            recent_exits: count("ended"),
+            node_problems,
             not_listening,
-            script: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
-            around: (0..MAX_ITEMS).map_while(|j| item("around", j)).collect(),
-            troubles: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
+            script_failures: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
+            part_problems: (0..MAX_ITEMS).map_while(|j| item("around", j)).collect(),
+            problems: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
             differences: (0..MAX_ITEMS)
                 .map_while(|j| {
-                    Some(Difference {
+                    Some(ConfigDifference {
                         node: item("differs_on", j)?,
                         setting: item("differs", j)?,
                         here: item("differs_here", j)?,
@@ -393,9 +393,9 @@ impl Detail {
                     })
                 })
                 .collect(),
-            lost_ways: (0..MAX_ITEMS)
+            lost_paths: (0..MAX_ITEMS)
                 .map_while(|j| {
-                    Some(LostWay {
+                    Some(LostPath {
                         address: item("lost_way", j)?,
                         node: item("lost_way_to", j)?,
                         lost_for: Duration::from_micros(fields.u64(&format!("lost_way_us{i}.{j}"))?),
@@ -407,7 +407,7 @@ impl Detail {
     }
 }
 
-/// `lacking` and `not_listening` of resource number `i`.
+/// `node_problems` and `not_listening` of resource number `i`.
 fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<String>) {
     let item = |j: usize| fields.str(&format!("lacking{i}.{j}")).zip(fields.str(&format!("lacks{i}.{j}")));
     let (mut lacking, mut not_listening) = (Vec::new(), Vec::new());
@@ -420,11 +420,11 @@ fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<S
 }
 
 /// Trouble number `j` of resource number `i`.
-fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<Trouble> {
-    let is_grave = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
+fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProblem> {
+    let is_severe = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
     let (is_marked, text) = STOP_FAILED.read(fields.str(&format!("trouble{i}.{j}"))?);
     let kind = if is_marked { TroubleKind::StopFailed } else { TroubleKind::Other };
-    Some(Trouble { is_grave, kind, text: text.to_owned() })
+    Some(StatusProblem { is_severe, kind, text: text.to_owned() })
 }
 
 fn micros(span: Duration) -> u64 {
@@ -447,83 +447,85 @@ mod tests {
         any::<u32>().prop_map(|us| Duration::from_micros(us.into()))
     }
 
-    fn detail() -> impl Strategy<Value = Detail> {
+    fn detail() -> impl Strategy<Value = StatusDetail> {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
-        let words = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
-        let trouble = (any::<bool>(), text()).prop_map(|(is_grave, text)| Trouble::new(is_grave, text));
-        let difference = (text(), text(), text(), text()).prop_map(|(node, setting, here, there)| Difference {
+        let texts = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
+        let problem = (any::<bool>(), text()).prop_map(|(is_severe, text)| StatusProblem::new(is_severe, text));
+        let difference = (text(), text(), text(), text()).prop_map(|(node, setting, here, there)| ConfigDifference {
             node,
             setting,
             here,
             there,
         });
         let node = (text(), option::of(select(&Role::ALL[..])), option::of(select(&State::ALL[..])));
-        let was = option::of((select(&Role::ALL[..]), select(&State::ALL[..]), span()));
-        let node = (node, option::of(any::<i32>()), option::of(span()), was);
-        let node = node.prop_map(|(words, priority, connected_for, was)| NodeDetail {
-            node: words.0,
-            role: words.1,
-            state: words.2,
+        let last_report = option::of((select(&Role::ALL[..]), select(&State::ALL[..]), span()));
+        let node = (node, option::of(any::<i32>()), option::of(span()), last_report);
+        let node = node.prop_map(|(texts, priority, connected_for, last_report)| NodeDetail {
+            node: texts.0,
+            role: texts.1,
+            state: texts.2,
             priority,
             connected_for,
-            was,
+            last_report,
         });
-        let way = (text(), text(), span(), text());
-        let way = way.prop_map(|(node, address, lost_for, why)| LostWay { node, address, lost_for, why });
-        let nodes = (many(node, 0..4), many(way, 0..4));
-        let lists = (many(trouble, 0..4), many(difference, 0..4), option::of(span()), option::of(span()), nodes);
+        let path = (text(), text(), span(), text());
+        let path = path.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why });
+        let nodes = (many(node, 0..4), many(path, 0..4));
+        let lists = (many(problem, 0..4), many(difference, 0..4), option::of(span()), option::of(span()), nodes);
         let reset = option::of(prop_oneof![span().prop_map(Ok), text().prop_map(Err)]);
         let lacking =
             (option::of(any::<u32>()), many((text(), text()), 0..4), any::<bool>(), reset, option::of(any::<u32>()));
         let paused = (text(), any::<u64>(), option::of(span()));
-        let paused = paused.prop_map(|(by, since_unix_s, left)| Paused { by, since_unix_s, left });
+        let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
         let pause = (option::of((text(), paused)), option::of((text(), any::<u32>())), any::<bool>(), any::<bool>());
-        (lease, counts, words, lists, pause, lacking).prop_map(|(lease, counts, words, lists, pause, lacking)| Detail {
-            may_fail: lacking.0,
-            lacking: lacking.1,
-            not_listening: Vec::new(),
-            is_bound_old: lacking.2,
-            hardware_watchdog: lacking.3,
-            ended: lacking.4,
-            pause: pause.0,
-            kept: pause.1,
-            is_kept: pause.2,
-            is_bound_kept: pause.3,
-            is_unsure: pause.3,
-            epoch: lease.0,
-            is_forced: lease.1,
-            lease_left: lease.2,
-            bound: lease.3,
-            votes: counts.0,
-            in_reach: counts.1,
-            voters: counts.2,
-            needed: counts.3,
-            node: words.0,
-            protection: words.1,
-            runs_on: words.2[0].clone(),
-            waits: words.2[1].clone(),
-            no_votes: words.2[2].clone(),
-            renames_first: words.2[0].clone().or_else(|| words.2[1].clone()),
-            standby_told: words.2[3].clone(),
-            script: words.2.iter().flatten().cloned().collect(),
-            around: words.2.iter().flatten().rev().cloned().collect(),
-            troubles: lists.0,
-            differences: lists.1,
-            standby: lists.2,
-            lateness: lists.3,
-            nodes: lists.4.0,
-            lost_ways: lists.4.1,
+        (lease, counts, texts, lists, pause, lacking).prop_map(|(lease, counts, texts, lists, pause, lacking)| {
+            StatusDetail {
+                may_fail: lacking.0,
+                node_problems: lacking.1,
+                not_listening: Vec::new(),
+                is_vote_recovered: lacking.2,
+                hardware_watchdog: lacking.3,
+                recent_exits: lacking.4,
+                pause: pause.0,
+                pinned_votes: pause.1,
+                is_lease_pinned: pause.2,
+                is_vote_pinned: pause.3,
+                is_location_uncertain: pause.3,
+                epoch: lease.0,
+                is_forced: lease.1,
+                lease_left: lease.2,
+                bound: lease.3,
+                votes: counts.0,
+                reachable: counts.1,
+                voters: counts.2,
+                needed: counts.3,
+                node: texts.0,
+                protection: texts.1,
+                runs_on: texts.2[0].clone(),
+                waiting_for: texts.2[1].clone(),
+                why_no_votes: texts.2[2].clone(),
+                renames_first: texts.2[0].clone().or_else(|| texts.2[1].clone()),
+                takeover_outlook: texts.2[3].clone(),
+                script_failures: texts.2.iter().flatten().cloned().collect(),
+                part_problems: texts.2.iter().flatten().rev().cloned().collect(),
+                problems: lists.0,
+                differences: lists.1,
+                takeover_time: lists.2,
+                lateness: lists.3,
+                nodes: lists.4.0,
+                lost_paths: lists.4.1,
+            }
         })
     }
 
     proptest! {
         #[test]
-        fn decode_undoes_encode(detail in detail(), other in detail()) {
+        fn status_detail_round_trips(detail in detail(), other in detail()) {
             let list = other.append_to(detail.append_to(List::new(), 0), 11);
-            prop_assert_eq!(Detail::decode(list.fields(), 0), Some(detail));
-            prop_assert_eq!(Detail::decode(list.fields(), 11), Some(other));
-            prop_assert_eq!(Detail::decode(list.fields(), 1), None);
+            prop_assert_eq!(StatusDetail::decode(list.fields(), 0), Some(detail));
+            prop_assert_eq!(StatusDetail::decode(list.fields(), 11), Some(other));
+            prop_assert_eq!(StatusDetail::decode(list.fields(), 1), None);
         }
     }
 }

@@ -17,12 +17,12 @@ pub const NETWORK_LIMIT: usize = 64 << 10;
 
 /// The number of bytes that encryption adds to a protocol 1 list: the header of the pair that carries it, a public key
 /// (in the reply to a first message), a tag and padding.
-const SEALING_SIZE: usize = 14 + 32 + 16 + 7;
+const ENCRYPTION_OVERHEAD: usize = 14 + 32 + 16 + 7;
 
 /// Maximum size of a protocol 1 list. It still fits into a network message after encryption, so any list that can be
 /// sent without a key can also be sent with one. The limit also keeps each Noise message below its maximum of 65,535
 /// bytes.
-pub const PLAINTEXT_LIMIT: usize = NETWORK_LIMIT - SEALING_SIZE;
+pub const PLAINTEXT_LIMIT: usize = NETWORK_LIMIT - ENCRYPTION_OVERHEAD;
 
 /// The supported protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ mod tests {
     const BOTH: [Version; 2] = [Version::V0, Version::V1];
 
     #[test]
-    fn another_version_is_refused_by_its_number() {
+    fn unsupported_version_is_rejected_with_its_number() {
         assert_eq!(Header::decode([1, 0, 0, 0, 0], &[Version::V0], NETWORK_LIMIT), Err(HeaderError::Version(1)));
         assert_eq!(Header::decode([0, 0, 0, 0, 0], &[Version::V1], NETWORK_LIMIT), Err(HeaderError::Version(0)));
         assert_eq!(Header::decode([2, 0, 0, 0, 0], &BOTH, NETWORK_LIMIT), Err(HeaderError::Version(2)));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_is_taken_up_to_the_limit() {
+    fn size_is_accepted_up_to_the_limit() {
         assert_eq!(
             Header::decode([0, 0, 0, 1, 0], &BOTH, NETWORK_LIMIT),
             Ok(Header { version: Version::V0, size: 65_536 })
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_receiver_would_refuse_is_not_sent() {
+    fn message_above_the_receivers_limit_is_not_encoded() {
         let list = List::new().with_u8s("x", &[7; 100]);
         let size = list.encode().len();
         assert!(encode(Version::V0, &list, size).is_ok());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_said_without_a_key_may_be_said_with_one() {
+    fn largest_plaintext_still_fits_after_encryption() {
         // The largest possible encrypted reply to a first message.
         let sealed = List::new().with_u8s("noise", &alloc::vec![7; PLAINTEXT_LIMIT + 32 + 16]);
         assert!(encode(Version::V1, &sealed, NETWORK_LIMIT).is_ok());
@@ -152,7 +152,7 @@ mod tests {
         }
 
         #[test]
-        fn a_message_is_announced_by_its_header(text in "[^\0]{0,200}", newer: bool) {
+        fn header_states_the_version_and_size_of_the_message(text in "[^\0]{0,200}", newer: bool) {
             let version = if newer { Version::V1 } else { Version::V0 };
             let list = List::new().with_str("x", &text);
             let message = encode(version, &list, NETWORK_LIMIT).unwrap();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_inquiry_reads_as_it_was_written_and_is_no_other_first_message() {
+    fn inquiry_round_trips_and_is_distinct_from_hello() {
         let (version, node, resource) = ("1".to_owned(), "b".to_owned(), "web".to_owned());
         let inquiry = Inquiry { version, node, resource };
         assert_eq!(Inquiry::decode(&inquiry.encode()), Some(inquiry.clone()));

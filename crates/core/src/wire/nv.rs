@@ -36,12 +36,12 @@ pub struct DecodeError {
     /// The index of the malformed pair, counted from 0.
     pub pair: usize,
     /// What is wrong with the pair.
-    pub fault: Fault,
+    pub fault: PairError,
 }
 
 /// The ways in which a pair can be malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum PairError {
     /// The sizes in the pair header extend beyond the end of the message.
     #[error("it does not fit into the message")]
     Truncated,
@@ -154,8 +154,8 @@ impl List {
 
     /// Appends the flag if it is true. A false flag is omitted.
     #[must_use]
-    pub fn with_flag(self, name: &str, is_so: bool) -> Self {
-        if is_so { self.with_u8(name, 1) } else { self }
+    pub fn with_flag(self, name: &str, is_set: bool) -> Self {
+        if is_set { self.with_u8(name, 1) } else { self }
     }
 
     /// Appends a string. The wire cannot carry a NUL, so that is replaced: a missing text could hide a failure from the receiver.
@@ -169,7 +169,7 @@ impl List {
     /// is omitted, so the receiver sees a missing field instead of a wrong one.
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
-        if has_form(name, &value) {
+        if is_encodable(name, &value) {
             if self.pairs.is_empty() {
                 self.pairs.reserve(USUAL_PAIRS);
             }
@@ -197,12 +197,12 @@ impl List {
             let error = |fault| DecodeError { pair: list.pairs.len(), fault };
             if kind == TYPE_END {
                 if input.iter().any(|&byte| byte != 0) {
-                    return Err(error(Fault::AfterEnd));
+                    return Err(error(PairError::AfterEnd));
                 }
                 break;
             }
             if list.pairs.len() == MAX_PAIRS {
-                return Err(error(Fault::TooMany));
+                return Err(error(PairError::TooMany));
             }
             let (name, value) = decode_pair(&mut input).map_err(error)?;
             list.pairs.push((name, value));
@@ -237,7 +237,7 @@ pub(super) fn nth(field: &str, number: usize) -> Name {
 }
 
 /// Whether the pair can be encoded.
-fn has_form(name: &str, value: &Value) -> bool {
+fn is_encodable(name: &str, value: &Value) -> bool {
     let has_nul = |text: &str| text.as_bytes().contains(&0);
     let fits = u8::try_from(name.len() + 1).is_ok() && u32::try_from(value.size()).is_ok_and(|size| size != 0);
     fits && !has_nul(name) && !matches!(value, Value::Str(text) if has_nul(text))
@@ -256,33 +256,33 @@ fn encode_pair(out: &mut &mut [u8], name: &str, value: &Value) {
     value.write(take(padded(value.size())));
 }
 
-fn put(place: &mut [u8], bytes: &[u8]) {
-    place.get_mut(..bytes.len()).into_iter().for_each(|place| place.copy_from_slice(bytes));
+fn put(target: &mut [u8], bytes: &[u8]) {
+    target.get_mut(..bytes.len()).into_iter().for_each(|target| target.copy_from_slice(bytes));
 }
 
 /// Decodes one pair and advances `input` past it. Sizes stated by the sender are checked against the available bytes
 /// before use.
-fn decode_pair(input: &mut &[u8]) -> Result<(Name, Value), Fault> {
+fn decode_pair(input: &mut &[u8]) -> Result<(Name, Value), PairError> {
     let (&[kind, name_size, ref value_size @ ..], rest) =
-        input.split_first_chunk::<PAIR_HEADER_SIZE>().ok_or(Fault::Truncated)?;
+        input.split_first_chunk::<PAIR_HEADER_SIZE>().ok_or(PairError::Truncated)?;
     *input = rest;
-    let value_size = usize::try_from(u32::from_le_bytes(*value_size)).map_err(|_| Fault::Truncated)?;
-    let name = text(take_padded(input, name_size.into())?).ok_or(Fault::Name)?;
+    let value_size = usize::try_from(u32::from_le_bytes(*value_size)).map_err(|_| PairError::Truncated)?;
+    let name = text(take_padded(input, name_size.into())?).ok_or(PairError::Name)?;
     let value = take_padded(input, value_size)?;
     if value.is_empty() {
-        return Err(Fault::NoValue);
+        return Err(PairError::NoValue);
     }
     Ok((name, Value::from_bytes(kind, value)?))
 }
 
 /// Returns the next `size` bytes, and advances `input` past them and their padding.
-fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault> {
+fn take_padded<'a>(input: &mut &'a [u8], size: usize) -> Result<&'a [u8], PairError> {
     let (padded, rest) = size
         .checked_next_multiple_of(ALIGNMENT)
         .and_then(|padded_size| input.split_at_checked(padded_size))
-        .ok_or(Fault::Truncated)?;
+        .ok_or(PairError::Truncated)?;
     *input = rest;
-    padded.get(..size).ok_or(Fault::Truncated)
+    padded.get(..size).ok_or(PairError::Truncated)
 }
 
 /// Decodes a UTF-8 string that ends with its only NUL.
@@ -291,14 +291,14 @@ fn text(bytes: &[u8]) -> Option<Name> {
     str::from_utf8(text).ok().map(Name::new)
 }
 
-fn number<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<T, Fault> {
-    bytes.try_into().map(from).map_err(|_| Fault::Size { kind, size: bytes.len() })
+fn number<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<T, PairError> {
+    bytes.try_into().map(from).map_err(|_| PairError::Size { kind, size: bytes.len() })
 }
 
-fn numbers<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<Vec<T>, Fault> {
+fn numbers<T, const N: usize>(kind: u8, bytes: &[u8], from: fn([u8; N]) -> T) -> Result<Vec<T>, PairError> {
     match bytes.as_chunks() {
         (chunks, []) => Ok(chunks.iter().copied().map(from).collect()),
-        _ => Err(Fault::Size { kind, size: bytes.len() }),
+        _ => Err(PairError::Size { kind, size: bytes.len() }),
     }
 }
 
@@ -355,15 +355,15 @@ macro_rules! number_types {
                 }
             }
 
-            fn from_bytes(kind: u8, bytes: &[u8]) -> Result<Self, Fault> {
+            fn from_bytes(kind: u8, bytes: &[u8]) -> Result<Self, PairError> {
                 match kind {
                     _ if kind == Self::U8s(Vec::new()).type_number() => Ok(Self::U8s(bytes.to_vec())),
                     $(
                         $one_type => number(kind, bytes, $int::from_le_bytes).map(Self::$one),
                         $many_type => numbers(kind, bytes, $int::from_le_bytes).map(Self::$many),
                     )*
-                    TYPE_STRING => text(bytes).map(Self::Str).ok_or(Fault::Text),
-                    _ => Err(Fault::Type(kind)),
+                    TYPE_STRING => text(bytes).map(Self::Str).ok_or(PairError::Text),
+                    _ => Err(PairError::Type(kind)),
                 }
             }
         }
@@ -433,7 +433,7 @@ mod tests {
     use proptest::collection::vec as many;
     use proptest::prelude::*;
 
-    fn fault(bytes: &[u8]) -> Fault {
+    fn fault(bytes: &[u8]) -> PairError {
         List::decode(bytes).unwrap_err().fault
     }
 
@@ -447,57 +447,57 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_length_zero_is_refused() {
-        assert_eq!(fault(&pair(2, 0, 1, &[1; 8])), Fault::Name);
+    fn empty_name_is_rejected() {
+        assert_eq!(fault(&pair(2, 0, 1, &[1; 8])), PairError::Name);
     }
 
     #[test]
-    fn a_value_of_four_gigabytes_that_is_not_there_is_refused() {
+    fn value_size_beyond_the_message_is_rejected() {
         for size in [u32::MAX, u32::MAX - 7, 1 << 31, 9] {
             for kind in [2, 10, 16, 17] {
-                assert_eq!(fault(&pair(kind, 2, size, &[1; 8])), Fault::Truncated);
+                assert_eq!(fault(&pair(kind, 2, size, &[1; 8])), PairError::Truncated);
             }
         }
     }
 
     #[test]
-    fn an_empty_value_is_refused() {
+    fn empty_value_is_rejected() {
         for kind in 1..=17 {
-            assert_eq!(fault(&pair(kind, 2, 0, &[])), Fault::NoValue);
+            assert_eq!(fault(&pair(kind, 2, 0, &[])), PairError::NoValue);
         }
     }
 
     #[test]
-    fn a_name_or_string_without_nul_or_with_one_inside_is_refused() {
-        assert_eq!(fault(&pair(2, 1, 1, &[1; 8])), Fault::Name);
-        assert_eq!(fault(&pair(2, 3, 1, &[1; 8])), Fault::Name);
-        assert_eq!(fault(&pair(17, 2, 8, b"abcdefgh")), Fault::Text);
-        assert_eq!(fault(&pair(17, 2, 8, b"abc\0efg\0")), Fault::Text);
+    fn name_or_string_with_missing_or_inner_nul_is_rejected() {
+        assert_eq!(fault(&pair(2, 1, 1, &[1; 8])), PairError::Name);
+        assert_eq!(fault(&pair(2, 3, 1, &[1; 8])), PairError::Name);
+        assert_eq!(fault(&pair(17, 2, 8, b"abcdefgh")), PairError::Text);
+        assert_eq!(fault(&pair(17, 2, 8, b"abc\0efg\0")), PairError::Text);
     }
 
     #[test]
-    fn a_text_that_is_not_utf8_is_refused() {
-        assert_eq!(fault(&pair(17, 2, 2, b"\xff\0\0\0\0\0\0\0")), Fault::Text);
-        assert_eq!(fault(b"\x02\x02\x01\0\0\0\xff\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0"), Fault::Name);
+    fn invalid_utf8_is_rejected() {
+        assert_eq!(fault(&pair(17, 2, 2, b"\xff\0\0\0\0\0\0\0")), PairError::Text);
+        assert_eq!(fault(b"\x02\x02\x01\0\0\0\xff\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0"), PairError::Name);
     }
 
     #[test]
-    fn an_unknown_type_is_refused_and_so_is_bit_0x80() {
+    fn unknown_type_or_type_with_bit_0x80_is_rejected() {
         for kind in [18, 0x7f, 0x80, 0x82, 0xff] {
-            assert_eq!(fault(&pair(kind, 2, 1, &[1; 8])), Fault::Type(kind));
+            assert_eq!(fault(&pair(kind, 2, 1, &[1; 8])), PairError::Type(kind));
         }
     }
 
     #[test]
-    fn a_value_whose_size_does_not_go_with_its_type_is_refused() {
-        assert_eq!(fault(&pair(2, 2, 2, &[1; 8])), Fault::Size { kind: 2, size: 2 });
-        assert_eq!(fault(&pair(8, 2, 7, &[1; 8])), Fault::Size { kind: 8, size: 7 });
-        assert_eq!(fault(&pair(12, 2, 3, &[1; 8])), Fault::Size { kind: 12, size: 3 });
+    fn value_size_that_does_not_match_its_type_is_rejected() {
+        assert_eq!(fault(&pair(2, 2, 2, &[1; 8])), PairError::Size { kind: 2, size: 2 });
+        assert_eq!(fault(&pair(8, 2, 7, &[1; 8])), PairError::Size { kind: 8, size: 7 });
+        assert_eq!(fault(&pair(12, 2, 3, &[1; 8])), PairError::Size { kind: 12, size: 3 });
     }
 
     #[test]
-    fn a_value_without_its_padding_is_refused() {
-        assert_eq!(fault(&pair(2, 2, 1, &[1; 7])), Fault::Truncated);
+    fn value_without_padding_is_rejected() {
+        assert_eq!(fault(&pair(2, 2, 1, &[1; 7])), PairError::Truncated);
     }
 
     #[test]
@@ -516,13 +516,13 @@ mod tests {
         }
         let mut bytes = list.encode();
         bytes.extend([0, 0, 1]);
-        assert_eq!(List::decode(&bytes), Err(DecodeError { pair: 1, fault: Fault::AfterEnd }));
+        assert_eq!(List::decode(&bytes), Err(DecodeError { pair: 1, fault: PairError::AfterEnd }));
     }
 
     #[test]
     fn too_many_pairs_are_refused() {
         let bytes = List::new().with_u8("x", 5).encode().repeat(MAX_PAIRS + 1);
-        assert_eq!(List::decode(&bytes), Err(DecodeError { pair: MAX_PAIRS, fault: Fault::TooMany }));
+        assert_eq!(List::decode(&bytes), Err(DecodeError { pair: MAX_PAIRS, fault: PairError::TooMany }));
     }
 
     #[test]
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn numbered_strings_are_found_wherever_they_stand_up_to_the_first_gap() {
+    fn numbered_strings_are_found_in_any_order_up_to_the_first_gap() {
         let texts = |names: &[&str]| {
             let list = names.iter().fold(List::new(), |list, name| list.with_str(name, name));
             list.numbered("r").into_iter().map(alloc::borrow::ToOwned::to_owned).collect::<Vec<_>>()
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_list_begin_at_their_numbers_in_turn() {
+    fn list_is_split_at_consecutively_numbered_names() {
         let names = ["x", "r1", "r0", "x", "y", "r1", "r10", "x", "r2", "r4", "r3", "r3"];
         let list = names.iter().zip(0..).fold(List::new(), |list, (name, number)| list.with_u64(name, number));
         let parts: Vec<_> = list.parts("r").map(|part| (part.0.len(), part.u64("x"), part.u64("y"))).collect();
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_wire_cannot_carry_is_left_out() {
+    fn pairs_that_cannot_be_encoded_are_omitted() {
         let long = "n".repeat(254);
         let list = List::new()
             .with_u8(&long, 1)
@@ -599,7 +599,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_undoes_encode(pairs in many(("[^\0]{0,60}", value()), 0..12)) {
+        fn list_round_trips(pairs in many(("[^\0]{0,60}", value()), 0..12)) {
             let list = pairs.iter().fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
             prop_assert_eq!(list.pairs().len(), pairs.len());
             prop_assert_eq!(List::decode(&list.encode()), Ok(list));

@@ -1,22 +1,22 @@
 //! Protocol 1: the messages that nodes exchange over a persistent connection.
 //!
 //! Each resource has a session with each peer, usually within a shared link (`bundle.rs`). A session begins with
-//! [`Hello`] and [`Welcome`]. The connecting node then sends [`Said`] messages, and the receiver answers those that
-//! need a reply with a [`Heard`]. Unknown fields are ignored, so that later versions can add fields.
+//! [`Hello`] and [`Welcome`]. The connecting node then sends [`PeerMessage`] messages, and the receiver answers those that
+//! need a reply with a [`HeartbeatReply`]. Unknown fields are ignored, so that later versions can add fields.
 //! This module defines the format, not when to send.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Lacks;
+use super::MissingField;
 use super::nv::{List, nth};
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
-use crate::config::{MAX_NAME_LEN, MAX_SHARED, Shared};
-use crate::fence::missed::Missed;
-use crate::fitness::{Unfit, clean};
-use crate::lease::{Ask, Release, Verdict, Voters};
-use crate::pause::{MAX_VERSION, Pause, Paused, operator};
+use crate::config::{MAX_NAME_LEN, MAX_SHARED, SharedSettings};
+use crate::fence::missed::MissedNode;
+use crate::fitness::{Readiness, sanitize};
+use crate::lease::{Release, VoteReply, VoteRequest, Voters};
+use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
 use crate::reason::Reason;
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -25,7 +25,9 @@ mod fields;
 mod vote;
 
 use fields::{micros, role, span_of, state, text, u8_of, u64_of};
-use vote::{MAX_VOTERS, ask, verdict, voters, with_ask, with_verdict, with_voters};
+use vote::{
+    MAX_VOTERS, decode_vote_reply, decode_vote_request, decode_voters, with_vote_reply, with_vote_request, with_voters,
+};
 
 /// The oldest and newest supported versions of the peer protocol.
 pub const PROTOCOLS: (u8, u8) = (1, 1);
@@ -47,12 +49,12 @@ pub struct Hello {
     pub priority: i32,
     /// The sender's voter set.
     pub voters: Voters,
-    /// Whether the sender explicitly asks a holder to hand over the lease ([`Said::Outranks`]). A sender without this
+    /// Whether the sender explicitly asks a holder to hand over the lease ([`PeerMessage::Outranks`]). A sender without this
     /// flag expects its heartbeats to trigger the handover.
     pub asks_holder: bool,
     /// An arbitrary number that identifies the sending daemon process and is the same in all its sessions. Earlier
     /// versions do not send it.
-    pub life: Option<u64>,
+    pub instance_id: Option<u64>,
 }
 
 /// The reply to a [`Hello`].
@@ -70,10 +72,10 @@ pub struct Welcome {
 
 /// A message that the connecting node sends in an open session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum PeerMessage {
     /// A heartbeat, which gets a reply. A node that is not primary and is in contact with a primary sends only every
     /// third one.
-    Beat {
+    Heartbeat {
         /// Counts from 1 in each connection.
         seq: u64,
         /// The state of the resource on the sender.
@@ -81,14 +83,14 @@ pub enum Said {
         /// The digest of the voter set in the sender's configuration.
         voters: u64,
         /// A vote request, if any.
-        ask: Option<Ask>,
+        vote_request: Option<VoteRequest>,
         /// The sender's cluster-wide settings. Included in the first heartbeat of a connection, and in the first one
         /// after they change.
-        shared: Option<Shared>,
+        shared: Option<SharedSettings>,
         /// The pause state known to the sender.
         pause: Option<Pause>,
         /// The number of votes pinned to the sender.
-        votes_kept: u32,
+        pinned_votes: u32,
     },
     /// A complaint from a witness.
     Complaint {
@@ -98,7 +100,7 @@ pub enum Said {
     /// The sender releases the vote that is bound to it.
     Release(Release),
     /// Forwards another node's release to a voter that was not connected to that node at the time.
-    GivenBack {
+    RelayedRelease {
         /// The node that released its lease.
         node: String,
         /// The epoch of the released lease.
@@ -112,16 +114,16 @@ pub enum Said {
         epoch: u64,
     },
     /// An operator wants the resource on the sender, so the primary should hand it over.
-    Fetch,
+    RequestHandover,
     /// The sender was given the primary role, and only the receiver's lease keeps a quorum from voting for it. The
-    /// receiver should hand over unless its own priority is better. Older nodes read this as [`Fetch`](Self::Fetch),
+    /// receiver should hand over unless its own priority is better. Older nodes read this as [`RequestHandover`](Self::RequestHandover),
     /// which they refuse from a primary.
     Outranks,
 }
 
-/// The reply to a [`Said::Beat`].
+/// The reply to a [`PeerMessage::Heartbeat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct HeartbeatReply {
     /// The sequence number of the heartbeat.
     pub seq: u64,
     /// The responder's role.
@@ -131,7 +133,7 @@ pub struct Heard {
     /// The state of the resource on the responder.
     pub state: State,
     /// The reply to the vote request, if there was one.
-    pub verdict: Option<Verdict>,
+    pub vote_reply: Option<VoteReply>,
     /// The node to which the responder's vote is bound.
     pub bound: Option<String>,
     /// The remaining time for which the vote is bound.
@@ -141,30 +143,30 @@ pub struct Heard {
     /// The digest of the voter set in the responder's configuration.
     pub voters: u64,
     /// The digest of the responder's active voter set.
-    pub in_force: u64,
+    pub active_voters: u64,
     /// Why the responder refuses the requested handover.
-    pub no_fetch: Option<String>,
+    pub handover_refusal: Option<String>,
     /// Whether the responder's vote is pinned.
-    pub bound_kept: bool,
+    pub is_pinned: bool,
     /// Whether the node that has the responder's vote has renewed it, and therefore holds the lease.
-    pub bound_holds: bool,
+    pub is_renewed: bool,
     /// Whether the responder will become primary or campaign as soon as it gets a start slot.
-    pub waits_for_turn: bool,
+    pub waits_for_slot: bool,
     /// Whether an operator forced the responder to run the resource without votes.
     pub is_forced: bool,
     /// The pause state known to the responder.
     pub pause: Option<Pause>,
     /// The nodes that the responder has lost contact with; `None` if its version does not report them.
-    pub misses: Option<Vec<Missed>>,
+    pub missing_peers: Option<Vec<MissedNode>>,
     /// What would keep the responder from voting or taking over if the primary failed.
-    pub unfit: Unfit,
+    pub readiness: Readiness,
 }
 
-const CMD_BEAT: u8 = 1;
+const CMD_HEARTBEAT: u8 = 1;
 const CMD_COMPLAINT: u8 = 2;
 const CMD_RELEASE: u8 = 3;
 const CMD_FENCED: u8 = 4;
-const CMD_FETCH: u8 = 5;
+const CMD_HANDOVER: u8 = 5;
 
 impl Hello {
     /// Encodes the message.
@@ -178,24 +180,24 @@ impl Hello {
             .with_u8("role", self.role.to_wire())
             .with_i32("priority", self.priority)
             .with_flag("asks_holder", self.asks_holder);
-        with_voters(self.life.into_iter().fold(list, |list, life| list.with_u64("life", life)), &self.voters)
+        with_voters(self.instance_id.into_iter().fold(list, |list, id| list.with_u64("life", id)), &self.voters)
     }
 
     /// Decodes the message.
     ///
     /// # Errors
     /// Fails if a required field is missing or invalid.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         Ok(Self {
             protocols: (u8_of(list, "protocol_least")?, u8_of(list, "protocol_most")?),
             version: text(list, "version")?,
             node: text(list, "node")?,
             resource: text(list, "resource")?,
             role: role(list)?,
-            priority: list.i32("priority").ok_or_else(|| Lacks::field("priority"))?,
-            voters: voters(list),
+            priority: list.i32("priority").ok_or_else(|| MissingField::field("priority"))?,
+            voters: decode_voters(list),
             asks_holder: list.flag("asks_holder"),
-            life: list.u64("life"),
+            instance_id: list.u64("life"),
         })
     }
 
@@ -220,35 +222,35 @@ impl Welcome {
     ///
     /// # Errors
     /// Fails if a required field is missing or invalid.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         Ok(Self {
             protocol: u8_of(list, "protocol")?,
             version: text(list, "version")?,
             node: text(list, "node")?,
-            voters: voters(list),
+            voters: decode_voters(list),
         })
     }
 }
 
-impl Said {
+impl PeerMessage {
     /// Encodes the message.
     pub fn encode(&self) -> List {
         match self {
-            Self::Beat { seq, state, voters, ask, shared, pause, votes_kept } => {
+            Self::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes } => {
                 let list = List::new()
-                    .with_u8("cmd", CMD_BEAT)
+                    .with_u8("cmd", CMD_HEARTBEAT)
                     .with_u64("seq", *seq)
                     .with_u8("state", state.to_wire())
                     .with_u64("configured", *voters)
-                    .with_some(Some(*votes_kept).filter(|kept| *kept > 0), |list, kept| {
-                        list.with_u64("votes_kept", kept.into())
+                    .with_some(Some(*pinned_votes).filter(|pinned| *pinned > 0), |list, pinned| {
+                        list.with_u64("votes_kept", pinned.into())
                     })
                     .with_some(pause.as_ref(), with_pause);
-                let pairs = shared.iter().flat_map(Shared::iter).enumerate();
+                let pairs = shared.iter().flat_map(SharedSettings::iter).enumerate();
                 let list = pairs.fold(list, |list, (at, (name, value))| {
                     list.with_str(&nth("setting", at), name).with_str(&nth("value", at), value)
                 });
-                list.with_some(ask.as_ref(), with_ask)
+                list.with_some(vote_request.as_ref(), with_vote_request)
             }
             Self::Complaint { released } => {
                 List::new().with_u8("cmd", CMD_COMPLAINT).with_u8("released", u8::from(*released))
@@ -261,7 +263,7 @@ impl Said {
                 .with_some(release.successor.as_ref(), |list, node| list.with_str("successor", node)),
             // Earlier versions read this as a release by the sender, which is harmless because the sender has no such
             // lease.
-            Self::GivenBack { node, epoch } => List::new()
+            Self::RelayedRelease { node, epoch } => List::new()
                 .with_u8("cmd", CMD_RELEASE)
                 .with_u64("epoch", *epoch)
                 .with_u64("reserve_us", 0)
@@ -270,8 +272,8 @@ impl Said {
             Self::Fenced { node, epoch } => {
                 List::new().with_u8("cmd", CMD_FENCED).with_str("holder", node).with_u64("epoch", *epoch)
             }
-            Self::Fetch => List::new().with_u8("cmd", CMD_FETCH),
-            Self::Outranks => List::new().with_u8("cmd", CMD_FETCH).with_u8("outranks", 1),
+            Self::RequestHandover => List::new().with_u8("cmd", CMD_HANDOVER),
+            Self::Outranks => List::new().with_u8("cmd", CMD_HANDOVER).with_u8("outranks", 1),
         }
     }
 
@@ -280,20 +282,20 @@ impl Said {
     ///
     /// # Errors
     /// Fails if a required field is missing or invalid.
-    pub fn decode(list: &List, node: &str) -> Result<Self, Lacks> {
+    pub fn decode(list: &List, node: &str) -> Result<Self, MissingField> {
         match u8_of(list, "cmd")? {
-            CMD_BEAT => Ok(Self::Beat {
+            CMD_HEARTBEAT => Ok(Self::Heartbeat {
                 seq: u64_of(list, "seq")?,
                 state: state(list)?,
                 voters: u64_of(list, "configured")?,
-                ask: list.u8("ask").map(|kind| ask(list, kind, node)).transpose()?,
+                vote_request: list.u8("ask").map(|kind| decode_vote_request(list, kind, node)).transpose()?,
                 shared: shared(list),
                 pause: pause(list)?,
-                votes_kept: list.u64("votes_kept").and_then(|kept| kept.try_into().ok()).unwrap_or_default(),
+                pinned_votes: list.u64("votes_kept").and_then(|pinned| pinned.try_into().ok()).unwrap_or_default(),
             }),
             CMD_COMPLAINT => Ok(Self::Complaint { released: list.flag("released") }),
             CMD_RELEASE if list.str("of").is_some() => {
-                Ok(Self::GivenBack { node: text(list, "of")?, epoch: u64_of(list, "epoch")? })
+                Ok(Self::RelayedRelease { node: text(list, "of")?, epoch: u64_of(list, "epoch")? })
             }
             CMD_RELEASE => Ok(Self::Release(Release {
                 node: node.to_owned(),
@@ -303,30 +305,30 @@ impl Said {
                 was_held: list.flag("was_held"),
             })),
             CMD_FENCED => Ok(Self::Fenced { node: text(list, "holder")?, epoch: u64_of(list, "epoch")? }),
-            CMD_FETCH => Ok(if list.flag("outranks") { Self::Outranks } else { Self::Fetch }),
-            _ => Err(Lacks::field("cmd")),
+            CMD_HANDOVER => Ok(if list.flag("outranks") { Self::Outranks } else { Self::RequestHandover }),
+            _ => Err(MissingField::field("cmd")),
         }
     }
 }
 
 /// Reads the cluster-wide settings, or returns `None` if the message has none.
-fn shared(list: &List) -> Option<Shared> {
+fn shared(list: &List) -> Option<SharedSettings> {
     // Fast path: most heartbeats carry no settings.
     list.str("setting0")?;
     let text = |field: &str, at: usize| list.str(&nth(field, at)).map(ToOwned::to_owned);
     let pairs = (0..MAX_SHARED).map_while(|at| text("setting", at).zip(text("value", at)));
-    Some(Shared::told(pairs)).filter(|shared| shared.iter().next().is_some())
+    Some(SharedSettings::from_peer(pairs)).filter(|shared| shared.iter().next().is_some())
 }
 
-impl Heard {
+impl HeartbeatReply {
     /// Whether the responder would refuse a candidate with this voter set digest. A node that has not read its vote
     /// record reports no digest.
-    pub(crate) const fn counts_others_than(&self, voters: u64) -> bool {
+    pub(crate) const fn has_other_voters(&self, voters: u64) -> bool {
         self.voters != 0 && self.voters != voters
     }
 
     /// Whether the responder reports that it is primary and runs the resource.
-    pub(crate) fn says_it_runs(&self) -> bool {
+    pub(crate) fn is_running_primary(&self) -> bool {
         self.role == Role::Primary && self.state == State::Run
     }
 
@@ -339,80 +341,82 @@ impl Heard {
             .with_u8("state", self.state.to_wire())
             .with_u64("epoch", self.epoch)
             .with_u64("voters", self.voters)
-            .with_u64("in_force", self.in_force)
+            .with_u64("in_force", self.active_voters)
             .with_some(self.bound.as_ref(), |list, holder| {
                 list.with_str("bound", holder).with_u64("bound_us", micros(self.bound_for))
             })
-            .with_some(self.no_fetch.as_ref(), |list, why| list.with_str("no_fetch", why))
-            .with_flag("bound_kept", self.bound_kept)
-            .with_flag("bound_holds", self.bound_holds)
-            .with_flag("waits_for_turn", self.waits_for_turn)
+            .with_some(self.handover_refusal.as_ref(), |list, why| list.with_str("no_fetch", why))
+            .with_flag("bound_kept", self.is_pinned)
+            .with_flag("bound_holds", self.is_renewed)
+            .with_flag("waits_for_turn", self.waits_for_slot)
             .with_flag("forced", self.is_forced)
-            .with_flag("needs_primary", self.unfit.needs_primary)
-            .with_some(self.misses.as_deref(), with_missed);
-        with_unfit(list, &self.unfit)
+            .with_flag("needs_primary", self.readiness.needs_primary)
+            .with_some(self.missing_peers.as_deref(), with_missed);
+        with_unfit(list, &self.readiness)
             .with_some(self.pause.as_ref(), with_pause)
-            .with_some(self.verdict.as_ref(), with_verdict)
+            .with_some(self.vote_reply.as_ref(), with_vote_reply)
     }
 
     /// Decodes the message.
     ///
     /// # Errors
     /// Fails if a required field is missing or invalid.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         let bound = list.str("bound").map(ToOwned::to_owned);
         Ok(Self {
             seq: u64_of(list, "seq")?,
             role: role(list)?,
-            priority: list.i32("priority").ok_or_else(|| Lacks::field("priority"))?,
+            priority: list.i32("priority").ok_or_else(|| MissingField::field("priority"))?,
             state: state(list)?,
-            verdict: list.u8("verdict").map(|kind| verdict(list, kind)).transpose()?,
+            vote_reply: list.u8("verdict").map(|kind| decode_vote_reply(list, kind)).transpose()?,
             bound_for: bound.as_ref().and(list.u64("bound_us")).map_or(Duration::ZERO, Duration::from_micros),
             bound,
             epoch: u64_of(list, "epoch")?,
             voters: u64_of(list, "voters")?,
-            in_force: u64_of(list, "in_force")?,
-            no_fetch: list.str("no_fetch").map(ToOwned::to_owned),
-            bound_kept: list.flag("bound_kept"),
-            bound_holds: list.flag("bound_holds"),
-            waits_for_turn: list.flag("waits_for_turn"),
+            active_voters: u64_of(list, "in_force")?,
+            handover_refusal: list.str("no_fetch").map(ToOwned::to_owned),
+            is_pinned: list.flag("bound_kept"),
+            is_renewed: list.flag("bound_holds"),
+            waits_for_slot: list.flag("waits_for_turn"),
             is_forced: list.flag("forced"),
             pause: pause(list)?,
-            misses: missed(list),
-            unfit: unfit(list),
+            missing_peers: decode_missed(list),
+            readiness: unfit(list),
         })
     }
 
     /// Whether `later` is equivalent to this reply apart from elapsed time, above all in the vote that it grants. A
     /// refusal never counts as equivalent.
     pub(crate) fn is_repeated_by(&self, later: &Self) -> bool {
-        let gives = |heard: &Self| heard.verdict.as_ref().map(|verdict| (verdict.refused.is_none(), verdict.kept));
-        let plain = |heard: &Self| (heard.role, heard.priority, heard.state, heard.epoch, heard.voters, heard.in_force);
-        let bound = |heard: &Self| (heard.bound_kept, heard.waits_for_turn, heard.is_forced);
-        let pause = |heard: &Self| heard.pause.as_ref().map(|pause| (pause.version, pause.paused.is_some()));
-        let is_refused = matches!(gives(later), Some((false, _)));
+        let granted =
+            |reply: &Self| reply.vote_reply.as_ref().map(|verdict| (verdict.refused.is_none(), verdict.pinned));
+        let plain =
+            |reply: &Self| (reply.role, reply.priority, reply.state, reply.epoch, reply.voters, reply.active_voters);
+        let bound = |reply: &Self| (reply.is_pinned, reply.waits_for_slot, reply.is_forced);
+        let pause = |reply: &Self| reply.pause.as_ref().map(|pause| (pause.version, pause.paused.is_some()));
+        let is_refused = matches!(granted(later), Some((false, _)));
         !is_refused
-            && gives(self) == gives(later)
+            && granted(self) == granted(later)
             && plain(self) == plain(later)
             && bound(self) == bound(later)
             && self.bound == later.bound
-            && self.unfit == later.unfit
-            && later.no_fetch.is_none()
+            && self.readiness == later.readiness
+            && later.handover_refusal.is_none()
             && pause(self) == pause(later)
-            && self.misses == later.misses
+            && self.missing_peers == later.missing_peers
     }
 }
 
-fn with_unfit(list: List, unfit: &Unfit) -> List {
-    let vote = unfit.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
-    let takeover = unfit.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
-    let list = list.with_flag("reaches_network", unfit.reaches_network);
+fn with_unfit(list: List, reasons: &Readiness) -> List {
+    let vote = reasons.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
+    let takeover = reasons.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
+    let list = list.with_flag("reaches_network", reasons.reaches_network);
     let texts = [
         ("no_vote", &vote),
         ("no_takeover", &takeover),
-        ("script", &unfit.script),
-        ("parts", &unfit.parts),
-        ("trouble", &unfit.trouble),
+        ("script", &reasons.script),
+        ("parts", &reasons.parts),
+        ("trouble", &reasons.trouble),
     ];
     texts
         .into_iter()
@@ -420,37 +424,37 @@ fn with_unfit(list: List, unfit: &Unfit) -> List {
 }
 
 /// The texts end up in logs and on terminals, so they are cleaned here.
-fn unfit(list: &List) -> Unfit {
+fn unfit(list: &List) -> Readiness {
     fn cleaned<K>(why: Reason<K>) -> Reason<K> {
-        Reason::new(why.kind, clean(&why.detail))
+        Reason::new(why.kind, sanitize(&why.detail))
     }
-    Unfit {
+    Readiness {
         vote: list.str("no_vote").map(|text| cleaned(sentences::decode(NO_VOTE, text))),
         takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
         needs_primary: list.flag("needs_primary"),
         reaches_network: list.flag("reaches_network"),
-        script: list.str("script").map(clean),
-        parts: list.str("parts").map(clean),
-        trouble: list.str("trouble").map(clean),
+        script: list.str("script").map(sanitize),
+        parts: list.str("parts").map(sanitize),
+        trouble: list.str("trouble").map(sanitize),
     }
 }
 
-fn with_missed(list: List, missed: &[Missed]) -> List {
+fn with_missed(list: List, missed: &[MissedNode]) -> List {
     let list = list.with_u64("misses", u64::try_from(missed.len()).unwrap_or(u64::MAX));
-    missed.iter().enumerate().fold(list, |list, (at, Missed { node, epoch, is_fenced })| {
+    missed.iter().enumerate().fold(list, |list, (at, MissedNode { node, epoch, is_being_fenced })| {
         list.with_str(&nth("missed", at), node)
             .with_u64(&nth("missed_epoch", at), *epoch)
-            .with_flag(&nth("missed_fenced", at), *is_fenced)
+            .with_flag(&nth("missed_fenced", at), *is_being_fenced)
     })
 }
 
-fn missed(list: &List) -> Option<Vec<Missed>> {
+fn decode_missed(list: &List) -> Option<Vec<MissedNode>> {
     let count = usize::try_from(list.u64("misses")?).unwrap_or(MAX_VOTERS).min(MAX_VOTERS);
     let of = |at| {
-        Some(Missed {
+        Some(MissedNode {
             node: list.str(&nth("missed", at))?.to_owned(),
             epoch: list.u64(&nth("missed_epoch", at))?,
-            is_fenced: list.flag(&nth("missed_fenced", at)),
+            is_being_fenced: list.flag(&nth("missed_fenced", at)),
         })
     };
     Some((0..count).map_while(of).collect())
@@ -458,26 +462,26 @@ fn missed(list: &List) -> Option<Vec<Missed>> {
 
 fn with_pause(list: List, Pause { version, node, paused }: &Pause) -> List {
     let list = list.with_u64("pause", *version).with_str("pause_node", node);
-    list.with_some(paused.as_ref(), |list, Paused { by, since_unix_s, left }| {
+    list.with_some(paused.as_ref(), |list, PauseDetails { by, since_unix_s, left }| {
         let list = list.with_str("paused_by", by).with_u64("paused_since_s", *since_unix_s);
         list.with_some(*left, |list, left| list.with_u64("pause_left_us", micros(left)))
     })
 }
 
-fn pause(list: &List) -> Result<Option<Pause>, Lacks> {
+fn pause(list: &List) -> Result<Option<Pause>, MissingField> {
     let Some(version) = list.u64("pause") else { return Ok(None) };
     if version > MAX_VERSION {
-        return Err(Lacks::field("pause"));
+        return Err(MissingField::field("pause"));
     }
-    let paused = list.str("paused_by").map(|by| Paused {
-        by: operator(by),
+    let paused = list.str("paused_by").map(|by| PauseDetails {
+        by: sanitize_operator(by),
         since_unix_s: list.u64("paused_since_s").unwrap_or_default(),
         left: list.u64("pause_left_us").map(Duration::from_micros),
     });
     // The name is written to a line-based file, so it must be validated.
     let node = text(list, "pause_node")?;
     if node.len() > MAX_NAME_LEN || node.contains(char::is_control) {
-        return Err(Lacks::field("pause_node"));
+        return Err(MissingField::field("pause_node"));
     }
     Ok(Some(Pause { version, node, paused }))
 }

@@ -9,10 +9,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::detail::Detail;
+use super::detail::StatusDetail;
 use super::nv::{Fields, List};
 use super::sentences::FAULTY_FILE;
-use super::{Lacks, error_number};
+use super::{MissingField, error_number};
 use crate::config::MAX_NODES;
 use crate::types::{ErrorCode, Role, State};
 
@@ -23,7 +23,7 @@ const MAX_LINES: usize = 64;
 const UNKNOWN_COMMAND: &str = "hastmon does not know this command: it is of another version than hastmonctl";
 
 /// Describes an error number that came without a message.
-fn failure(number: i16) -> String {
+fn describe_error(number: i16) -> String {
     if number == ErrorCode::NotImplemented.to_wire() { UNKNOWN_COMMAND.to_owned() } else { format!("error {number}") }
 }
 
@@ -54,8 +54,8 @@ impl ReloadReply {
     }
 
     /// Reads a reply.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
-        let text = |name: &str| list.str(name).map(ToOwned::to_owned).ok_or_else(|| Lacks::field(name));
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
+        let text = |name: &str| list.str(name).map(ToOwned::to_owned).ok_or_else(|| MissingField::field(name));
         match error_number(list.fields(), "error") {
             Some(number) => Ok(match list.str("errmsg").map(|why| FAULTY_FILE.read(why)) {
                 Some((true, report)) => Self::Faulty(report.to_owned()),
@@ -73,26 +73,26 @@ pub struct AboutReply {
     /// The daemon's state directory.
     pub statedir: String,
     /// Whether resources keep running while another daemon replaces this one.
-    pub leaves: bool,
+    pub can_leave: bool,
     /// The daemon's node name and the [digest](crate::config::Config::digest) of its configuration. Earlier versions do
     /// not send them.
-    pub runs: Option<(String, u64)>,
+    pub identity: Option<(String, u64)>,
 }
 
 impl AboutReply {
     /// Encodes the reply.
     pub fn encode(&self) -> List {
-        let list = List::new().with_str("statedir", &self.statedir).with_u8("leaves", u8::from(self.leaves));
-        list.with_some(self.runs.as_ref(), |list, (node, digest)| {
+        let list = List::new().with_str("statedir", &self.statedir).with_u8("leaves", u8::from(self.can_leave));
+        list.with_some(self.identity.as_ref(), |list, (node, digest)| {
             list.with_str("node", node).with_u64("config", *digest)
         })
     }
 
     /// Decodes a reply. A daemon that does not know the command sends only an error number.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
-        let statedir = list.str("statedir").ok_or_else(|| Lacks::field("statedir"))?.to_owned();
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
+        let statedir = list.str("statedir").ok_or_else(|| MissingField::field("statedir"))?.to_owned();
         let node = list.str("node").map(ToOwned::to_owned);
-        Ok(Self { statedir, leaves: list.flag("leaves"), runs: node.zip(list.u64("config")) })
+        Ok(Self { statedir, can_leave: list.flag("leaves"), identity: node.zip(list.u64("config")) })
     }
 }
 
@@ -115,12 +115,12 @@ impl PauseReply {
     }
 
     /// Decodes a reply. A daemon that does not know the command sends only an error number.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         if let Some(number) = error_number(list.fields(), "error") {
-            return Ok(Self { entries: Vec::from([Err(failure(number))]) });
+            return Ok(Self { entries: Vec::from([Err(describe_error(number))]) });
         }
         if list.u8("done") != Some(1) {
-            return Err(Lacks::field("done"));
+            return Err(MissingField::field("done"));
         }
         let entry = |(i, part): (usize, Fields<'_>)| {
             let text = part.str(&format!("text{i}"))?.to_owned();
@@ -158,16 +158,16 @@ impl SwitchoverReply {
     }
 
     /// Decodes a reply. A daemon that does not know the command sends only an error number.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         let steps = (0..).map_while(|i| {
             let took = list.u64(&format!("took{i}_us"))?;
             Some((list.str(&format!("step{i}"))?.to_owned(), Duration::from_micros(took)))
         });
         let outcome = match (error_number(list.fields(), "error"), list.str("errmsg")) {
             (_, Some(why)) => Err(why.to_owned()),
-            (Some(number), None) => Err(failure(number)),
+            (Some(number), None) => Err(describe_error(number)),
             (None, None) if list.u8("done") == Some(1) => Ok(()),
-            (None, None) => return Err(Lacks::field("done")),
+            (None, None) => return Err(MissingField::field("done")),
         };
         Ok(Self { outcome, steps: steps.collect() })
     }
@@ -189,7 +189,7 @@ impl ExplainReply {
     }
 
     /// Decodes a reply. A daemon that does not know the command sends only an error number.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         let text = |name: String| list.str(&name).map(ToOwned::to_owned);
         Ok(Self(match (error_number(list.fields(), "error"), list.str("errmsg")) {
             (_, Some(why)) => Err(why.to_owned()),
@@ -198,7 +198,7 @@ impl ExplainReply {
                 let sentence = |i: usize| Some((text(format!("heading{i}"))?, text(format!("sentence{i}"))?));
                 let sentences: Vec<_> = (0..).map_while(sentence).collect();
                 if sentences.is_empty() {
-                    return Err(Lacks::field("sentence0"));
+                    return Err(MissingField::field("sentence0"));
                 }
                 Ok(sentences)
             }
@@ -229,7 +229,7 @@ pub trait PerResource: Sized {
     /// Appends the fields of resource number `i`, in the order that legacy nodes use.
     fn append_to(&self, list: List, i: usize) -> List;
     /// Reads the fields of resource number `i`.
-    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, Lacks>;
+    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, MissingField>;
 }
 
 impl<T: PerResource> Entry<T> {
@@ -254,7 +254,7 @@ impl<T: PerResource> Reply<T> {
     }
 
     /// Decodes a reply, up to the first missing resource number.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         if let Some(error) = error_number(list.fields(), "error") {
             return Ok(Self::Failed(error));
         }
@@ -276,9 +276,9 @@ impl PerResource for Role {
         list.with_str(&format!("role{i}"), self.as_str())
     }
 
-    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, Lacks> {
+    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, MissingField> {
         let name = format!("role{i}");
-        fields.str(&name).and_then(|word| word.parse().ok()).ok_or(Lacks(name))
+        fields.str(&name).and_then(|text| text.parse().ok()).ok_or(MissingField(name))
     }
 }
 
@@ -310,7 +310,7 @@ pub struct ResourceStatus {
     /// Extension: extra lines as pairs of name and value. Neither contains a newline.
     pub lines: Vec<(String, String)>,
     /// Extension: the typed status for programs, a superset of the lines; `None` if the daemon does not send it.
-    pub detail: Option<Detail>,
+    pub detail: Option<StatusDetail>,
 }
 
 /// The known status of a remote node.
@@ -369,15 +369,15 @@ impl PerResource for ResourceStatus {
         list.with_some(self.detail.as_ref(), |list, detail| detail.append_to(list, i))
     }
 
-    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, Lacks> {
+    fn decode(fields: Fields<'_>, i: usize) -> Result<Self, MissingField> {
         let name = |field: &str| format!("{field}{i}");
         let count = |field: &str| read_count(fields, name(field));
         let span = |field: &str| read_span(fields, name(field), &format!("{field}_ms{i}"));
         Ok(Self {
-            exec: fields.str(&name("exec")).ok_or_else(|| Lacks(name("exec")))?.to_owned(),
+            exec: fields.str(&name("exec")).ok_or_else(|| MissingField(name("exec")))?.to_owned(),
             attempts_max: count("attempts_max")?,
             remotes: read_remotes(fields, i),
-            role: fields.u8(&name("role")).and_then(Role::from_wire).ok_or_else(|| Lacks(name("role")))?,
+            role: fields.u8(&name("role")).and_then(Role::from_wire).ok_or_else(|| MissingField(name("role")))?,
             workerpid: count("workerpid")?,
             complaints: count("complaints")?,
             complaints_critical: count("complaints_critical")?,
@@ -389,7 +389,7 @@ impl PerResource for ResourceStatus {
             },
             stuck_for: fields.u64(&name("stuck_ms")).map(Duration::from_millis),
             lines: read_lines(fields, i),
-            detail: Detail::decode(fields, i),
+            detail: StatusDetail::decode(fields, i),
         })
     }
 }
@@ -412,11 +412,11 @@ fn read_remotes(fields: Fields<'_>, i: usize) -> Vec<RemoteStatus> {
         .collect()
 }
 
-fn read_count(fields: Fields<'_>, name: String) -> Result<u32, Lacks> {
-    fields.i32(&name).and_then(|number| number.try_into().ok()).ok_or(Lacks(name))
+fn read_count(fields: Fields<'_>, name: String) -> Result<u32, MissingField> {
+    fields.i32(&name).and_then(|number| number.try_into().ok()).ok_or(MissingField(name))
 }
 
-fn read_span(fields: Fields<'_>, seconds: String, ms: &str) -> Result<Duration, Lacks> {
+fn read_span(fields: Fields<'_>, seconds: String, ms: &str) -> Result<Duration, MissingField> {
     let whole = Duration::from_secs(read_count(fields, seconds)?.into());
     Ok(fields.u64(ms).map_or(whole, Duration::from_millis))
 }
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_second_rounds_up_for_an_original_and_is_exact_for_ours() {
+    fn fractional_seconds_round_up_for_legacy_nodes_and_are_exact_otherwise() {
         let status = status(Duration::from_secs(60), Duration::from_millis(1_200));
         let list = status.append_to(List::new(), 7);
         assert_eq!(list.i32("heartbeat7"), Some(2));
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_beyond_the_wire_are_shown_as_the_largest() {
+    fn numbers_too_large_for_the_wire_saturate() {
         let mut status = status(Duration::MAX, Duration::from_nanos(1));
         status.complaints = u32::MAX;
         let list = status.append_to(List::new(), 0);
@@ -488,12 +488,12 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_that_lacks_a_field_names_it() {
+    fn decode_error_names_the_missing_field() {
         let list = List::new().with_str("resource0", "res").with_str("exec0", "x");
-        assert_eq!(StatusReply::decode(&list), Err(Lacks("attempts_max0".into())));
-        assert_eq!(RoleReply::decode(&list), Err(Lacks("role0".into())));
+        assert_eq!(StatusReply::decode(&list), Err(MissingField("attempts_max0".into())));
+        assert_eq!(RoleReply::decode(&list), Err(MissingField("role0".into())));
         let list = list.with_i32("attempts_max0", -1);
-        assert_eq!(StatusReply::decode(&list), Err(Lacks("attempts_max0".into())));
+        assert_eq!(StatusReply::decode(&list), Err(MissingField("attempts_max0".into())));
     }
 
     /// This test would also take minutes if every field lookup scanned from the start of the list.
@@ -519,7 +519,7 @@ mod tests {
             .prop_map(|(addr, state, role)| RemoteStatus { addr, state, role })
     }
 
-    fn known() -> impl Strategy<Value = ResourceStatus> {
+    fn any_status() -> impl Strategy<Value = ResourceStatus> {
         let count = || 0..=i32::MAX.unsigned_abs();
         let span = || {
             prop_oneof![
@@ -570,20 +570,20 @@ mod tests {
     }
 
     #[test]
-    fn a_switchover_that_is_not_known_or_not_done_is_told_apart_from_one_that_is() {
+    fn unknown_or_failed_switchover_is_not_decoded_as_success() {
         let failed = |why: &str| Ok(SwitchoverReply { outcome: Err(why.into()), steps: vec![] });
         let of_an_older_daemon = RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode();
         let why = "hastmon does not know this command: it is of another version than hastmonctl";
         assert_eq!(SwitchoverReply::decode(&of_an_older_daemon), failed(why));
         assert_eq!(SwitchoverReply::decode(&RoleReply::Failed(7).encode()), failed("error 7"));
         assert_eq!(SwitchoverReply::decode(&List::new().with_str("errmsg", "no")), failed("no"));
-        assert_eq!(SwitchoverReply::decode(&List::new()), Err(Lacks("done".into())));
-        assert_eq!(SwitchoverReply::decode(&List::new().with_str("resource0", "r")), Err(Lacks("done".into())));
+        assert_eq!(SwitchoverReply::decode(&List::new()), Err(MissingField("done".into())));
+        assert_eq!(SwitchoverReply::decode(&List::new().with_str("resource0", "r")), Err(MissingField("done".into())));
     }
 
     proptest! {
         #[test]
-        fn what_a_switchover_came_to_is_read_as_it_was_written(
+        fn switchover_reply_round_trips(
             outcome in prop_oneof![Just(Ok(())), "[^\0]{0,40}".prop_map(Err)],
             steps in many(("[^\0]{0,20}", any::<u64>().prop_map(Duration::from_micros)), 0..5),
         ) {
@@ -592,7 +592,7 @@ mod tests {
         }
 
         #[test]
-        fn decode_undoes_encode(status in reply(known()), role in reply(select(&Role::ALL[..]))) {
+        fn status_and_role_replies_round_trip(status in reply(any_status()), role in reply(select(&Role::ALL[..]))) {
             prop_assert_eq!(StatusReply::decode(&status.encode()), Ok(status));
             prop_assert_eq!(RoleReply::decode(&role.encode()), Ok(role));
         }

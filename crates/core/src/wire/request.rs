@@ -150,7 +150,7 @@ pub enum RequestError {
 
 impl RequestError {
     /// Returns the error code to send before closing the connection. `None` means no reply, which matches legacy nodes.
-    pub const fn answer(self) -> Option<ErrorCode> {
+    pub const fn reply_code(self) -> Option<ErrorCode> {
         match self {
             Self::NoResource | Self::UnknownType(_) | Self::TokenSize(_) => None,
             Self::UnknownCommand(_) => Some(ErrorCode::NotImplemented),
@@ -283,7 +283,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_an_original_may_leave_out_reads_as_zero() {
+    fn fields_that_legacy_nodes_may_omit_default_to_zero() {
         let list = List::new().with_str("resource", "res");
         assert_eq!(Request::decode(&list), Ok(Request::Handshake { resource: "res".into(), priority: 0 }));
         let list = list.with_u8s("token", &[7; 16]);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_forced_is_as_an_original_writes_it() {
+    fn unforced_set_role_is_encoded_as_by_legacy_nodes() {
         let request = |force| Request::SetRole { role: Role::Primary, resources: vec!["res".into()], force };
         let list = request(false).encode(Via::ControlSocket);
         assert_eq!(list.u8("force"), None);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_requests_are_told_apart() {
+    fn each_malformed_request_gets_its_own_error() {
         let control = || List::new().with_u8("type", 1);
         for (list, error, answer) in [
             (List::new(), RequestError::NoResource, None),
@@ -335,7 +335,7 @@ mod tests {
             (control().with_u8("cmd", 1).with_str("resource0", "r"), RequestError::NotARole, Some(ErrorCode::Invalid)),
         ] {
             assert_eq!(Request::decode(&list), Err(error));
-            assert_eq!(error.answer(), answer);
+            assert_eq!(error.reply_code(), answer);
         }
     }
 
@@ -366,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_undoes_encode_on_either_way(request in request(), now_s: u64, auth_hash in many(any::<u8>(), 1..33)) {
+        fn request_round_trips_on_every_transport(request in request(), now_s: u64, auth_hash in many(any::<u8>(), 1..33)) {
             let signature = Signature { now_s, auth_hash };
             for via in [Via::ControlSocket, Via::Network(None), Via::Network(Some(&signature))] {
                 let list = request.encode(via);

@@ -106,7 +106,7 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::detail::{Detail, Trouble, TroubleKind};
+    use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
     use crate::wire::nv::List;
     use crate::wire::reply::ReloadReply;
 
@@ -151,17 +151,18 @@ mod tests {
 
     #[test]
     fn a_reworded_message_keeps_its_meaning_for_released_and_current_readers() {
-        let detail = Detail {
-            troubles: [Trouble { is_grave: true, kind: TroubleKind::StopFailed, text: "reworded".into() }].into(),
-            lacking: [("b".into(), "reworded".into()), ("c".into(), "reworded".into())].into(),
+        let detail = StatusDetail {
+            problems: [StatusProblem { is_severe: true, kind: TroubleKind::StopFailed, text: "reworded".into() }]
+                .into(),
+            node_problems: [("b".into(), "reworded".into()), ("c".into(), "reworded".into())].into(),
             not_listening: ["b".into()].into(),
-            ..Detail::default()
+            ..StatusDetail::default()
         };
         let list = detail.append_to(List::new(), 0);
         assert!(list.str("trouble0.0").unwrap().starts_with("stop has failed"));
         assert!(list.str("lacks0.0").unwrap().contains("hastmon does not run there"));
         assert_eq!(list.str("lacks0.1"), Some("reworded"));
-        assert_eq!(Detail::decode(list.fields(), 0), Some(detail));
+        assert_eq!(StatusDetail::decode(list.fields(), 0), Some(detail));
 
         let faulty = ReloadReply::Faulty("reworded".into());
         assert!(faulty.encode().str("errmsg").unwrap().contains("error: "));

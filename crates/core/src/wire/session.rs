@@ -8,7 +8,7 @@ use alloc::string::{String, ToString};
 use super::nv::List;
 use super::request::Token;
 use super::signature::SignatureError;
-use super::{Lacks, error_number};
+use super::{MissingField, error_number};
 use crate::types::{Role, State};
 
 const CMD_STATE: u8 = 1;
@@ -29,17 +29,17 @@ impl Heartbeat {
     }
 
     /// Reads a heartbeat.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
-        list.u8("cmd").filter(|&cmd| cmd == CMD_STATE).ok_or_else(|| Lacks::field("cmd"))?;
-        let state = list.u8("state").map(State::from_wire).ok_or_else(|| Lacks::field("state"))?;
-        let seq = list.u64("seq").ok_or_else(|| Lacks::field("seq"))?;
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
+        list.u8("cmd").filter(|&cmd| cmd == CMD_STATE).ok_or_else(|| MissingField::field("cmd"))?;
+        let state = list.u8("state").map(State::from_wire).ok_or_else(|| MissingField::field("state"))?;
+        let seq = list.u64("seq").ok_or_else(|| MissingField::field("seq"))?;
         Ok(Self { state, seq })
     }
 }
 
 /// A reply from the secondary, or from a node that the primary took for one, on either connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum LegacyReply {
     /// The first handshake step is accepted.
     Token(Token),
     /// The second handshake step is accepted.
@@ -51,7 +51,7 @@ pub enum Answer {
         /// The secondary's state of the resource, or an error number.
         state: Result<State, i16>,
     },
-    /// A step of the handshake is refused; see [`Refusal`].
+    /// A step of the handshake is refused; see [`HandshakeRefusal`].
     Refused {
         /// The error message, for the log.
         errmsg: String,
@@ -61,7 +61,7 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl LegacyReply {
     /// Encodes the message with the field order of legacy nodes.
     pub fn encode(&self) -> List {
         match self {
@@ -82,20 +82,20 @@ impl Answer {
     }
 
     /// Decodes a reply. A message with an error text is a refusal, whatever other fields it has.
-    pub fn decode(list: &List) -> Result<Self, Lacks> {
+    pub fn decode(list: &List) -> Result<Self, MissingField> {
         if let Some(errmsg) = list.str("errmsg") {
             return Ok(Self::Refused { errmsg: errmsg.into(), priority: list.i32("priority") });
         }
         if let Some(token) = list.u8s("token") {
-            return token.try_into().map(Self::Token).map_err(|_| Lacks::field("token"));
+            return token.try_into().map(Self::Token).map_err(|_| MissingField::field("token"));
         }
         if let Some(resuid) = list.u64("resuid") {
             return Ok(Self::Resuid(resuid));
         }
-        let seq = list.u64("seq").ok_or_else(|| Lacks::field("seq"))?;
+        let seq = list.u64("seq").ok_or_else(|| MissingField::field("seq"))?;
         let state = match error_number(list.fields(), "error") {
             Some(error) => Err(error),
-            None => Ok(list.u8("state").map(State::from_wire).ok_or_else(|| Lacks::field("state"))?),
+            None => Ok(list.u8("state").map(State::from_wire).ok_or_else(|| MissingField::field("state"))?),
         };
         Ok(Self::Heartbeat { seq, state })
     }
@@ -104,7 +104,7 @@ impl Answer {
 /// Why a handshake is refused. The first four texts are those of hastmon 0.3, including its spelling, because users
 /// grep for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum HandshakeRefusal {
     /// This node is not secondary for the resource.
     #[error("Remote node acts as {0} for the resource and not as secondary.")]
     ActsAs(
@@ -137,10 +137,10 @@ pub enum Refusal {
     Signature(#[from] SignatureError),
 }
 
-impl From<Refusal> for Answer {
-    fn from(refusal: Refusal) -> Self {
+impl From<HandshakeRefusal> for LegacyReply {
+    fn from(refusal: HandshakeRefusal) -> Self {
         let priority = match refusal {
-            Refusal::HigherPriority(priority) => Some(priority),
+            HandshakeRefusal::HigherPriority(priority) => Some(priority),
             _ => None,
         };
         Self::Refused { errmsg: refusal.to_string(), priority }
@@ -157,51 +157,51 @@ mod tests {
     #[test]
     fn a_heartbeat_needs_its_command_state_and_number() {
         let list = List::new().with_u8("state", 3).with_u64("seq", 1);
-        assert_eq!(Heartbeat::decode(&list), Err(Lacks("cmd".into())));
-        assert_eq!(Heartbeat::decode(&list.clone().with_u8("cmd", 2)), Err(Lacks("cmd".into())));
+        assert_eq!(Heartbeat::decode(&list), Err(MissingField("cmd".into())));
+        assert_eq!(Heartbeat::decode(&list.clone().with_u8("cmd", 2)), Err(MissingField("cmd".into())));
         assert_eq!(Heartbeat::decode(&list.with_u8("cmd", 1)), Ok(Heartbeat { state: State::Run, seq: 1 }));
-        assert_eq!(Heartbeat::decode(&List::new().with_u8("cmd", 1)), Err(Lacks("state".into())));
+        assert_eq!(Heartbeat::decode(&List::new().with_u8("cmd", 1)), Err(MissingField("state".into())));
         let list = List::new().with_u8("cmd", 1).with_u8("state", 3).with_i32("seq", 1);
-        assert_eq!(Heartbeat::decode(&list), Err(Lacks("seq".into())));
+        assert_eq!(Heartbeat::decode(&list), Err(MissingField("seq".into())));
     }
 
     #[test]
-    fn an_answer_without_meaning_is_an_error() {
-        assert_eq!(Answer::decode(&List::new()), Err(Lacks("seq".into())));
-        assert_eq!(Answer::decode(&List::new().with_u64("seq", 1)), Err(Lacks("state".into())));
-        assert_eq!(Answer::decode(&List::new().with_u8s("token", &[1; 17])), Err(Lacks("token".into())));
+    fn incomplete_or_malformed_reply_is_an_error() {
+        assert_eq!(LegacyReply::decode(&List::new()), Err(MissingField("seq".into())));
+        assert_eq!(LegacyReply::decode(&List::new().with_u64("seq", 1)), Err(MissingField("state".into())));
+        assert_eq!(LegacyReply::decode(&List::new().with_u8s("token", &[1; 17])), Err(MissingField("token".into())));
     }
 
     #[test]
-    fn a_refusal_is_one_whatever_stands_beside_it() {
+    fn reply_with_an_error_text_is_a_refusal_despite_other_fields() {
         let list = List::new().with_u8s("token", &[1; 16]).with_u64("resuid", 0).with_str("errmsg", "no");
-        assert_eq!(Answer::decode(&list), Ok(Answer::Refused { errmsg: "no".into(), priority: None }));
+        assert_eq!(LegacyReply::decode(&list), Ok(LegacyReply::Refused { errmsg: "no".into(), priority: None }));
     }
 
     #[test]
     fn an_error_number_of_zero_is_no_error() {
         let list = List::new().with_u64("seq", 1).with_i16("error", 0).with_u8("state", 5);
-        assert_eq!(Answer::decode(&list), Ok(Answer::Heartbeat { seq: 1, state: Ok(State::Stopped) }));
+        assert_eq!(LegacyReply::decode(&list), Ok(LegacyReply::Heartbeat { seq: 1, state: Ok(State::Stopped) }));
     }
 
-    fn answer() -> impl Strategy<Value = Answer> {
+    fn any_reply() -> impl Strategy<Value = LegacyReply> {
         let state = prop_oneof![
             select(&State::ALL[..]).prop_map(Ok),
             any::<i16>().prop_filter("0 is no error", |&error| error != 0).prop_map(Err)
         ];
         prop_oneof![
-            any::<Token>().prop_map(Answer::Token),
-            any::<u64>().prop_map(Answer::Resuid),
-            (any::<u64>(), state).prop_map(|(seq, state)| Answer::Heartbeat { seq, state }),
+            any::<Token>().prop_map(LegacyReply::Token),
+            any::<u64>().prop_map(LegacyReply::Resuid),
+            (any::<u64>(), state).prop_map(|(seq, state)| LegacyReply::Heartbeat { seq, state }),
             ("[^\0]{0,40}", option::of(any::<i32>()))
-                .prop_map(|(errmsg, priority)| Answer::Refused { errmsg, priority }),
+                .prop_map(|(errmsg, priority)| LegacyReply::Refused { errmsg, priority }),
         ]
     }
 
     proptest! {
         #[test]
-        fn decode_undoes_encode(answer in answer(), state in select(&State::ALL[..]), seq: u64) {
-            prop_assert_eq!(Answer::decode(&answer.encode()), Ok(answer));
+        fn replies_and_heartbeats_round_trip(answer in any_reply(), state in select(&State::ALL[..]), seq: u64) {
+            prop_assert_eq!(LegacyReply::decode(&answer.encode()), Ok(answer));
             let heartbeat = Heartbeat { state, seq };
             prop_assert_eq!(Heartbeat::decode(&heartbeat.encode()), Ok(heartbeat));
         }

@@ -57,8 +57,8 @@ pub struct NotAnAlgorithm;
 impl FromStr for Algorithm {
     type Err = NotAnAlgorithm;
 
-    fn from_str(word: &str) -> Result<Self, NotAnAlgorithm> {
-        Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == word).ok_or(NotAnAlgorithm)
+    fn from_str(name: &str) -> Result<Self, NotAnAlgorithm> {
+        Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name).ok_or(NotAnAlgorithm)
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_that_is_cut_or_of_another_algorithm_is_a_mismatch() {
+    fn truncated_hash_or_other_algorithm_is_a_mismatch() {
         let (client, server) = (address("192.0.2.1:40000"), address("192.0.2.2:8458"));
         for algorithm in Algorithm::ALL {
             let whole = Signature::new(algorithm, b"secret", NOW_S, client, server);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn every_algorithm_survives_its_name() {
+    fn algorithm_names_round_trip() {
         for algorithm in Algorithm::ALL {
             assert_eq!(algorithm.to_string().parse(), Ok(algorithm));
             assert_eq!(serde_json::to_value(algorithm).unwrap(), algorithm.as_str());
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_signature_is_none() {
+    fn signature_with_a_missing_field_is_ignored() {
         assert_eq!(Signature::decode(&List::new().with_u64("now", 1)), None);
         assert_eq!(Signature::decode(&List::new().with_u8s("auth_hash", &[1])), None);
     }

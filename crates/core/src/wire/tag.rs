@@ -27,7 +27,7 @@ pub const NOISE: &str = "noise";
 /// The field that marks a refusal which a tag would have prevented.
 const WANTED: &str = "tag_wanted";
 /// The field of a hello that lists the sender's addresses according to its own configuration.
-const CALLED: &str = "called";
+const OWN_ADDRESSES: &str = "called";
 /// A domain separation prefix, so that no other value derived from the secret can serve as a tag.
 const PURPOSE: &[u8] = b"hastmon protocol 1 first message";
 /// The size of one tag in bytes. While the secret is being changed, a message has two tags.
@@ -38,13 +38,13 @@ const MAX_SEEN: usize = 16_384;
 
 /// The result of checking the first message from an unknown address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum TagCheck {
     /// The sender is the named node of the resource and has the key.
-    Key(String),
+    Authenticated(String),
     /// The message looks like the first attempt of a node with a key. A real node will reconnect at once with a tag.
     NoTagYet,
     /// The sender is unauthenticated.
-    Nothing,
+    Unauthenticated,
 }
 
 /// Adds the tag to a first message that already contains its Noise message.
@@ -59,15 +59,15 @@ pub fn add(first: List, key: &Key) -> List {
 /// Adds the sender's own configured addresses to a hello. They distinguish a replaced host from its successor, which
 /// has the same name and key.
 #[must_use]
-pub fn with_called(hello: List, called: &[Address]) -> List {
-    let places: Vec<String> = called.iter().flat_map(Address::ways).map(Address::place).collect();
-    hello.with_str(CALLED, &places.join(","))
+pub fn with_own_addresses(hello: List, addresses: &[Address]) -> List {
+    let places: Vec<String> = addresses.iter().flat_map(Address::paths).map(Address::endpoint_key).collect();
+    hello.with_str(OWN_ADDRESSES, &places.join(","))
 }
 
 /// Whether the sender's own configuration lists the sender at this address.
-pub(crate) fn is_called_at(hello: &List, address: &Address) -> bool {
-    let places = hello.str(CALLED).unwrap_or_default();
-    address.ways().map(Address::place).any(|place| places.split(',').any(|said| said == place))
+pub(crate) fn lists_own_address(hello: &List, address: &Address) -> bool {
+    let places = hello.str(OWN_ADDRESSES).unwrap_or_default();
+    address.paths().map(Address::endpoint_key).any(|place| places.split(',').any(|listed| listed == place))
 }
 
 /// Whether a first message has a Noise message, and no tag.
@@ -96,34 +96,34 @@ pub(crate) fn verify(first: &List, key: &Key) -> Option<u64> {
 }
 
 /// Marks a refusal to indicate that the client may retry with a tag.
-pub(crate) fn ask_for(refusal: List) -> List {
+pub(crate) fn request_tag(refusal: List) -> List {
     refusal.with_flag(WANTED, true)
 }
 
 /// Whether a refusal invites a retry with a tag.
-pub fn is_asked_for(refusal: &List) -> bool {
+pub fn is_requested(refusal: &List) -> bool {
     refusal.flag(WANTED)
 }
 
 /// The IDs of the latest first messages with valid tags. Each message is accepted only once, so a recording cannot be
 /// replayed.
 #[derive(Debug, Default)]
-pub struct Seen {
-    all: BTreeSet<u64>,
+pub struct ReplayCache {
+    ids: BTreeSet<u64>,
     /// The same IDs, oldest first.
     order: VecDeque<u64>,
 }
 
-impl Seen {
+impl ReplayCache {
     /// Records the ID and returns whether it was new.
-    pub(crate) fn is_new(&mut self, name: u64) -> bool {
-        if !self.all.insert(name) {
+    pub(crate) fn insert_if_new(&mut self, id: u64) -> bool {
+        if !self.ids.insert(id) {
             return false;
         }
         if self.order.len() == MAX_SEEN {
-            self.order.pop_front().map(|oldest| self.all.remove(&oldest));
+            self.order.pop_front().map(|oldest| self.ids.remove(&oldest));
         }
-        self.order.push_back(name);
+        self.order.push_back(id);
         true
     }
 }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mac_is_that_of_rfc_4231() {
+    fn hmac_matches_rfc_4231_test_vectors() {
         let hex = |mac: Option<[u8; SIZE]>| mac.unwrap().map(|byte| format!("{byte:02x}")).concat();
         assert_eq!(
             hex(hmac(b"Jefe", &[b"what do ya want ", b"for nothing?"])),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_good_for_its_secret_node_resource_and_noise_message_alone() {
+    fn tag_is_valid_only_for_its_secret_node_resource_and_noise_message() {
         let one = key("one", None);
         let tagged = List::decode(&add(first("b", "web", 1), &one).encode()).unwrap();
         assert!(verify(&tagged, &one).is_some() && !is_missing(&tagged));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_before_counts_on_either_side_and_makes_no_new_message_of_an_old_one() {
+    fn previous_secret_is_accepted_on_both_sides_and_keeps_the_message_id() {
         let (old, new) = (key("one", None), key("two", Some("one")));
         let names = [(&old, &new), (&new, &old), (&new, &new), (&key("three", Some("one")), &new)]
             .map(|(caller, called)| verify(&add(first("b", "web", 1), caller), called).unwrap());
@@ -198,10 +198,10 @@ mod tests {
 
     #[test]
     fn only_the_latest_messages_are_remembered() {
-        let mut seen = Seen::default();
+        let mut seen = ReplayCache::default();
         let most = MAX_SEEN as u64;
-        assert!((0..=most).all(|name| seen.is_new(name)));
-        assert!((1..=most).all(|name| !seen.is_new(name)));
-        assert_eq!((seen.all.len(), seen.order.len(), seen.is_new(0)), (MAX_SEEN, MAX_SEEN, true));
+        assert!((0..=most).all(|name| seen.insert_if_new(name)));
+        assert!((1..=most).all(|name| !seen.insert_if_new(name)));
+        assert_eq!((seen.ids.len(), seen.order.len(), seen.insert_if_new(0)), (MAX_SEEN, MAX_SEEN, true));
     }
 }

@@ -1,12 +1,12 @@
 //! The fields that combine several connections into one multipath link. They are added to other protocol 1 messages,
 //! and older nodes ignore them. This module defines only their encoding.
 
-use super::Lacks;
+use super::MissingField;
 use super::nv::List;
 
 /// Fields of a first message that identify the connection as one path of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct PathHeader {
     /// The link's ID, chosen at random by the connecting node.
     pub link: u64,
     /// The index of this path among the addresses being connected to.
@@ -16,7 +16,7 @@ pub struct Way {
     pub joins: bool,
 }
 
-impl Way {
+impl PathHeader {
     /// Adds these fields to a first message.
     #[must_use]
     pub fn add_to(self, hello: List) -> List {
@@ -24,36 +24,36 @@ impl Way {
     }
 
     /// Reads the fields from a first message. Returns `None` for a single-path link, which is all that older nodes use.
-    pub fn of(hello: &List) -> Option<Self> {
+    pub fn decode(hello: &List) -> Option<Self> {
         Some(Self { link: hello.u64("link")?, number: hello.u8("way")?, joins: hello.flag("joins") })
     }
 
     /// Marks the reply to a first message to indicate that the link may have several paths.
     #[must_use]
-    pub fn welcome(answer: List) -> List {
+    pub fn accept_multipath(answer: List) -> List {
         answer.with_u8("ways", 1)
     }
 
     /// Whether the reply allows several paths. Earlier versions do not, so they are reached over a single path.
-    pub fn is_welcome(answer: &List) -> bool {
+    pub fn is_multipath_accepted(answer: &List) -> bool {
         answer.flag("ways")
     }
 }
 
 /// Fields of every later message: its sequence number, and the acknowledgement of the peer's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SequenceHeader {
     /// The sequence number, counted from 1 in each direction of a link; `None` for a pure acknowledgement.
     pub number: Option<u64>,
     /// All messages up to this number have been received.
-    pub heard: u64,
+    pub acked: u64,
 }
 
-impl Place {
+impl SequenceHeader {
     /// Adds these fields to a message.
     #[must_use]
     pub fn add_to(self, message: List) -> List {
-        let list = message.with_u64("link_heard", self.heard);
+        let list = message.with_u64("link_heard", self.acked);
         list.with_some(self.number, |list, number| list.with_u64("link_number", number))
     }
 
@@ -61,9 +61,9 @@ impl Place {
     ///
     /// # Errors
     /// Fails if the message has no acknowledgement field.
-    pub fn of(message: &List) -> Result<Self, Lacks> {
-        let heard = message.u64("link_heard").ok_or_else(|| Lacks::field("link_heard"))?;
-        Ok(Self { number: message.u64("link_number"), heard })
+    pub fn decode(message: &List) -> Result<Self, MissingField> {
+        let acked = message.u64("link_heard").ok_or_else(|| MissingField::field("link_heard"))?;
+        Ok(Self { number: message.u64("link_number"), acked })
     }
 }
 
@@ -72,18 +72,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_added_to_a_message_is_read_again_and_nothing_where_nothing_was() {
+    fn multipath_fields_round_trip_and_are_absent_unless_added() {
         let hello = List::new().with_str("node", "a");
-        assert_eq!((Way::of(&hello), Way::is_welcome(&hello)), (None, false));
+        assert_eq!((PathHeader::decode(&hello), PathHeader::is_multipath_accepted(&hello)), (None, false));
         for joins in [false, true] {
-            let way = Way { link: u64::MAX, number: 3, joins };
-            assert_eq!(Way::of(&way.add_to(hello.clone())), Some(way));
+            let path = PathHeader { link: u64::MAX, number: 3, joins };
+            assert_eq!(PathHeader::decode(&path.add_to(hello.clone())), Some(path));
         }
-        assert!(Way::is_welcome(&Way::welcome(hello.clone())));
+        assert!(PathHeader::is_multipath_accepted(&PathHeader::accept_multipath(hello.clone())));
         for number in [None, Some(7)] {
-            let place = Place { number, heard: 9 };
-            assert_eq!(Place::of(&place.add_to(hello.clone())), Ok(place));
+            let header = SequenceHeader { number, acked: 9 };
+            assert_eq!(SequenceHeader::decode(&header.add_to(hello.clone())), Ok(header));
         }
-        assert!(Place::of(&hello).is_err());
+        assert!(SequenceHeader::decode(&hello).is_err());
     }
 }

@@ -2,9 +2,9 @@
 //! injected from outside, so the real voter and claim need no code for them.
 
 use hastmon_core::lease::claim::Claim;
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{Ask, Grant, Kind, Release, Terms, Voters};
+use hastmon_core::lease::{Grant, LeaseTerms, Release, VoteKind, VoteRequest, Voters};
 use hastmon_core::time::{Duration, Instant};
 
 use crate::world::voters;
@@ -39,7 +39,7 @@ pub(crate) enum Flaw {
     /// One vote is enough.
     OneVoteWins,
     /// The lease counts from the reply instead of the request.
-    CountsFromTheAnswer,
+    CountsFromTheReply,
     /// New terms take effect without a new epoch.
     NewTermsAtOnce,
     /// `stop` takes longer than its budget, and nobody is informed.
@@ -49,7 +49,7 @@ pub(crate) enum Flaw {
 }
 
 impl Flaw {
-    pub(crate) fn claim(flaw: Option<Self>, name: &str, terms: Terms) -> Claim {
+    pub(crate) fn claim(flaw: Option<Self>, name: &str, terms: LeaseTerms) -> Claim {
         let voters = if flaw == Some(Self::OneVoteWins) { Voters::new([name.to_owned()]) } else { voters() };
         Claim::new(name, voters, terms)
     }
@@ -65,51 +65,59 @@ impl Flaw {
         Voter::new_or_lost(now, voters(), hold)
     }
 
-    pub(crate) fn found(flaw: Option<Self>, record: Option<Record>) -> Option<Record> {
+    pub(crate) fn found(flaw: Option<Self>, record: Option<VoteRecord>) -> Option<VoteRecord> {
         if flaw == Some(Self::ForgetsTheVoteAtRestart) {
-            return record.map(|record| Record { hold: Duration::ZERO, ..record });
+            return record.map(|record| VoteRecord { hold: Duration::ZERO, ..record });
         }
         record
     }
 
     /// Applies the flaw before a request: may reset the voter, and returns the request that the voter receives.
-    pub(crate) fn before_ask(flaw: Option<Self>, voter: &mut Voter, now: Instant, from: &str, ask: &Ask) -> Ask {
+    pub(crate) fn before_request(
+        flaw: Option<Self>,
+        voter: &mut Voter,
+        now: Instant,
+        from: &str,
+        request: &VoteRequest,
+    ) -> VoteRequest {
         let bound = voter.bound(now).map(|bound| (bound.holder.to_owned(), bound.epoch));
         let free = |epoch| {
             Voter::new(
                 now,
                 voters(),
-                Some(Record {
+                Some(VoteRecord {
                     holder: from.to_owned(),
                     epoch,
                     hold: Duration::ZERO,
                     voters: voters(),
-                    kept: false,
-                    kept_for: None,
+                    pinned: false,
+                    pinned_for: None,
                 }),
             )
         };
         match flaw {
             Some(Self::VotesWhileBound) if bound.as_ref().is_some_and(|(holder, _)| holder != from) => {
-                *voter = free(voter.highest());
+                *voter = free(voter.highest_epoch());
             }
             Some(Self::VotesForOldEpochs) if bound.is_none() => *voter = free(0),
-            Some(Self::BindsWithoutDrift) => return Ask { hold: ask.hold * 100 / 101, ..ask.clone() },
-            Some(Self::HoldGrows) if ask.kind == Kind::Renew && bound == Some((from.to_owned(), ask.epoch)) => {
-                let (hold, kept) = (ask.hold, ask.kept);
-                let record = Record {
+            Some(Self::BindsWithoutDrift) => return VoteRequest { hold: request.hold * 100 / 101, ..request.clone() },
+            Some(Self::HoldGrows)
+                if request.kind == VoteKind::Renew && bound == Some((from.to_owned(), request.epoch)) =>
+            {
+                let (hold, pinned) = (request.hold, request.pinned);
+                let record = VoteRecord {
                     holder: from.to_owned(),
-                    epoch: ask.epoch,
+                    epoch: request.epoch,
                     hold,
                     voters: voters(),
-                    kept,
-                    kept_for: ask.kept_for,
+                    pinned,
+                    pinned_for: request.pinned_for,
                 };
                 *voter = Voter::new(now, voters(), Some(record));
             }
             _ => {}
         }
-        ask.clone()
+        request.clone()
     }
 
     pub(crate) fn before_release(flaw: Option<Self>, voter: &mut Voter, now: Instant, release: &Release) -> Release {
@@ -117,11 +125,11 @@ impl Flaw {
         match flaw {
             Some(Self::ReleasedByAnybody) => Release {
                 node: holder.unwrap_or_else(|| release.node.clone()),
-                epoch: release.epoch.max(voter.highest()),
+                epoch: release.epoch.max(voter.highest_epoch()),
                 ..release.clone()
             },
             Some(Self::OldReleaseFreesNewLease) => {
-                Release { epoch: release.epoch.max(voter.highest()), ..release.clone() }
+                Release { epoch: release.epoch.max(voter.highest_epoch()), ..release.clone() }
             }
             Some(Self::IgnoresTheSuccessor) => Release { successor: None, ..release.clone() },
             _ => release.clone(),
@@ -130,13 +138,14 @@ impl Flaw {
 
     pub(crate) fn after_release(flaw: Option<Self>, voter: &mut Voter, now: Instant) {
         if flaw == Some(Self::RenewsAfterRelease) {
-            let (holder, epoch) = (String::new(), voter.highest());
-            let record = Record { holder, epoch, hold: Duration::ZERO, voters: voters(), kept: false, kept_for: None };
+            let (holder, epoch) = (String::new(), voter.highest_epoch());
+            let record =
+                VoteRecord { holder, epoch, hold: Duration::ZERO, voters: voters(), pinned: false, pinned_for: None };
             *voter = Voter::new(now, voters(), Some(record));
         }
     }
 
-    pub(crate) fn reload(flaw: Option<Self>, claim: &mut Claim, terms: Terms) {
+    pub(crate) fn reload(flaw: Option<Self>, claim: &mut Claim, terms: LeaseTerms) {
         if matches!(flaw, Some(Self::NewTermsAtOnce | Self::HoldGrows))
             && let (Some(epoch), Some(until)) = (claim.epoch(), claim.until())
         {

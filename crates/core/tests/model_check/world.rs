@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use hastmon_core::lease::claim::Claim;
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::lease::voter::Voter;
-use hastmon_core::lease::{Ask, Refusal, Release, Terms, Verdict, Voters};
+use hastmon_core::lease::{LeaseTerms, Refusal, Release, VoteReply, VoteRequest, Voters};
 use hastmon_core::time::{Duration, Instant};
 use stateright::{Model, Property};
 
@@ -36,15 +36,16 @@ pub(crate) const FAST: u64 = 101;
 const STEP: u64 = 150;
 
 /// Replaces the send time of a request whose reply nobody will read.
-const NOBODY_LISTENS: u64 = u64::MAX;
+const NO_LISTENER: u64 = u64::MAX;
 
 const fn units(units: u64) -> Duration {
     Duration::from_nanos(units * SLOW)
 }
 
-const TERMS: Terms = Terms::with_stop(units(160), units(140));
+const TERMS: LeaseTerms = LeaseTerms::with_stop(units(160), units(140));
 /// The terms after a reload: a shorter lease with a longer stop budget, or the reverse.
-const OTHER_TERMS: [Terms; 2] = [Terms::with_stop(units(10), units(290)), Terms::with_stop(units(310), units(10))];
+const OTHER_TERMS: [LeaseTerms; 2] =
+    [LeaseTerms::with_stop(units(10), units(290)), LeaseTerms::with_stop(units(310), units(10))];
 
 /// The limits of one search.
 #[derive(Clone, Copy, Debug)]
@@ -60,18 +61,18 @@ pub(crate) struct Bounds {
     /// The number of failed writes.
     pub(crate) disk_faults: u8,
     /// The number of duplicated messages.
-    pub(crate) copies: u8,
+    pub(crate) duplicates: u8,
     /// The number of reloads that change the terms.
     pub(crate) reloads: u8,
     /// The number of daemons that restart without their record.
-    pub(crate) losses: u8,
+    pub(crate) lost_records: u8,
     /// The time limit, in units of real time.
     pub(crate) horizon: u64,
     /// The clock speeds of the three nodes, one set for each initial state.
     pub(crate) speeds: &'static [[u64; 3]],
 }
 
-pub(crate) struct Lab {
+pub(crate) struct LeaseModel {
     pub(crate) bounds: Bounds,
     pub(crate) flaw: Option<Flaw>,
 }
@@ -79,7 +80,7 @@ pub(crate) struct Lab {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) voter: Voter,
-    pub(crate) disk: Option<Record>,
+    pub(crate) disk: Option<VoteRecord>,
     pub(crate) claim: Claim,
     /// Set only by flaws: the node runs the resource until this time, or (`slack`) counts its lease for that much
     /// longer.
@@ -88,13 +89,13 @@ pub(crate) struct Node {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Mail {
-    Ask { from: usize, to: usize, sent: u64, ask: Ask },
-    Verdict { from: usize, to: usize, sent: u64, verdict: Verdict },
+pub(crate) enum NetMessage {
+    Request { from: usize, to: usize, sent: u64, ask: VoteRequest },
+    Reply { from: usize, to: usize, sent: u64, verdict: VoteReply },
     Release { to: usize, release: Release },
 }
 
-impl Mail {
+impl NetMessage {
     /// Messages are stored by their hash, so that states with the same messages are equal whatever the order of
     /// sending.
     fn key(&self) -> u64 {
@@ -109,13 +110,13 @@ pub(crate) struct World {
     pub(crate) time: u64,
     speeds: [u64; 3],
     pub(crate) nodes: [Node; 3],
-    pub(crate) mail: BTreeMap<u64, Mail>,
+    pub(crate) messages: BTreeMap<u64, NetMessage>,
     rounds: u8,
     restarts: u8,
     disk_faults: u8,
-    copies: u8,
+    duplicates: u8,
     reloads: u8,
-    losses: u8,
+    lost_records: u8,
     /// The last epoch that was won.
     won: u64,
     is_epoch_broken: bool,
@@ -125,9 +126,9 @@ pub(crate) struct World {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disk {
     Writes,
-    Refuses,
+    Fails,
     /// The write succeeds, but the daemon dies before the reply is sent.
-    WritesItsLast,
+    WritesThenCrashes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +136,7 @@ pub(crate) enum Action {
     /// Time advances to this moment.
     Time(u64),
     /// A node campaigns, knowing either its own highest epoch or, as if from heartbeats, that of all nodes.
-    Stand {
+    Campaign {
         node: usize,
         knows_all: bool,
         disk: Disk,
@@ -150,13 +151,13 @@ pub(crate) enum Action {
         successor: Option<usize>,
         disk: Disk,
     },
-    Hear {
-        mail: Mail,
+    Deliver {
+        mail: NetMessage,
         disk: Disk,
     },
     /// Deliver a message and keep a copy in flight.
-    HearOnce {
-        mail: Mail,
+    DeliverCopy {
+        mail: NetMessage,
     },
     /// The daemon dies and restarts: the vote in memory is lost and the record is read. The holder's claim survives.
     KillDaemon(usize),
@@ -186,13 +187,13 @@ impl World {
                 runs_until: 0,
                 slack: 0,
             }),
-            mail: BTreeMap::new(),
+            messages: BTreeMap::new(),
             rounds: bounds.rounds,
             restarts: bounds.restarts,
             disk_faults: bounds.disk_faults,
-            copies: bounds.copies,
+            duplicates: bounds.duplicates,
             reloads: bounds.reloads,
-            losses: bounds.losses,
+            lost_records: bounds.lost_records,
             won: 0,
             is_epoch_broken: false,
         };
@@ -238,7 +239,7 @@ impl World {
         votes.chain([step]).min().into_iter().collect()
     }
 
-    fn pass(&mut self, moment: u64) {
+    fn advance_to(&mut self, moment: u64) {
         self.time = moment;
         for at in 0..3 {
             // Clear expired state, so that states that differ in nothing else are equal.
@@ -248,19 +249,19 @@ impl World {
     }
 
     /// Drops the replies to a process that has died or has started a new attempt.
-    fn drop_answers(&mut self, node: usize) {
-        self.mail.retain(|_, mail| !matches!(mail, Mail::Verdict { to, .. } if *to == node));
+    fn drop_replies(&mut self, node: usize) {
+        self.messages.retain(|_, message| !matches!(message, NetMessage::Reply { to, .. } if *to == node));
     }
 
     /// The requests of the process may still be delivered, but nobody reads the replies.
     fn close_connections(&mut self, node: usize) {
-        for mut mail in std::mem::take(&mut self.mail).into_values() {
-            if let Mail::Ask { from, sent, .. } = &mut mail
+        for mut message in std::mem::take(&mut self.messages).into_values() {
+            if let NetMessage::Request { from, sent, .. } = &mut message
                 && *from == node
             {
-                *sent = NOBODY_LISTENS;
+                *sent = NO_LISTENER;
             }
-            self.post(mail);
+            self.post(message);
         }
     }
 
@@ -269,19 +270,19 @@ impl World {
         self.nodes[node].voter = Voter::new(self.now(node), voters(), found);
     }
 
-    fn post(&mut self, mail: Mail) {
-        self.mail.insert(mail.key(), mail);
+    fn post(&mut self, message: NetMessage) {
+        self.messages.insert(message.key(), message);
     }
 
     /// Sends a node's request to all voters. Its own voter replies at once.
-    fn send(&mut self, from: usize, ask: &Ask, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
+    fn send(&mut self, from: usize, request: &VoteRequest, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
         self.rounds -= 1;
-        let sent = if flaw == Some(Flaw::CountsFromTheAnswer) { self.time } else { 0 };
+        let sent = if flaw == Some(Flaw::CountsFromTheReply) { self.time } else { 0 };
         for to in (0..3).filter(|to| *to != from) {
-            self.post(Mail::Ask { from, to, sent, ask: ask.clone() });
+            self.post(NetMessage::Request { from, to, sent, ask: request.clone() });
         }
-        if let Some(verdict) = self.ask_voter(from, from, ask, disk, flaw)? {
-            self.count(from, from, self.time, verdict, flaw);
+        if let Some(reply) = self.ask_voter(from, from, request, disk, flaw)? {
+            self.count(from, from, self.time, reply, flaw);
         }
         Some(())
     }
@@ -292,31 +293,31 @@ impl World {
         &mut self,
         from: usize,
         to: usize,
-        ask: &Ask,
+        request: &VoteRequest,
         disk: Disk,
         flaw: Option<Flaw>,
-    ) -> Option<Option<Verdict>> {
+    ) -> Option<Option<VoteReply>> {
         let now = self.now(to);
-        let ask = Flaw::before_ask(flaw, &mut self.nodes[to].voter, now, NAMES[from], ask);
+        let request = Flaw::before_request(flaw, &mut self.nodes[to].voter, now, NAMES[from], request);
         let node = &mut self.nodes[to];
         // A flawed candidate that counts fewer voters must hide that, or the voters would refuse.
-        let step = node.voter.on_ask(now, &Ask { voters: voters().digest(), ..ask });
-        let Some(record) = step.record else { return (disk == Disk::Writes).then_some(Some(step.verdict)) };
+        let decision = node.voter.on_request(now, &VoteRequest { voters: voters().digest(), ..request });
+        let Some(record) = decision.record else { return (disk == Disk::Writes).then_some(Some(decision.reply)) };
         match disk {
             Disk::Writes => {
                 node.voter.recorded(&record);
                 node.disk = Some(record);
-                Some(Some(step.verdict))
+                Some(Some(decision.reply))
             }
-            Disk::Refuses => {
+            Disk::Fails => {
                 self.disk_faults = self.disk_faults.checked_sub(1)?;
                 if flaw == Some(Flaw::RenewsWhatIsNotWritten) {
                     node.voter.recorded(&record);
                 }
                 let refused = (flaw != Some(Flaw::VotesUnwritten)).then_some(Refusal::NotRecorded);
-                Some(Some(Verdict { refused, ..step.verdict }))
+                Some(Some(VoteReply { refused, ..decision.reply }))
             }
-            Disk::WritesItsLast => {
+            Disk::WritesThenCrashes => {
                 self.restarts = self.restarts.checked_sub(1)?;
                 node.disk = Some(record);
                 self.restart_voter(to, flaw);
@@ -325,13 +326,13 @@ impl World {
         }
     }
 
-    fn count(&mut self, from: usize, to: usize, sent: u64, verdict: Verdict, flaw: Option<Flaw>) {
+    fn count(&mut self, from: usize, to: usize, sent: u64, reply: VoteReply, flaw: Option<Flaw>) {
         let now = self.now(to);
         let node = &mut self.nodes[to];
         let (epoch, until) = (node.claim.epoch(), node.claim.until());
-        node.claim.on_verdict(now, NAMES[from], &verdict);
+        node.claim.on_reply(now, NAMES[from], &reply);
         if node.claim.until() != until {
-            node.slack = if flaw == Some(Flaw::CountsFromTheAnswer) { self.time - sent } else { 0 };
+            node.slack = if flaw == Some(Flaw::CountsFromTheReply) { self.time - sent } else { 0 };
         }
         if let Some(new) = node.claim.epoch()
             && epoch != Some(new)
@@ -352,30 +353,30 @@ impl World {
                 node.disk = Some(record);
             }
             // Nothing waits for the record of a release, so the failure has no other effect.
-            Disk::Refuses => self.disk_faults = self.disk_faults.checked_sub(1)?,
-            Disk::WritesItsLast => return None,
+            Disk::Fails => self.disk_faults = self.disk_faults.checked_sub(1)?,
+            Disk::WritesThenCrashes => return None,
         }
         Flaw::after_release(flaw, &mut node.voter, now);
         Some(())
     }
 
-    fn hear(&mut self, mail: &Mail, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
-        match mail {
-            Mail::Ask { from, to, sent, ask } => {
+    fn deliver(&mut self, message: &NetMessage, disk: Disk, flaw: Option<Flaw>) -> Option<()> {
+        match message {
+            NetMessage::Request { from, to, sent, ask: request } => {
                 // Drop refusals other than `Stale`: they are equivalent to a lost reply, and a candidate can learn
                 // epochs in other ways.
-                if let Some(verdict) = self.ask_voter(*from, *to, ask, disk, flaw)?
-                    && matches!(verdict.refused, None | Some(Refusal::Stale))
-                    && *sent != NOBODY_LISTENS
+                if let Some(reply) = self.ask_voter(*from, *to, request, disk, flaw)?
+                    && matches!(reply.refused, None | Some(Refusal::Stale))
+                    && *sent != NO_LISTENER
                 {
-                    self.post(Mail::Verdict { from: *to, to: *from, sent: *sent, verdict });
+                    self.post(NetMessage::Reply { from: *to, to: *from, sent: *sent, verdict: reply });
                 }
                 Some(())
             }
-            Mail::Verdict { from, to, sent, verdict } => {
-                (disk == Disk::Writes).then(|| self.count(*from, *to, *sent, verdict.clone(), flaw))
+            NetMessage::Reply { from, to, sent, verdict: reply } => {
+                (disk == Disk::Writes).then(|| self.count(*from, *to, *sent, reply.clone(), flaw))
             }
-            Mail::Release { to, release } => self.release(*to, release, disk, flaw),
+            NetMessage::Release { to, release } => self.release(*to, release, disk, flaw),
         }
     }
 
@@ -390,59 +391,59 @@ impl World {
         }
         self.nodes[node].slack = 0;
         self.rounds -= 1;
-        self.drop_answers(node);
+        self.drop_replies(node);
         for to in (0..3).filter(|to| *to != node) {
-            self.post(Mail::Release { to, release: release.clone() });
+            self.post(NetMessage::Release { to, release: release.clone() });
         }
         self.release(node, &release, disk, flaw)
     }
 
     fn act(&mut self, bounds: &Bounds, action: &Action, flaw: Option<Flaw>) -> Option<()> {
         match action {
-            Action::Time(moment) => self.pass(*moment),
-            Action::Stand { node, knows_all, disk } => {
+            Action::Time(moment) => self.advance_to(*moment),
+            Action::Campaign { node, knows_all, disk } => {
                 let known = if *knows_all { 0..3 } else { *node..*node + 1 };
-                let highest = known.map(|at| self.nodes[at].voter.highest()).max().unwrap_or_default();
-                if *knows_all && highest == self.nodes[*node].voter.highest() {
+                let highest = known.map(|at| self.nodes[at].voter.highest_epoch()).max().unwrap_or_default();
+                if *knows_all && highest == self.nodes[*node].voter.highest_epoch() {
                     return None;
                 }
-                self.drop_answers(*node);
+                self.drop_replies(*node);
                 let now = self.now(*node);
                 let claim = &mut self.nodes[*node].claim;
-                claim.note_epoch(highest);
-                let ask = claim.stand(now, NAMES.map(String::from));
-                self.send(*node, &ask, *disk, flaw)?;
+                claim.observe_epoch(highest);
+                let request = claim.campaign(now, NAMES.map(String::from));
+                self.send(*node, &request, *disk, flaw)?;
             }
             Action::Renew { node, disk } => {
                 let now = self.now(*node);
-                let ask = self.nodes[*node].claim.renew(now)?;
-                self.send(*node, &ask, *disk, flaw)?;
+                let request = self.nodes[*node].claim.renew(now)?;
+                self.send(*node, &request, *disk, flaw)?;
             }
             Action::Release { node, successor, disk } => self.do_release(*node, *successor, *disk, flaw)?,
-            Action::Hear { mail, disk } => {
-                self.mail.remove(&mail.key());
-                self.hear(mail, *disk, flaw)?;
+            Action::Deliver { mail: message, disk } => {
+                self.messages.remove(&message.key());
+                self.deliver(message, *disk, flaw)?;
             }
-            Action::HearOnce { mail } => {
-                self.copies -= 1;
-                self.hear(mail, Disk::Writes, flaw)?;
+            Action::DeliverCopy { mail: message } => {
+                self.duplicates -= 1;
+                self.deliver(message, Disk::Writes, flaw)?;
             }
             Action::KillDaemon(node) => {
                 self.restarts -= 1;
                 self.restart_voter(*node, flaw);
             }
             Action::LoseRecord(node) => {
-                self.losses -= 1;
+                self.lost_records -= 1;
                 self.nodes[*node].disk.take()?;
                 // Messages in flight were addressed to the previous daemon. (With a record, dropping them would make no
                 // difference.)
-                self.mail
-                    .retain(|_, mail| !matches!(mail, Mail::Ask { to, .. } | Mail::Release { to, .. } if to == node));
+                self.messages
+                    .retain(|_, message| !matches!(message, NetMessage::Request { to, .. } | NetMessage::Release { to, .. } if to == node));
                 self.nodes[*node].voter = Flaw::without_record(flaw, self.now(*node), TERMS.hold());
             }
             Action::PowerCycle(node) => {
                 self.restarts -= 1;
-                self.drop_answers(*node);
+                self.drop_replies(*node);
                 self.close_connections(*node);
                 self.restart_voter(*node, flaw);
                 let terms = self.nodes[*node].claim.terms();
@@ -458,30 +459,30 @@ impl World {
     }
 }
 
-impl Lab {
+impl LeaseModel {
     fn let_a_win(&self, world: &mut World) {
         world.rounds += 1;
         let disk = Disk::Writes;
-        world.act(&self.bounds, &Action::Stand { node: 0, knows_all: false, disk }, self.flaw).unwrap();
+        world.act(&self.bounds, &Action::Campaign { node: 0, knows_all: false, disk }, self.flaw).unwrap();
         for wanted in 0..2 {
-            let is_due = |mail: &&Mail| match mail {
-                Mail::Ask { to, .. } => wanted == 0 && *to == 1,
-                Mail::Verdict { .. } => wanted == 1,
-                Mail::Release { .. } => false,
+            let is_due = |message: &&NetMessage| match message {
+                NetMessage::Request { to, .. } => wanted == 0 && *to == 1,
+                NetMessage::Reply { .. } => wanted == 1,
+                NetMessage::Release { .. } => false,
             };
-            let mail = world.mail.values().find(is_due).unwrap().clone();
-            world.act(&self.bounds, &Action::Hear { mail, disk }, self.flaw).unwrap();
+            let message = world.messages.values().find(is_due).unwrap().clone();
+            world.act(&self.bounds, &Action::Deliver { mail: message, disk }, self.flaw).unwrap();
         }
         assert_eq!(world.won, 1);
     }
 
     fn actions_of(&self, world: &World, node: usize, actions: &mut Vec<Action>) {
         let claim = &world.nodes[node].claim;
-        let disks = [Disk::Writes, Disk::Refuses, Disk::WritesItsLast];
-        if world.rounds > 0 && claim.epoch().is_none() && !claim.is_standing() {
+        let disks = [Disk::Writes, Disk::Fails, Disk::WritesThenCrashes];
+        if world.rounds > 0 && claim.epoch().is_none() && !claim.is_campaigning() {
             for disk in disks {
                 for knows_all in [false, true] {
-                    actions.push(Action::Stand { node, knows_all, disk });
+                    actions.push(Action::Campaign { node, knows_all, disk });
                 }
             }
         }
@@ -492,10 +493,10 @@ impl Lab {
             let other = (0..self.bounds.candidates).find(|other| *other != node);
             for successor in [None, other] {
                 actions.push(Action::Release { node, successor, disk: Disk::Writes });
-                actions.push(Action::Release { node, successor, disk: Disk::Refuses });
+                actions.push(Action::Release { node, successor, disk: Disk::Fails });
             }
         }
-        if world.rounds > 0 && claim.is_standing() {
+        if world.rounds > 0 && claim.is_campaigning() {
             actions.push(Action::Release { node, successor: None, disk: Disk::Writes });
         }
         if world.reloads > 0 {
@@ -507,7 +508,7 @@ impl Lab {
     }
 }
 
-impl Model for Lab {
+impl Model for LeaseModel {
     type State = World;
     type Action = Action;
 
@@ -523,15 +524,15 @@ impl Model for Lab {
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        for mail in world.mail.values() {
-            let disks: &[Disk] = match mail {
-                Mail::Ask { .. } => &[Disk::Writes, Disk::Refuses, Disk::WritesItsLast],
-                Mail::Release { .. } => &[Disk::Writes, Disk::Refuses],
-                Mail::Verdict { .. } => &[Disk::Writes],
+        for message in world.messages.values() {
+            let disks: &[Disk] = match message {
+                NetMessage::Request { .. } => &[Disk::Writes, Disk::Fails, Disk::WritesThenCrashes],
+                NetMessage::Release { .. } => &[Disk::Writes, Disk::Fails],
+                NetMessage::Reply { .. } => &[Disk::Writes],
             };
-            actions.extend(disks.iter().map(|disk| Action::Hear { mail: mail.clone(), disk: *disk }));
-            if world.copies > 0 {
-                actions.push(Action::HearOnce { mail: mail.clone() });
+            actions.extend(disks.iter().map(|disk| Action::Deliver { mail: message.clone(), disk: *disk }));
+            if world.duplicates > 0 {
+                actions.push(Action::DeliverCopy { mail: message.clone() });
             }
         }
         for node in 0..self.bounds.candidates {
@@ -540,7 +541,7 @@ impl Model for Lab {
         if world.restarts > 0 {
             actions.extend((0..3).map(Action::KillDaemon));
         }
-        if world.losses > 0 {
+        if world.lost_records > 0 {
             actions.extend((0..3).map(Action::LoseRecord));
         }
         actions.extend(world.moments().into_iter().map(Action::Time));
@@ -554,8 +555,8 @@ impl Model for Lab {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(crate::ONE_PRIMARY, |lab: &Self, world: &World| {
-                (0..3).filter(|node| world.runs(*node, lab.flaw)).count() < 2
+            Property::always(crate::ONE_PRIMARY, |model: &Self, world: &World| {
+                (0..3).filter(|node| world.runs(*node, model.flaw)).count() < 2
             }),
             Property::always(crate::EPOCHS_GROW, |_, world: &World| !world.is_epoch_broken),
             Property::sometimes(crate::WINS, |_, world: &World| world.won > 0),

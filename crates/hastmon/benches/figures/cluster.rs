@@ -11,7 +11,7 @@ use crate::support::lab::Lab;
 use crate::support::peer::{Value, encode, fields};
 use crate::support::plan::Plan;
 use crate::support::process::processor_time;
-use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
+use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
 
 /// The environment variable with the path of the benchmark's `exec` program (`bench/resource`).
 const RESOURCE: &str = "HASTMON_BENCH_RESOURCE";
@@ -25,7 +25,7 @@ pub(crate) fn plan() -> Plan {
 }
 
 /// Replaces the nodes' scripts with the cheap program, which logs times in nanoseconds.
-pub(crate) fn cheap(lab: Lab) -> Lab {
+pub(crate) fn with_cheap_script(lab: Lab) -> Lab {
     let built = Path::new(env!("CARGO_BIN_EXE_hastmon")).with_file_name("hastmon-bench-resource");
     let program = std::env::var_os(RESOURCE).map_or(built, PathBuf::from);
     assert!(program.exists(), "{} is missing: bench/run builds it", program.display());
@@ -45,7 +45,7 @@ pub(crate) fn hosts(plan: Plan) -> Lab {
 pub(crate) fn running(lab: Lab) -> Lab {
     lab.run_standard();
     let all = format!("{0} of {0} votes", lab.nodes().count());
-    wait_for("all vote for it", || lab.res("a").says("lease").contains(&all));
+    wait_for("all vote for it", || lab.res("a").field("lease").contains(&all));
     let config = lab.standard_config();
     let heartbeat = config.lines().find_map(|line| line.strip_prefix("heartbeat_interval ")).unwrap();
     await_moment(match heartbeat.strip_suffix("ms") {
@@ -77,17 +77,17 @@ fn reaped(pid: i32) -> Duration {
 }
 
 /// A node's CPU time in a period: that of its own processes, and that of the hooks that finished in it.
-pub(crate) struct Used {
+pub(crate) struct CpuTime {
     pub(crate) own: Duration,
     pub(crate) hooks: Duration,
 }
 
 /// Measures the CPU time of `pids` while `while_this` runs. The processes must live throughout.
-pub(crate) fn used_by(pids: &[i32], while_this: impl FnOnce()) -> Used {
+pub(crate) fn used_by(pids: &[i32], while_this: impl FnOnce()) -> CpuTime {
     let sum = |time: fn(i32) -> Duration| -> Duration { pids.iter().map(|pid| time(*pid)).sum() };
     let (own, hooks) = (sum(processor_time), sum(reaped));
     while_this();
-    Used { own: sum(processor_time).saturating_sub(own), hooks: sum(reaped).saturating_sub(hooks) }
+    CpuTime { own: sum(processor_time).saturating_sub(own), hooks: sum(reaped).saturating_sub(hooks) }
 }
 
 /// Proportional set size in kB: a process's own memory and its share of what it shares.
@@ -121,7 +121,7 @@ pub(crate) fn traffic(lab: &Lab, node: &str, other: &str, while_this: impl FnOnc
 pub(crate) fn status_is_answered(control: &Path) -> bool {
     let ask = || -> std::io::Result<()> {
         let mut stream = UnixStream::connect(control)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         let text = Value::Text("all".to_owned());
         stream.write_all(&encode(&fields([("cmd", Value::U8(2)), ("resource0", text), ("type", Value::U8(1))])))?;
         let mut head = [0; 5];
@@ -143,10 +143,10 @@ pub(crate) fn ms_since(start_ns: u64) -> f64 {
     crate::support::time::seconds(now_ns() - start_ns) * 1e3
 }
 
-/// The number of a node's resources whose status matches `is_so`. Waits first, because each query costs the node time.
-pub(crate) fn resources(lab: &Lab, node: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> usize {
+/// The number of a node's resources whose status matches `matches`. Waits first, because each query costs the node time.
+pub(crate) fn resources(lab: &Lab, node: &str, matches: impl Fn(&serde_json::Value) -> bool) -> usize {
     pause(Duration::from_millis(500));
     let output = lab.ctl(node, &["status", "--json"]);
     let status: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
-    status["resources"].as_array().into_iter().flatten().filter(|resource| is_so(resource)).count()
+    status["resources"].as_array().into_iter().flatten().filter(|resource| matches(resource)).count()
 }

@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::{
-    cheap, hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by,
+    hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by, with_cheap_script,
 };
-use crate::figure::{Figure, Many, Measurement};
-use crate::idle::{PATIENCE, SETTLES, WATCHED, idle};
+use crate::figure::{Figure, ManyOptions, Measurement};
+use crate::idle::{OBSERVE_TIME, SETTLE_TIME, START_TIMEOUT, idle};
 use crate::keepalived;
 use crate::support::lab::{Lab, hastmonctl};
 use crate::support::plan::Plan;
@@ -16,15 +16,15 @@ use crate::support::process::{processor_time, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// The polling interval for lateness. A worker reports its worst lateness for 50 to 60 s, so this misses nothing.
-const LATENESS_LASTS: Duration = Duration::from_secs(45);
+const LATENESS_POLL_INTERVAL: Duration = Duration::from_secs(45);
 
 /// The number of status queries per run.
-const QUESTIONS: usize = 30;
+const QUERIES: usize = 30;
 
 /// The delays between status queries and between memory readings, so that measuring does not distort the result on a
 /// loaded host.
-const BETWEEN_QUESTIONS: Duration = Duration::from_millis(50);
-const BETWEEN_LOOKS: Duration = Duration::from_millis(5);
+const QUERY_DELAY: Duration = Duration::from_millis(50);
+const READING_DELAY: Duration = Duration::from_millis(5);
 
 /// How long hooks that run every 10 ms are counted, and how many hook launches are timed.
 const HOOKS_WATCHED: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} resources: processor of daemon and workers", unit: "us", goal: Some(15.0) },
             Figure { name: "{N} resources: processor of the workers alone", unit: "us", goal: None },
         ],
-        measure: |options: &Many| many(options.resources, options.watch),
+        measure: |options: &ManyOptions| many(options.resources, options.watch),
         keepalived: Some(|options| keepalived::many(options.resources)),
     },
     Measurement {
@@ -103,7 +103,7 @@ fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {
 /// How long `status` of all resources takes: over the socket, and including the start and exit of hastmonctl.
 fn status(lab: &Lab) -> [f64; 2] {
     let over_socket = || {
-        pause(BETWEEN_QUESTIONS);
+        pause(QUERY_DELAY);
         let start = now_ns();
         assert!(status_is_answered(&lab.control_socket("a")));
         ms_since(start)
@@ -111,20 +111,20 @@ fn status(lab: &Lab) -> [f64; 2] {
     let by_program = || {
         let mut command = Command::new(hastmonctl());
         command.args(["status", "-n", "a", "-c"]).arg(lab.config()).stdin(Stdio::null()).stdout(Stdio::null());
-        pause(BETWEEN_QUESTIONS);
+        pause(QUERY_DELAY);
         let start = now_ns();
         assert!(command.status().unwrap().success());
         ms_since(start)
     };
     let mut medians = [0.0; 2];
-    medians[0] = median(std::iter::repeat_with(over_socket).take(QUESTIONS).collect());
-    medians[1] = median(std::iter::repeat_with(by_program).take(QUESTIONS).collect());
+    medians[0] = median(std::iter::repeat_with(over_socket).take(QUERIES).collect());
+    medians[1] = median(std::iter::repeat_with(by_program).take(QUERIES).collect());
     medians
 }
 
 fn one(plan: Plan) -> Vec<f64> {
-    let lab = running(cheap(hosts(plan)));
-    pause(SETTLES);
+    let lab = running(with_cheap_script(hosts(plan)));
+    pause(SETTLE_TIME);
     // The hooks of one resource use less CPU time than can be counted in ticks.
     let [own, _, packets, bytes] = idle(&lab, &own_processes(&lab, "a"), 1.0);
     let worker = lab.worker("a", "hastmon: res (primary)").expect("a worker");
@@ -135,19 +135,19 @@ fn one(plan: Plan) -> Vec<f64> {
 /// The lateness of the primaries' workers in ms: the 99th percentile of each worker's worst in a minute, at its highest
 /// during `watch`. NaN for builds that do not report it.
 fn lateness(lab: &Lab, watch: Duration) -> f64 {
-    let Some(mut worst) = latest(lab) else { return f64::NAN };
+    let Some(mut worst) = current_lateness(lab) else { return f64::NAN };
     let mut left = watch;
     while !left.is_zero() {
-        let span = left.min(LATENESS_LASTS);
+        let span = left.min(LATENESS_POLL_INTERVAL);
         pause(span);
         left -= span;
-        worst = worst.max(latest(lab).expect("it was told before"));
+        worst = worst.max(current_lateness(lab).expect("it was told before"));
     }
     worst
 }
 
 /// The current 99th percentile of the lateness, from `status`.
-fn latest(lab: &Lab) -> Option<f64> {
+fn current_lateness(lab: &Lab) -> Option<f64> {
     let output = lab.ctl("a", &["status", "--json"]);
     let status: serde_json::Value = serde_json::from_str(&output.stdout).ok()?;
     // Negligible lateness is reported as null.
@@ -159,21 +159,21 @@ fn latest(lab: &Lab) -> Option<f64> {
 
 fn many(count: usize, watch: Duration) -> Vec<f64> {
     let start = now_ns();
-    let lab = cheap(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
+    let lab = with_cheap_script(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
-    wait_some_within(PATIENCE, "all run", || (lab.running("a") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run", || (lab.running("a") == count).then_some(()));
     let all_run = seconds(now_ns() - start);
     lab.role("w", "watchdog");
-    wait_some_within(PATIENCE, "all are watched", || (lab.workers("w").len() == count).then_some(()));
-    pause(SETTLES);
+    wait_some_within(START_TIMEOUT, "all are watched", || (lab.workers("w").len() == count).then_some(()));
+    pause(SETTLE_TIME);
     let complained = calls(&lab, "w", "complain ");
     let resources = f64::from(u32::try_from(count).unwrap());
     let (idle, shares) = idle_with_shares(&lab, resources);
-    let lateness = lateness(&lab, watch.saturating_sub(WATCHED));
+    let lateness = lateness(&lab, watch.saturating_sub(OBSERVE_TIME));
     let look = |pid| {
-        pause(BETWEEN_LOOKS);
+        pause(READING_DELAY);
         pss_kb(pid)
     };
     let memory: f64 = own_processes(&lab, "a").into_iter().map(look).sum();
@@ -209,9 +209,9 @@ fn all_move(lab: &Lab, count: usize) -> f64 {
     let before = calls(lab, "b", "start ");
     let start = now_ns();
     lab.power_off("a");
-    wait_some_within(PATIENCE, "all run elsewhere", || (lab.running("b") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run elsewhere", || (lab.running("b") == count).then_some(()));
     let all_run = seconds(now_ns() - start);
-    pause(SETTLES);
+    pause(SETTLE_TIME);
     assert_eq!((lab.running("b"), calls(lab, "b", "start ") - before), (count, count), "all run on, each started once");
     all_run
 }
@@ -220,7 +220,7 @@ fn all_move(lab: &Lab, count: usize) -> f64 {
 /// `status` run.
 fn hooks() -> Vec<f64> {
     let plan = Plan::new(&["a"]).files().set("heartbeat_interval", "10ms").set("timeout", "1");
-    let lab = cheap(plan.loopback());
+    let lab = with_cheap_script(plan.loopback());
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");

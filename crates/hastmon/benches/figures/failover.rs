@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{cheap, hosts, plan, running, status_is_answered};
+use crate::cluster::{hosts, plan, running, status_is_answered, with_cheap_script};
 use crate::figure::{Figure, Measurement};
 use crate::keepalived;
 use crate::support::command::run;
@@ -84,7 +84,7 @@ fn beats(heartbeat: &str, timeout: &str) -> Plan {
 }
 
 fn cluster_of(plan: Plan) -> Lab {
-    running(cheap(hosts(plan)))
+    running(with_cheap_script(hosts(plan)))
 }
 
 /// The time from isolating the host until the script starts the resource on another one.
@@ -125,7 +125,7 @@ fn restarted(nodes: &[&str]) -> f64 {
 
 /// The time until the next daemon answers `status`, without a service manager.
 fn daemon_comes_back() -> f64 {
-    let lab = cheap(hosts(plan()));
+    let lab = with_cheap_script(hosts(plan()));
     ["b", "w"].iter().for_each(|node| lab.start(node));
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
     lab.standard_roles();
@@ -145,17 +145,17 @@ fn daemon_comes_back() -> f64 {
 /// Kills the daemon and the worker, so that nothing stops the resource on that host.
 fn both_killed() -> f64 {
     let lab = cluster_of(plan());
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.freeze("a");
     let start = now_ns();
-    process::kill_all(|| lab.everything("a"));
+    process::kill_all(|| lab.all_processes("a"));
     seconds(lab.wait_after(start, "b", "up res") - start)
 }
 
 /// Freezes all processes until the other node runs the resource. Measures from SIGCONT until the resource has stopped.
 fn frozen() -> f64 {
     let lab = cluster_of(plan());
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.freeze("a");
     lab.wait_runs("b");
     let start = now_ns();
@@ -188,7 +188,7 @@ fn resource_dies(plan: Plan) -> f64 {
 
 /// How long the resource ran on two nodes, from a fault until it has run on the other node for a while.
 fn both_ran(lab: &Lab, starts_on: &str, fault: impl FnOnce()) -> f64 {
-    lab.may_overlap();
+    lab.allow_overlap();
     let start = now_ns();
     fault();
     lab.wait_after(start, starts_on, "up res");
@@ -216,6 +216,6 @@ fn keeps_one() -> f64 {
 fn slow_stop() -> f64 {
     // Nine tenths of a stop budget of a heartbeat, which is the default.
     let lab = running(hosts(Plan::new(&["a", "b", "w", "v"]).lease()));
-    lab.before("a", "stop", "sleep 0.9");
+    lab.before_hook("a", "stop", "sleep 0.9");
     both_ran(&lab, "b", || lab.hosts().isolate("a"))
 }

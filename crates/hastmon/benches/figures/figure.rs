@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The options for measurements with many resources: their number, and how long they are observed.
-pub(crate) struct Many {
+pub(crate) struct ManyOptions {
     pub(crate) resources: usize,
     pub(crate) watch: Duration,
 }
@@ -20,9 +20,9 @@ pub(crate) struct Figure {
 /// One lab setup, which yields a value or NaN for each of its figures.
 pub(crate) struct Measurement {
     pub(crate) figures: &'static [Figure],
-    pub(crate) measure: fn(&Many) -> Vec<f64>,
+    pub(crate) measure: fn(&ManyOptions) -> Vec<f64>,
     /// The same measurement for keepalived, if it has an equivalent.
-    pub(crate) keepalived: Option<fn(&Many) -> Vec<f64>>,
+    pub(crate) keepalived: Option<fn(&ManyOptions) -> Vec<f64>>,
 }
 
 impl Measurement {

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{await_moment, cheap, hosts, plan, pss_kb};
-use crate::idle::{PATIENCE, SETTLES, idle};
+use crate::cluster::{await_moment, hosts, plan, pss_kb, with_cheap_script};
+use crate::idle::{SETTLE_TIME, START_TIMEOUT, idle};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
 use crate::support::process::{signal, title};
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// The maximum number of virtual routers on one network.
-const MOST: usize = 255;
+const MAX_ROUTERS: usize = 255;
 
 /// For how long the master is cut off from the other host.
 const CUT: Duration = Duration::from_secs(10);
@@ -59,8 +59,8 @@ fn config(lab: &Lab, node: &str, count: usize, interval: &str) -> String {
 
 /// Starts two hosts with keepalived, where `a` is the master of all instances.
 fn running(count: usize, interval: &str) -> Lab {
-    assert!(count <= MOST, "keepalived has {MOST} routers on a network at most");
-    let lab = cheap(hosts(plan()));
+    assert!(count <= MAX_ROUTERS, "keepalived has {MAX_ROUTERS} routers on a network at most");
+    let lab = with_cheap_script(hosts(plan()));
     for node in ["a", "b"] {
         File::create(lab.node_dir(node).join("run").join(SERVICE)).unwrap();
         // keepalived resolves a link and runs the target under its own name, which does not identify the lab. So use a
@@ -78,10 +78,10 @@ fn running(count: usize, interval: &str) -> Lab {
         #[expect(clippy::zombie_processes, reason = "it runs until the laboratory ends all processes of its hosts")]
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
     }
-    wait_some_within(PATIENCE, "all have their master", || {
+    wait_some_within(START_TIMEOUT, "all have their master", || {
         (runs(&lab, "a") == count && runs(&lab, "b") == 0).then_some(())
     });
-    pause(SETTLES);
+    pause(SETTLE_TIME);
     await_moment(Duration::from_secs_f64(interval.parse().unwrap()));
     lab
 }
@@ -114,7 +114,7 @@ pub(crate) fn host_dies(interval: &str) -> f64 {
 /// The failover time after `kill -9` of the parent process only.
 pub(crate) fn daemon_killed() -> f64 {
     let lab = running(1, "1");
-    lab.may_overlap();
+    lab.allow_overlap();
     let start = now_ns();
     signal(processes(&lab, "a")[0], Signal::KILL);
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
@@ -123,7 +123,7 @@ pub(crate) fn daemon_killed() -> f64 {
 /// keepalived does not restart a dead service. The other host gets the address instead.
 pub(crate) fn resource_dies() -> f64 {
     let lab = running(1, "1");
-    lab.may_overlap();
+    lab.allow_overlap();
     let start = now_ns();
     fs::remove_file(lab.node_dir("a").join("run").join(SERVICE)).unwrap();
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
@@ -132,7 +132,7 @@ pub(crate) fn resource_dies() -> f64 {
 /// How long both hosts were master while the first was cut off.
 pub(crate) fn isolated() -> f64 {
     let lab = running(1, "1");
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.hosts().isolate("a");
     pause(CUT);
     lab.hosts().heal();
@@ -151,7 +151,7 @@ pub(crate) fn one() -> Vec<f64> {
 
 /// The figures for many resources; empty if keepalived cannot have that many.
 pub(crate) fn many(count: usize) -> Vec<f64> {
-    if count > MOST {
+    if count > MAX_ROUTERS {
         return Vec::new();
     }
     let resources = f64::from(u32::try_from(count).unwrap());
@@ -163,7 +163,7 @@ pub(crate) fn many(count: usize) -> Vec<f64> {
     let memory = [pids.iter().copied().map(pss_kb).sum::<f64>() / resources, pss_kb(pids[0])];
     let died = now_ns();
     lab.power_off("a");
-    wait_some_within(PATIENCE, "all run elsewhere", || (runs(&lab, "b") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run elsewhere", || (runs(&lab, "b") == count).then_some(()));
     let elsewhere = seconds(now_ns() - died);
     let all_run = seconds(last.expect("they run").saturating_sub(start));
     [[all_run].as_slice(), &idle, &memory, &[f64::NAN; 5], &[f64::NAN, elsewhere]].concat()

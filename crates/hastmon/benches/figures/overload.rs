@@ -5,14 +5,14 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::{cheap, hosts, plan, resources};
-use crate::figure::{Figure, Many, Measurement};
-use crate::idle::{PATIENCE, SETTLES};
+use crate::cluster::{hosts, plan, resources, with_cheap_script};
+use crate::figure::{Figure, ManyOptions, Measurement};
+use crate::idle::{SETTLE_TIME, START_TIMEOUT};
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
 /// The duration of the overload: twenty lease times.
-const LASTS: Duration = Duration::from_secs(60);
+const OVERLOAD_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
@@ -21,7 +21,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
             Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
         ],
-        measure: |options: &Many| overload(options.resources),
+        measure: |options: &ManyOptions| overload(options.resources),
         keepalived: None,
     },
     Measurement {
@@ -29,7 +29,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} restarted: one daemon, services stopped", unit: "", goal: Some(0.0) },
             Figure { name: "{N} restarted: all daemons, services stopped", unit: "", goal: Some(0.0) },
         ],
-        measure: |options: &Many| restarts(options.resources),
+        measure: |options: &ManyOptions| restarts(options.resources),
         keepalived: None,
     },
 ];
@@ -39,14 +39,14 @@ fn number(count: usize) -> f64 {
 }
 
 fn all_running(count: usize) -> Lab {
-    let lab = cheap(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
+    let lab = with_cheap_script(hosts(plan().resources((0..count).map(|number| format!("r{number}")))));
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
-    wait_some_within(PATIENCE, "all run", || (lab.running("a") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run", || (lab.running("a") == count).then_some(()));
     lab.role("w", "watchdog");
-    wait_some_within(PATIENCE, "all are watched", || (lab.workers("w").len() == count).then_some(()));
-    pause(SETTLES);
+    wait_some_within(START_TIMEOUT, "all are watched", || (lab.workers("w").len() == count).then_some(()));
+    pause(SETTLE_TIME);
     lab
 }
 
@@ -59,7 +59,7 @@ fn restarts(count: usize) -> Vec<f64> {
         nodes.iter().for_each(|node| lab.kill(node));
         pause(Duration::from_millis(100));
         nodes.iter().for_each(|node| lab.start(node));
-        pause(LASTS / 3);
+        pause(OVERLOAD_TIME / 3);
         number(stopped() - before)
     };
     vec![restart(&["a"]), restart(&["b", "w", "a"])]
@@ -68,17 +68,19 @@ fn restarts(count: usize) -> Vec<f64> {
 fn overload(count: usize) -> Vec<f64> {
     let lab = all_running(count);
     // /bin/true stops nothing.
-    lab.may_overlap();
+    lab.allow_overlap();
     let usual = fs::read_link(lab.script("a")).unwrap();
     set_script(&lab, Path::new("/bin/true"));
-    pause(LASTS);
+    pause(OVERLOAD_TIME);
     let late = resources(&lab, "b", |resource| resource["lateness_seconds"].is_number());
     let start = now_ns();
     set_script(&lab, &usual);
     let are = |state: &str| -> usize {
         ["a", "b"].iter().map(|node| resources(&lab, node, |resource| resource["state"] == state)).sum()
     };
-    wait_some_within(PATIENCE, "all is as before", || (are("stopped") == count && are("run") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all is as before", || {
+        (are("stopped") == count && are("run") == count).then_some(())
+    });
     let gave_up = lab.log_text("a").matches("role changed from primary").count();
 
     vec![number(gave_up), number(late), seconds(now_ns() - start)]

@@ -1,8 +1,8 @@
 //! Measures many resources that are each one `process` part. They are monitored, so no hook runs at a heartbeat.
 
 use crate::cluster::{hosts, own_processes, plan, resources};
-use crate::figure::{Figure, Many, Measurement};
-use crate::idle::{PATIENCE, SETTLES, idle};
+use crate::figure::{Figure, ManyOptions, Measurement};
+use crate::idle::{SETTLE_TIME, START_TIMEOUT, idle};
 use crate::support::lab::Lab;
 use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
@@ -13,11 +13,11 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
         Figure { name: "{N} programs: hooks, each and heartbeat", unit: "us", goal: Some(0.0) },
         Figure { name: "{N} programs: host dies, all run elsewhere", unit: "s", goal: None },
     ],
-    measure: |options: &Many| programs(options),
+    measure: |options: &ManyOptions| programs(options),
     keepalived: None,
 }];
 
-fn programs(options: &Many) -> Vec<f64> {
+fn programs(options: &ManyOptions) -> Vec<f64> {
     let count = options.resources;
     // Simulate freshly booted hosts, which have no record of what ran before.
     let names = || (0..count).map(|number| format!("r{number}"));
@@ -30,16 +30,16 @@ fn programs(options: &Many) -> Vec<f64> {
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
-    wait_some_within(PATIENCE, "all run", || (run_on(&lab, "a") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run", || (run_on(&lab, "a") == count).then_some(()));
     let all_run = seconds(now_ns() - start);
     lab.role("w", "watchdog");
-    wait_some_within(PATIENCE, "all are watched", || (lab.workers("w").len() == count).then_some(()));
-    pause(SETTLES.max(options.watch));
+    wait_some_within(START_TIMEOUT, "all are watched", || (lab.workers("w").len() == count).then_some(()));
+    pause(SETTLE_TIME.max(options.watch));
     let [own, hooks, ..] = idle(&lab, &own_processes(&lab, "a"), f64::from(u32::try_from(count).unwrap()));
     assert_eq!((run_on(&lab, "a"), run_on(&lab, "b")), (count, 0), "all still run, and where they did");
     let start = now_ns();
     lab.power_off("a");
-    wait_some_within(PATIENCE, "all run elsewhere", || (run_on(&lab, "b") == count).then_some(()));
+    wait_some_within(START_TIMEOUT, "all run elsewhere", || (run_on(&lab, "b") == count).then_some(()));
     vec![all_run, own, hooks, seconds(now_ns() - start)]
 }
 

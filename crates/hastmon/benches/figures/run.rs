@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::MOMENT;
-use crate::figure::{Figure, Many, Measurement};
+use crate::figure::{Figure, ManyOptions, Measurement};
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::table::{Column, Table};
 use crate::{costs, failover, overload, programs, start};
@@ -17,7 +17,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
         .flatten()
 }
 
-const WHAT_TO_SAY: &str =
+const USAGE: &str =
     "[--programs NAME=DIR]... [--peer keepalived] [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
@@ -36,7 +36,7 @@ pub(crate) struct Options {
     pub(crate) resources: usize,
     /// How long many resources are observed; at least as long as their cost is measured.
     pub(crate) watch: Duration,
-    words: Vec<String>,
+    filters: Vec<String>,
     list: bool,
     /// The index of the single measurement that this process makes.
     one: Option<usize>,
@@ -50,13 +50,13 @@ impl Options {
             many: Vec::new(),
             resources: 100,
             watch: Duration::ZERO,
-            words: Vec::new(),
+            filters: Vec::new(),
             list: false,
             one: None,
         };
         let mut peer = None;
-        while let Some(word) = arguments.next() {
-            match word.as_str() {
+        while let Some(arg) = arguments.next() {
+            match arg.as_str() {
                 "--bench" => {}
                 "--list" => options.list = true,
                 "--programs" => {
@@ -70,7 +70,7 @@ impl Options {
                 "--watch" => options.watch = Duration::from_secs(arguments.next()?.parse().ok()?),
                 "--one" => options.one = Some(arguments.next()?.parse().ok()?),
                 option if option.starts_with("--") => return None,
-                _ => options.words.push(word),
+                _ => options.filters.push(arg),
             }
         }
         if options.columns.is_empty() {
@@ -87,13 +87,13 @@ impl Options {
     }
 
     fn chosen(&self, name: &str) -> bool {
-        self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()))
+        self.filters.is_empty() || self.filters.iter().any(|arg| name.contains(arg.as_str()))
     }
 }
 
 /// Runs one measurement in another process. Returns no values if it does not apply to these programs, and `None` if it
 /// failed. The reason is then in a file.
-fn measured_elsewhere(options: &Options, at: usize, what: &Measured, moment: f64) -> Option<Vec<f64>> {
+fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) -> Option<Vec<f64>> {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.env(MOMENT, moment.to_string());
     command.args(["--bench", "--one", &at.to_string(), "--resources", &options.resources.to_string()]);
@@ -132,13 +132,13 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
     for run in 0..runs {
         let moment = (number(run) + 0.5) / number(runs);
         // Rotate the order, because the first run finds the host in a different state than later ones.
-        for turn in 0..options.columns.len() {
-            let which = (run + turn) % options.columns.len();
+        for offset in 0..options.columns.len() {
+            let which = (run + offset) % options.columns.len();
             let what = &options.columns[which].1;
             if matches!(what, Measured::Keepalived) && measurement.keepalived.is_none() {
                 continue;
             }
-            let values = measured_elsewhere(options, at, what, moment);
+            let values = measure_in_child(options, at, what, moment);
             columns.iter_mut().for_each(|row| row[which].failed += usize::from(values.is_none()));
             for (row, value) in columns.iter_mut().zip(values.into_iter().flatten()) {
                 row[which].values.extend(Some(value).filter(|value| !value.is_nan()));
@@ -156,13 +156,13 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
 fn make(options: &Options, at: usize) {
     let measurement = measurements().nth(at).expect("a measurement");
     let values = match options.columns.last() {
-        Some((_, Measured::Keepalived)) => (measurement.keepalived.expect("it has such a thing"))(&Many {
+        Some((_, Measured::Keepalived)) => (measurement.keepalived.expect("it has such a thing"))(&ManyOptions {
             resources: options.resources,
             watch: options.watch,
         }),
         _ => {
             assert!(hastmon().exists() && hastmonctl().exists(), "{} is no program", hastmon().display());
-            (measurement.measure)(&Many { resources: options.resources, watch: options.watch })
+            (measurement.measure)(&ManyOptions { resources: options.resources, watch: options.watch })
         }
     };
     values.iter().for_each(|value| println!("{value}"));
@@ -170,7 +170,7 @@ fn make(options: &Options, at: usize) {
 
 pub(crate) fn main() {
     let Some(mut options) = Options::parse(std::env::args().skip(1)) else {
-        eprintln!("usage: {WHAT_TO_SAY}");
+        eprintln!("usage: {USAGE}");
         std::process::exit(64);
     };
     if let Some(at) = options.one {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{cheap, median, ms_since, plan, status_is_answered};
-use crate::figure::{Figure, Many, Measurement};
+use crate::cluster::{median, ms_since, plan, status_is_answered, with_cheap_script};
+use crate::figure::{Figure, ManyOptions, Measurement};
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::support::process::signal;
 use crate::support::time::{now_ns, pause};
@@ -18,7 +18,7 @@ const CALLS: usize = 30;
 const STARTS: usize = 9;
 
 /// The polling interval for a starting daemon: a tenth of the resolution needed.
-const ASK_EVERY: Duration = Duration::from_micros(100);
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
@@ -44,7 +44,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         figures: &[Figure { name: "start: the same with {N} resources", unit: "ms", goal: None }],
-        measure: |options: &Many| vec![daemon(options.resources)],
+        measure: |options: &ManyOptions| vec![daemon(options.resources)],
         keepalived: None,
     },
 ];
@@ -67,7 +67,7 @@ fn version(mut command: Command) -> f64 {
 /// The time from starting the daemon until it answers `status`. Its resources are in the role init.
 fn daemon(resources: usize) -> f64 {
     let plan = plan().resources((0..resources).map(|number| format!("r{number}")));
-    let lab = cheap(plan.loopback());
+    let lab = with_cheap_script(plan.loopback());
     let once = || {
         let mut command = lab.daemon_command("a", &["-F"]);
         command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -75,7 +75,7 @@ fn daemon(resources: usize) -> f64 {
         let mut child = command.spawn().unwrap();
         while !status_is_answered(&lab.control_socket("a")) {
             assert!(child.try_wait().unwrap().is_none(), "the daemon has ended at once");
-            pause(ASK_EVERY);
+            pause(POLL_INTERVAL);
         }
         let took = ms_since(start);
         signal(i32::try_from(child.id()).unwrap(), Signal::TERM);

@@ -303,7 +303,7 @@ it, and with -o it has its secrets and mode 0600.";
 
 /// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
 /// replaced by the arguments, `FIRST` by the first argument.
-pub(super) const MEANT: [(&[&str], &str); 5] = [
+pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 5] = [
     (
         &["start"],
         "\

@@ -11,7 +11,7 @@ use hastmon_core::types::Role;
 
 /// The options that both programs have.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct Common {
+pub struct CommonArgs {
     /// Configuration
     #[arg(short, long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -25,14 +25,14 @@ pub struct Common {
 
 /// A host with its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct HostSpec {
     /// The name of the host.
     pub name: String,
     /// The address at which the other hosts reach it.
     pub address: String,
 }
 
-impl FromStr for Member {
+impl FromStr for HostSpec {
     type Err = &'static str;
 
     /// Parses a name and an address, separated by whitespace or `=`.
@@ -50,24 +50,24 @@ impl FromStr for Member {
 ///
 /// # Errors
 /// If a host has no address.
-pub(super) fn members(words: &[String]) -> Result<Vec<Member>, String> {
-    let mut members = Vec::new();
+pub(super) fn parse_hosts(words: &[String]) -> Result<Vec<HostSpec>, String> {
+    let mut hosts = Vec::new();
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         let is_whole = word.contains(|c: char| c == '=' || c.is_whitespace());
         let address = if is_whole { None } else { rest.next().filter(|next| !next.contains('=')) };
         let whole = address.map_or_else(|| word.clone(), |address| format!("{word}={address}"));
-        members.push(whole.parse().map_err(|why| format!("{word:?}: {why}"))?);
+        hosts.push(whole.parse().map_err(|why| format!("{word:?}: {why}"))?);
     }
-    Ok(members)
+    Ok(hosts)
 }
 
 /// The arguments of `hastmonctl setup`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Setup {
+pub struct SetupArgs {
     /// Host that votes and runs nothing
     #[arg(long = "witness", value_name = "NAME=ADDR")]
-    pub witnesses: Vec<Member>,
+    pub witnesses: Vec<HostSpec>,
     /// Script that fences another host
     #[arg(long, value_name = "PATH")]
     pub fence: Option<String>,
@@ -91,12 +91,12 @@ pub struct Setup {
     pub words: Vec<String>,
     /// The hosts parsed from `words`.
     #[arg(skip)]
-    pub nodes: Vec<Member>,
+    pub nodes: Vec<HostSpec>,
 }
 
 /// The arguments of `hastmonctl history`.
 #[derive(Args, Debug, PartialEq, Eq)]
-pub struct History {
+pub struct HistoryArgs {
     // Overrides the global option with the same id, so that `-n` is free for another use here.
     /// Act as this node of the configuration
     #[arg(id = "node", long = "node", value_name = "NAME")]
@@ -128,7 +128,7 @@ pub struct History {
 const MAX_ROUNDS: u32 = 1000;
 
 /// The error for a non-numeric `-n`. In other commands `-n` names the node, so the message points to `--node`.
-fn no_number(word: &str) -> String {
+fn number_error(word: &str) -> String {
     if word.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
         return "not a number that it can be".to_string();
     }
@@ -136,17 +136,17 @@ fn no_number(word: &str) -> String {
 }
 
 fn lines(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| no_number(word))
+    word.parse().map_err(|_| number_error(word))
 }
 
 fn rounds(word: &str) -> Result<u32, String> {
-    let rounds: u32 = word.parse().map_err(|_| no_number(word))?;
+    let rounds: u32 = word.parse().map_err(|_| number_error(word))?;
     if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("it may be 1 to {MAX_ROUNDS}")) }
 }
 
 /// The arguments of `hastmonctl drill`.
 #[derive(Args, Debug, PartialEq, Eq)]
-pub struct Drill {
+pub struct DrillArgs {
     // Overrides the global option with the same id, so that `-n` is free for another use here.
     /// Act as this node of the configuration
     #[arg(id = "node", long = "node", value_name = "NAME")]
@@ -180,7 +180,7 @@ pub enum Shell {
 
 /// The kinds of names that a shell can complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Names {
+pub enum NameKind {
     /// Resource names.
     Resources,
     /// Node names.
@@ -197,10 +197,10 @@ fn level_parser() -> impl TypedValueParser<Value = Level> {
 }
 
 /// The longest timed pause: a year.
-const LONGEST_PAUSE: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_PAUSE: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// Parses a pause duration: a number with a unit, as in the configuration.
-pub(super) fn span(word: &str) -> Result<Duration, String> {
+pub(super) fn pause_duration(word: &str) -> Result<Duration, String> {
     let at = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
     let (number, unit) = word.split_at(at);
     let unit_ms = match unit {
@@ -212,6 +212,6 @@ pub(super) fn span(word: &str) -> Result<Duration, String> {
         _ => return Err("not a duration such as 90s, 30m or 2h".to_string()),
     };
     let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    let span = ms.map(Duration::from_millis).filter(|span| !span.is_zero() && *span <= LONGEST_PAUSE);
+    let span = ms.map(Duration::from_millis).filter(|span| !span.is_zero() && *span <= MAX_PAUSE);
     span.ok_or_else(|| "not a duration such as 90s, 30m or 2h, of a year at most".to_string())
 }

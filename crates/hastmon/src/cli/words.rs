@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
 use super::help;
-use super::values::{Common, Drill, History, Names, Setup, Shell, role_parser, span};
+use super::values::{CommonArgs, DrillArgs, HistoryArgs, NameKind, SetupArgs, Shell, pause_duration, role_parser};
 use crate::manual;
 
 /// The command line of `hastmonctl`.
@@ -19,7 +19,7 @@ use crate::manual;
 pub struct CtlArgs {
     /// Options that apply to every command.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     /// Control socket, overriding the configuration
     #[arg(long, global = true, value_name = "PATH")]
     pub control: Option<PathBuf>,
@@ -58,12 +58,12 @@ pub enum CtlCommand {
     },
     /// Move a resource to another node and back, and measure it
     #[command(after_help = help::DRILL_HELP, override_usage = help::DRILL_USAGE)]
-    Drill(Drill),
+    Drill(DrillArgs),
     /// Suspend starts, stops and takeovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {
         /// Resume automatically after this time
-        #[arg(long = "for", value_name = "DURATION", value_parser = span)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = pause_duration)]
         span: Option<Duration>,
         /// Resources, or "all"
         #[arg(required = true, value_name = "NAME")]
@@ -130,7 +130,7 @@ pub enum CtlCommand {
     },
     #[command(hide = true)]
     #[expect(missing_docs, reason = "shells call it, and its help has no words")]
-    CompleteNames { of: Names },
+    CompleteNames { of: NameKind },
     /// Show resources: role, state, remotes, complaints
     #[command(after_help = help::STATUS_HELP, override_usage = help::STATUS_USAGE)]
     Status {
@@ -159,7 +159,7 @@ pub enum CtlCommand {
     },
     /// Show what has happened on this node
     #[command(after_help = help::HISTORY_HELP, override_usage = help::HISTORY_USAGE)]
-    History(History),
+    History(HistoryArgs),
     /// Make the daemon reload its configuration
     #[command(after_help = help::RELOAD_HELP, override_usage = help::RELOAD_USAGE)]
     Reload,
@@ -175,5 +175,5 @@ pub enum CtlCommand {
     },
     /// Write the first configuration
     #[command(after_help = help::SETUP_HELP, override_usage = help::SETUP_USAGE)]
-    Setup(Setup),
+    Setup(SetupArgs),
 }

@@ -7,31 +7,31 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_CONTROL};
-use hastmon_core::wire::Lacks;
+use hastmon_core::wire::MissingField;
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{AboutReply, Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
 
 use crate::cli::CtlArgs;
-use crate::config_file::{LoadError, Source};
+use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::upgrade::service::how_to_start;
 use crate::history::since;
 use crate::os::{clock, sysexits};
 
 /// A daemon that has not replied within this time is stuck, because it never blocks.
-const ANSWER_TIME: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A shorter timeout for `About`, because commands such as `history` also work without a daemon.
-const ABOUT_TIME: Duration = Duration::from_secs(2);
+const ABOUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a dead daemon to be restarted. The service manager or the fork server restarts it within a
 /// second, and it needs a moment before it replies. A longer silent wait would annoy the user.
-const RESTART_TIME: Duration = Duration::from_secs(3);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between connection attempts while waiting for a restart.
-const TRY_EVERY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of sockets tried from a configuration with errors. Each hanging daemon costs a timeout.
-const MAX_TRIED: usize = 16;
+const MAX_SOCKETS_TRIED: usize = 16;
 
 /// Why a hastmonctl command failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub(crate) enum ControlError {
     #[error("hastmon has ended, and has not read what it was asked on its control socket {}", path.display())]
     Unread { path: PathBuf },
     #[error("{0:?} is no time; it may be {forms}", forms = since::FORMS)]
-    NoTime(String),
+    InvalidTime(String),
     #[error("Cannot read the history in {}: {source}. It is in the state directory of the daemon (statedir, or -s)", path.display())]
     History { path: PathBuf, source: io::Error },
     #[error(
@@ -63,9 +63,9 @@ pub(crate) enum ControlError {
     #[error(
         "No shorter form was found that means the same. Nothing was written. This is a fault of hastmon: please report it."
     )]
-    Unlike,
+    NotEquivalent,
     #[error("{} is the file that is read, and would lose its comments: write it beside, and look at it before you move it there", path.display())]
-    Same { path: PathBuf },
+    SameFile { path: PathBuf },
     #[error("Cannot write {}: {source}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("{0}")]
@@ -78,9 +78,9 @@ impl ControlError {
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Load(error) => error.exit_code(),
-            Self::Exists { .. } | Self::Same { .. } | Self::Refused(_) => sysexits::REFUSED,
-            Self::NoTime(_) | Self::NoTerminal | Self::NoHosts => sysexits::USAGE,
-            Self::Unlike => sysexits::SOFTWARE,
+            Self::Exists { .. } | Self::SameFile { .. } | Self::Refused(_) => sysexits::REFUSED,
+            Self::InvalidTime(_) | Self::NoTerminal | Self::NoHosts => sysexits::USAGE,
+            Self::NotEquivalent => sysexits::SOFTWARE,
             Self::Write { .. } => sysexits::CANTCREAT,
             Self::History { .. } => sysexits::NOINPUT,
             Self::Unreachable { .. } | Self::NoAnswer { .. } | Self::Unread { .. } | Self::System(_) => sysexits::OSERR,
@@ -98,52 +98,52 @@ pub(super) static OPTIONS: OnceLock<String> = OnceLock::new();
 /// If no daemon replies and the configuration cannot be loaded.
 pub(crate) fn statedir(control: Option<&Path>, config: Result<Config, LoadError>) -> Result<PathBuf, LoadError> {
     let of_file = config.as_ref().ok().map(|config| Path::new(&config.control));
-    let usual = config.is_err().then_some(Path::new(DEFAULT_CONTROL));
-    match control.or(of_file).or(usual).and_then(about) {
+    let default = config.is_err().then_some(Path::new(DEFAULT_CONTROL));
+    match control.or(of_file).or(default).and_then(about) {
         Some(about) => Ok(about.statedir.into()),
         None => Ok(config?.statedir.into()),
     }
 }
 
-/// The state directory when the configuration has errors, summarized in `brief`. Without a running daemon, it is
+/// The state directory when the configuration has errors, summarized in `summary`. Without a running daemon, it is
 /// guessed from the file and a warning is logged.
 ///
 /// # Errors
 /// If the file cannot be read.
-pub(crate) fn statedir_in_spite(args: &CtlArgs, brief: &str) -> Result<PathBuf, LoadError> {
-    let control = args.control.clone().or_else(|| control_of_running(args));
+pub(crate) fn statedir_despite_errors(args: &CtlArgs, summary: &str) -> Result<PathBuf, LoadError> {
+    let control = args.control.clone().or_else(|| find_running_daemon(args));
     if let Some(about) = control.as_deref().and_then(about) {
         return Ok(about.statedir.into());
     }
-    let statedir = Source::new(&args.common)?.statedir()?;
+    let statedir = ConfigSource::new(&args.common)?.statedir()?;
     log::warn!(
-        "{brief}. No daemon answers, so the state directory is taken to be {statedir}; to name another one: -s DIR"
+        "{summary}. No daemon answers, so the state directory is taken to be {statedir}; to name another one: -s DIR"
     );
     Ok(statedir.into())
 }
 
 /// The daemon's information about itself, or `None` if no daemon replies.
 pub(crate) fn about(control: &Path) -> Option<AboutReply> {
-    converse(send(control, &Request::About, Some(ABOUT_TIME)), control, AboutReply::decode).ok()
+    read_reply(send(control, &Request::About, Some(ABOUT_TIMEOUT)), control, AboutReply::decode).ok()
 }
 
 /// The daemon's PID from the socket's peer credentials. Needed for the previous release, which does not report its
 /// state directory.
 #[cfg(target_os = "linux")]
-pub(crate) fn process_at(control: &Path) -> Option<u32> {
+pub(crate) fn daemon_pid(control: &Path) -> Option<u32> {
     let daemon = rustix::net::sockopt::socket_peercred(UnixStream::connect(control).ok()?).ok()?;
     u32::try_from(daemon.pid.as_raw_pid()).ok()
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) const fn process_at(_: &Path) -> Option<u32> {
+pub(crate) const fn daemon_pid(_: &Path) -> Option<u32> {
     None
 }
 
 /// Queries the status of resources without waiting for a restart, for callers that can work without a daemon.
 pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<ResourceStatus>>, String> {
     let request = Request::Status { resources: names.to_vec() };
-    let reply = converse(send(control, &request, Some(ANSWER_TIME)), control, StatusReply::decode);
+    let reply = read_reply(send(control, &request, Some(REPLY_TIMEOUT)), control, StatusReply::decode);
     match reply.map_err(|error| error.to_string())? {
         Reply::Entries(entries) => Ok(entries),
         Reply::Failed(error) => Err(format!("Received error {error} from hastmon.")),
@@ -153,21 +153,21 @@ pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<Resou
 pub(crate) fn control_path(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     match &args.control {
         Some(path) => Ok(path.clone()),
-        None => Ok(Source::new(&args.common)?.load()?.control.into()),
+        None => Ok(ConfigSource::new(&args.common)?.load()?.control.into()),
     }
 }
 
 /// The control socket of the running daemon. Errors in the configuration file are only a warning if a daemon is found.
 pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     match control_path(args) {
-        Err(ControlError::Load(LoadError::Faulty { brief, report })) => match control_of_running(args) {
+        Err(ControlError::Load(LoadError::Invalid { summary, report })) => match find_running_daemon(args) {
             Some(found) => {
                 log::warn!(
-                    "{brief}. The daemon goes on with what it has read before; hastmonctl check shows the errors"
+                    "{summary}. The daemon goes on with what it has read before; hastmonctl check shows the errors"
                 );
                 Ok(found)
             }
-            None => Err(LoadError::Faulty { brief, report: report + &faulty_advice() }.into()),
+            None => Err(LoadError::Invalid { summary, report: report + &no_daemon_advice() }.into()),
         },
         found => found,
     }
@@ -175,7 +175,7 @@ pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
 
 /// Advice shown below the configuration errors when no daemon was found. A daemon may be running on a socket that the
 /// file does not name.
-fn faulty_advice() -> String {
+fn no_daemon_advice() -> String {
     format!(
         "No hastmon answers here, neither where this file seems to say nor on {DEFAULT_CONTROL}, and with these errors none starts.\n\
          If one runs with another control socket, it goes on with what it has read before. To ask it, name that: --control PATH\n"
@@ -183,14 +183,14 @@ fn faulty_advice() -> String {
 }
 
 /// Finds this node's running daemon: on a socket that the file seems to name, or else on the default socket.
-pub(crate) fn control_of_running(args: &CtlArgs) -> Option<PathBuf> {
-    let source = Source::new(&args.common).ok()?;
+pub(crate) fn find_running_daemon(args: &CtlArgs) -> Option<PathBuf> {
+    let source = ConfigSource::new(&args.common).ok()?;
     let is_ours = |path: &String| {
-        about(Path::new(path)).and_then(|about| about.runs).is_some_and(|(node, _)| node == source.node())
+        about(Path::new(path)).and_then(|about| about.identity).is_some_and(|(node, _)| node == source.node())
     };
-    let named = source.controls().unwrap_or_default().into_iter().take(MAX_TRIED).find(is_ours);
-    let usual = || Some(DEFAULT_CONTROL.to_string()).filter(|path| about(Path::new(path)).is_some());
-    named.or_else(usual).map(PathBuf::from)
+    let named = source.control_sockets().unwrap_or_default().into_iter().take(MAX_SOCKETS_TRIED).find(is_ours);
+    let default = || Some(DEFAULT_CONTROL.to_string()).filter(|path| about(Path::new(path)).is_some());
+    named.or_else(default).map(PathBuf::from)
 }
 
 /// Writes to stdout. A closed pipe, as in `hastmonctl status | head -1`, is not an error.
@@ -210,55 +210,59 @@ pub(crate) fn done(text: &str) -> Result<u8, ControlError> {
 ///
 /// # Errors
 /// If the terminal cannot be read.
-pub(crate) fn confirms(warning: &str, if_what: &str, to_what: &str) -> io::Result<bool> {
+pub(crate) fn confirm(warning: &str, condition: &str, action: &str) -> io::Result<bool> {
     eprint!("{warning}");
     if !io::stdin().is_terminal() {
-        log::error!("Nothing was done: there is no terminal to ask on. If {if_what}, add --yes.");
+        log::error!("Nothing was done: there is no terminal to ask on. If {condition}, add --yes.");
         return Ok(false);
     }
-    eprint!("Type yes to {to_what}\n> ");
+    eprint!("Type yes to {action}\n> ");
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
-    let confirms = answer.trim() == "yes";
-    if !confirms {
+    let confirmed = answer.trim() == "yes";
+    if !confirmed {
         log::error!("Nothing was done.");
     }
-    Ok(confirms)
+    Ok(confirmed)
 }
 
 /// Sends a request that the daemon answers at once, and returns the reply.
-pub(crate) fn ask<T>(path: &Path, request: &Request, decode: fn(&List) -> Result<T, Lacks>) -> Result<T, ControlError> {
-    ask_within(path, request, decode, Some(ANSWER_TIME))
+pub(crate) fn query<T>(
+    path: &Path,
+    request: &Request,
+    decode: fn(&List) -> Result<T, MissingField>,
+) -> Result<T, ControlError> {
+    query_within(path, request, decode, Some(REPLY_TIMEOUT))
 }
 
 /// Sends a request with a custom reply timeout. Waits for a daemon that is being restarted.
-pub(crate) fn ask_within<T>(
+pub(crate) fn query_within<T>(
     path: &Path,
     request: &Request,
-    decode: fn(&List) -> Result<T, Lacks>,
-    answer_time: Option<Duration>,
+    decode: fn(&List) -> Result<T, MissingField>,
+    timeout: Option<Duration>,
 ) -> Result<T, ControlError> {
     let began = clock::now();
     loop {
-        let patience = RESTART_TIME.saturating_sub(clock::now().since(began));
-        let stream = say(connect(path, patience)?, path, request, answer_time);
-        match converse(stream, path, decode) {
+        let wait = RESTART_TIMEOUT.saturating_sub(clock::now().since(began));
+        let stream = write_request(connect(path, wait)?, path, request, timeout);
+        match read_reply(stream, path, decode) {
             // The daemon died before it read the request, so it is safe to retry.
-            Err(ControlError::Unread { .. }) if clock::now().since(began) < RESTART_TIME => {}
+            Err(ControlError::Unread { .. }) if clock::now().since(began) < RESTART_TIMEOUT => {}
             reply => return reply,
         }
     }
 }
 
-fn converse<T>(
+fn read_reply<T>(
     stream: Result<UnixStream, ControlError>,
     path: &Path,
-    decode: fn(&List) -> Result<T, Lacks>,
+    decode: fn(&List) -> Result<T, MissingField>,
 ) -> Result<T, ControlError> {
     let no_answer = |why: String| ControlError::NoAnswer { path: path.into(), why };
     let reply = receive(&mut stream?).map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionReset => ControlError::Unread { path: path.into() },
-        _ => no_answer(in_words(&error)),
+        _ => no_answer(describe_error(&error)),
     })?;
     decode(&reply).map_err(|error| no_answer(error.to_string()))
 }
@@ -269,18 +273,18 @@ pub(crate) fn end_daemon(path: &Path, request: &Request, time: Duration) -> Resu
     match stream.read(&mut [0]) {
         Ok(count) => Ok(count == 0),
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(true),
-        Err(error) => Err(ControlError::NoAnswer { path: path.into(), why: in_words(&error) }),
+        Err(error) => Err(ControlError::NoAnswer { path: path.into(), why: describe_error(&error) }),
     }
 }
 
 /// Connects and sends a request, without waiting for a restart.
-fn send(path: &Path, request: &Request, answer_time: Option<Duration>) -> Result<UnixStream, ControlError> {
-    say(connect(path, Duration::ZERO)?, path, request, answer_time)
+fn send(path: &Path, request: &Request, timeout: Option<Duration>) -> Result<UnixStream, ControlError> {
+    write_request(connect(path, Duration::ZERO)?, path, request, timeout)
 }
 
-/// Connects to the daemon. Retries for up to `patience` if it has died, meaning that its socket exists but nobody
+/// Connects to the daemon. Retries for up to `wait` if it has died, meaning that its socket exists but nobody
 /// listens.
-fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> {
+fn connect(path: &Path, wait: Duration) -> Result<UnixStream, ControlError> {
     let began = clock::now();
     let mut has_died = false;
     loop {
@@ -294,28 +298,28 @@ fn connect(path: &Path, patience: Duration) -> Result<UnixStream, ControlError> 
             Err(error) => error,
         };
         has_died |= source.kind() == io::ErrorKind::ConnectionRefused;
-        if !has_died || clock::now().since(began) >= patience {
+        if !has_died || clock::now().since(began) >= wait {
             let why = why_unreachable(&source, || how_to_start(OPTIONS.get().map_or("", String::as_str), path));
             return Err(ControlError::Unreachable { path: path.into(), why });
         }
-        crate::ctl::sleep(TRY_EVERY);
+        crate::ctl::sleep(RETRY_INTERVAL);
     }
 }
 
-fn say(
+fn write_request(
     mut stream: UnixStream,
     path: &Path,
     request: &Request,
-    answer_time: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Result<UnixStream, ControlError> {
     let no_answer = |why: String| ControlError::NoAnswer { path: path.into(), why };
-    stream.set_read_timeout(answer_time)?;
-    stream.set_write_timeout(Some(ANSWER_TIME))?;
+    stream.set_read_timeout(timeout)?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     let message = frame::encode(Version::V0, &request.encode(Via::ControlSocket), CONTROL_LIMIT);
     let message = message.map_err(|error| no_answer(error.to_string()))?;
     stream.write_all(&message).map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => ControlError::Unread { path: path.into() },
-        _ => no_answer(in_words(&error)),
+        _ => no_answer(describe_error(&error)),
     })?;
     Ok(stream)
 }
@@ -335,13 +339,13 @@ fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> Stri
             "there is none, so hastmon does not run, or has another configuration (-c) or node (-n). Start it with: {}",
             how_to_start()
         ),
-        _ => crate::net::in_words(error),
+        _ => crate::net::describe_io_error(error),
     }
 }
 
-fn in_words(error: &io::Error) -> String {
+fn describe_error(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!("it has said nothing for {ANSWER_TIME:?}"),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!("it has said nothing for {REPLY_TIMEOUT:?}"),
         io::ErrorKind::UnexpectedEof => {
             "it closed the connection, as when it is restarted. What was asked may go on: see hastmonctl status"
                 .to_string()
@@ -373,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_daemon_that_is_started_again_is_waited_for_and_one_that_never_ran_is_not() {
+    fn connect_waits_for_a_dead_daemon_but_not_for_a_missing_socket() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control");
         // This would hang if a missing socket were waited for.
@@ -392,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_daemon_it_is_said_how_long_the_service_runs_on_and_what_to_type() {
+    fn unreachable_message_explains_the_lease_and_how_to_start() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control");
         let why = |path: &Path| why_unreachable(&UnixStream::connect(path).unwrap_err(), || "hastmon -c x -n a".into());

@@ -15,31 +15,33 @@ use hastmon_core::wire::reply::{
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use jiff::tz::TimeZone;
 
-use crate::cli::{self, CtlArgs, CtlCommand, Names, Shell};
-use crate::config_file::{LoadError, Source, options};
+use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
+use crate::config_file::{ConfigSource, LoadError, options};
 use crate::ctl::client::{
-    self, ControlError, ask, ask_within, confirms, control_in_use, done, operator, print, status,
+    self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status,
 };
 use crate::ctl::probe;
-use crate::ctl::replies::{code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text};
+use crate::ctl::replies::{
+    exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text,
+};
 use crate::ctl::shorten;
 use crate::ctl::view;
-use crate::ctl::watch::Watch;
-use crate::history::reader::Wanted;
-use crate::history::show::{Show, show};
+use crate::ctl::watch::WatchOptions;
+use crate::history::reader::EventFilter;
+use crate::history::show::{ShowOptions, show};
 use crate::history::since;
 use crate::manual;
 use crate::os::{clock, log as log_sink, sysexits};
 
 /// The reply timeout for a reload. The daemon reads its configuration and checks the new parts, and both may hang.
-const RELOAD_TIME: Duration = Duration::from_secs(30);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for a new primary to begin starting a resource before reporting why it has not.
-const START_TIME: Duration = Duration::from_secs(2);
+const START_WAIT: Duration = Duration::from_secs(2);
 /// The polling interval while waiting for a start.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of resources whose reason for waiting is printed. It is usually the same for all.
-const MOST_TOLD: usize = 5;
+const MAX_REPORTED: usize = 5;
 
 /// The warning shown before a node is forced to be primary without a majority.
 const FORCE_WARNING: &str = "\
@@ -55,7 +57,7 @@ pub fn main(args: &CtlArgs) -> ExitCode {
     client::OPTIONS.get_or_init(|| options(&args.common));
     let code = match run(args) {
         Ok(code) => code,
-        Err(ControlError::Load(LoadError::Faulty { report, .. })) => {
+        Err(ControlError::Load(LoadError::Invalid { report, .. })) => {
             log_sink::report(&report);
             sysexits::CONFIG
         }
@@ -70,7 +72,7 @@ pub fn main(args: &CtlArgs) -> ExitCode {
 fn run(args: &CtlArgs) -> Result<u8, ControlError> {
     match &args.command {
         CtlCommand::Dump { short: true, output } => shorten_file(args, output.as_deref()),
-        CtlCommand::Dump { .. } => done(&Source::new(&args.common)?.load()?.dump()),
+        CtlCommand::Dump { .. } => done(&ConfigSource::new(&args.common)?.load()?.dump()),
         CtlCommand::Setup(wanted) => {
             let (text, has_errors) = crate::ctl::setup::setup(&args.common, wanted.clone())?;
             print(&text)?;
@@ -82,7 +84,8 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
         CtlCommand::Explain { resource } => explain(args, resource),
         CtlCommand::Check { run, json } => {
-            let (_, checked) = crate::ctl::check::check(&Source::new(&args.common)?, args.control.as_deref(), *run)?;
+            let (_, checked) =
+                crate::ctl::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), *run)?;
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
@@ -102,7 +105,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Switchover { resource, to } => {
             let request = Request::Switchover { resource: resource.clone(), to: to.clone() };
             // No timeout here: the daemon enforces the time limits of `stop` and `start`.
-            let reply = ask_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
+            let reply = query_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
             print(&steps_text(&reply.steps))?;
             reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
         }
@@ -112,12 +115,12 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Pause { span, names } => {
             let request = Request::Pause { resources: names.clone(), by: operator(), span: *span };
             // No timeout here: the daemon limits its own wait for the other nodes.
-            let reply = ask_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
+            let reply = query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
             show_pause_reply(&reply)
         }
         CtlCommand::Resume { names } => {
             let request = Request::Resume { resources: names.clone() };
-            let reply = ask_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
+            let reply = query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
             show_pause_reply(&reply)
         }
         CtlCommand::Reload => reload(args),
@@ -125,7 +128,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
 }
 
 fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlError> {
-    let source = Source::new(&args.common)?;
+    let source = ConfigSource::new(&args.common)?;
     let (short, hint) = shorten::shorten(&source.files()?)?;
     match output {
         Some(path) => shorten::write(path, source.path(), &short.with_secrets)?,
@@ -137,31 +140,31 @@ fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlErro
 
 /// Runs `hastmonctl role`. `yes`: the operator has already confirmed that no other node runs the resources.
 fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool) -> Result<u8, ControlError> {
-    let to_what = || format!("start here without a majority: {}", names.join(", "));
-    if force && !yes && !confirms(FORCE_WARNING, "you are sure", &to_what())? {
+    let action = || format!("start here without a majority: {}", names.join(", "));
+    if force && !yes && !confirm(FORCE_WARNING, "you are sure", &action())? {
         return Ok(sysexits::USAGE);
     }
     let request = Request::SetRole { role, resources: names.to_vec(), force };
     let control = control_in_use(args)?;
-    let reply = ask(&control, &request, RoleReply::decode)?;
+    let reply = query(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
-    tell_unknown(&control, &reply);
+    report_unknown(&control, &reply);
     // Only on a terminal: scripts should not be delayed for a message that they do not read.
     if code == sysexits::OK && role == Role::Primary && io::stderr().is_terminal() {
-        tell_what_waits(&control, names);
+        report_waiting(&control, names);
     }
     Ok(code)
 }
 
 /// Waits briefly for the resources to begin starting here, then logs why any have not.
-fn tell_what_waits(control: &Path, names: &[String]) {
-    let until = clock::now() + START_TIME;
+fn report_waiting(control: &Path, names: &[String]) {
+    let until = clock::now() + START_WAIT;
     while let Ok(entries) = status(control, names) {
         let waits = |entry: &Entry<ResourceStatus>| {
             let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Primary)?;
             let begins =
                 |worker: &WorkerStatus| !matches!(worker.state, State::Stopped | State::Unknown | State::Ready);
-            let why = status.detail.as_ref()?.waits.clone();
+            let why = status.detail.as_ref()?.waiting_for.clone();
             (!status.worker.as_ref().is_some_and(begins)).then(|| (entry.resource.clone(), why))
         };
         let waiting: Vec<(String, Option<String>)> = entries.iter().filter_map(waits).collect();
@@ -169,28 +172,28 @@ fn tell_what_waits(control: &Path, names: &[String]) {
             return;
         }
         if clock::now() >= until {
-            for (name, why) in waiting.iter().take(MOST_TOLD) {
+            for (name, why) in waiting.iter().take(MAX_REPORTED) {
                 let why = why.as_deref().unwrap_or("no reason is known yet");
                 log::warn!(target: name, "not started yet: {why}. More: hastmonctl explain {name}");
             }
             return;
         }
-        crate::ctl::sleep(LOOK_EVERY);
+        crate::ctl::sleep(POLL_INTERVAL);
     }
 }
 
 fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, ControlError> {
     let request = Request::Status { resources: names.to_vec() };
     let control = control_in_use(args)?;
-    let reply = ask(&control, &request, StatusReply::decode)?;
+    let reply = query(&control, &request, StatusReply::decode)?;
     let code = match &reply {
         Reply::Entries(entries) if json => {
             print(&view::json(entries))?;
-            code_of(entries)
+            exit_code_of(entries)
         }
         reply => show_status_reply(reply)?,
     };
-    tell_unknown(&control, &reply);
+    report_unknown(&control, &reply);
     Ok(code)
 }
 
@@ -203,7 +206,7 @@ fn probe(args: &CtlArgs, names: &[String]) -> Result<u8, ControlError> {
 
 /// Logs a readable error for each unknown resource name. The regular output has only the error number, which scripts
 /// parse.
-fn tell_unknown<T>(control: &Path, reply: &Reply<T>) {
+fn report_unknown<T>(control: &Path, reply: &Reply<T>) {
     let Reply::Entries(entries) = reply else { return };
     let is_unknown = |entry: &&Entry<T>| matches!(entry.outcome, Err(error) if error == ErrorCode::NoEntry.to_wire());
     let mut unknown = entries.iter().filter(is_unknown).peekable();
@@ -218,18 +221,18 @@ fn tell_unknown<T>(control: &Path, reply: &Reply<T>) {
 
 fn explain(args: &CtlArgs, resource: &str) -> Result<u8, ControlError> {
     let request = Request::Explain { resource: resource.to_string() };
-    let sentences = ask(&control_in_use(args)?, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
+    let sentences = query(&control_in_use(args)?, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
     // Use UTC on a host whose time zone is unknown.
     let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
     done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
 }
 
-fn complete_names(args: &CtlArgs, of: Names) -> Result<u8, ControlError> {
+fn complete_names(args: &CtlArgs, of: NameKind) -> Result<u8, ControlError> {
     // Shell completion must not print errors.
-    if let Ok((config, _)) = Source::new(&args.common).and_then(|source| source.read()) {
+    if let Ok((config, _)) = ConfigSource::new(&args.common).and_then(|source| source.read()) {
         let found: BTreeSet<&str> = match of {
-            Names::Resources => config.resources.iter().map(|resource| resource.name.as_str()).collect(),
-            Names::Nodes => config.resources.iter().flat_map(|r| r.nodes.iter().map(String::as_str)).collect(),
+            NameKind::Resources => config.resources.iter().map(|resource| resource.name.as_str()).collect(),
+            NameKind::Nodes => config.resources.iter().flat_map(|r| r.nodes.iter().map(String::as_str)).collect(),
         };
 
         print(&found.iter().map(|name| format!("{name}\n")).collect::<String>())?;
@@ -239,7 +242,7 @@ fn complete_names(args: &CtlArgs, of: Names) -> Result<u8, ControlError> {
 
 fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
     let (why, advice) =
-        match ask_within(&control_in_use(args)?, &Request::Reload, ReloadReply::decode, Some(RELOAD_TIME))? {
+        match query_within(&control_in_use(args)?, &Request::Reload, ReloadReply::decode, Some(RELOAD_TIMEOUT))? {
             ReloadReply::Done(changes) => {
                 return done(&format!("The configuration is in force. Resources: {changes}.\n"));
             }
@@ -251,16 +254,16 @@ fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
 }
 
 /// The number of past events shown with `-f`.
-const LAST_BEFORE: u64 = 10;
+const FOLLOW_BACKLOG: u64 = 10;
 
-fn show_history(args: &CtlArgs, history: &cli::History) -> Result<u8, ControlError> {
+fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, ControlError> {
     let since = history
         .since
         .as_ref()
-        .map(|text| since::parse(text, &jiff::Zoned::now()).ok_or_else(|| ControlError::NoTime(text.clone())));
-    let wanted = Wanted { since_ms: since.transpose()?, resource: history.resource.clone(), level: history.level };
+        .map(|text| since::parse(text, &jiff::Zoned::now()).ok_or_else(|| ControlError::InvalidTime(text.clone())));
+    let filter = EventFilter { since_ms: since.transpose()?, resource: history.resource.clone(), level: history.level };
     // Configuration errors are left to other commands to report.
-    let config = Source::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
+    let config = ConfigSource::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
     if let (Some(name), Ok(config)) = (&history.resource, &config)
         && config.resource(name).is_none()
     {
@@ -269,11 +272,11 @@ fn show_history(args: &CtlArgs, history: &cli::History) -> Result<u8, ControlErr
     }
     let path = match (&history.statedir, config) {
         (Some(path), _) => path.clone(),
-        (None, Err(LoadError::Faulty { brief, .. })) => client::statedir_in_spite(args, &brief)?,
+        (None, Err(LoadError::Invalid { summary, .. })) => client::statedir_despite_errors(args, &summary)?,
         (None, config) => client::statedir(args.control.as_deref(), config)?,
     };
-    let last = history.last.or_else(|| (history.follow && wanted.since_ms.is_none()).then_some(LAST_BEFORE));
-    let what = Show { wanted, last, json: history.json, follow: history.follow };
+    let last = history.last.or_else(|| (history.follow && filter.since_ms.is_none()).then_some(FOLLOW_BACKLOG));
+    let what = ShowOptions { filter, last, json: history.json, follow: history.follow };
     show(&path, what, io::stdout().lock()).map_err(|source| ControlError::History { path, source })?;
     Ok(sysexits::OK)
 }
@@ -283,12 +286,12 @@ fn watch(args: &CtlArgs, names: &[String], statedir: Option<&PathBuf>) -> Result
     let screen = view::Screen::of_stdout().filter(|_| io::stdin().is_terminal() && !is_dumb);
     let screen = screen.ok_or(ControlError::NoTerminal)?;
     let control = control_in_use(args)?;
-    let config = Source::new(&args.common).and_then(|source| source.load());
+    let config = ConfigSource::new(&args.common).and_then(|source| source.load());
     let history = match statedir {
         Some(path) => Ok(path.clone()),
         None => client::statedir(Some(&control), config).map_err(|error| error.to_string()),
     };
     let names = names.iter().filter(|name| *name != ALL_RESOURCES).cloned().collect();
-    let watch = Watch { names, control, history, has_colours: screen.has_colours };
+    let watch = WatchOptions { names, control, history, has_colours: screen.has_colours };
     Ok(crate::ctl::watch::watch(watch)?)
 }

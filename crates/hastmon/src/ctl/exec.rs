@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
-use hastmon_core::failures::meaning;
+use hastmon_core::failures::explain_status_code;
 use hastmon_core::hooks::{Exit, Hook, SignalName, TERM_GRACE};
 use hastmon_core::types::Role;
 use rustix::process::{Signal, kill_process_group};
@@ -14,23 +14,23 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
 
 use crate::os::{clock, process};
-use crate::parts::AFTER_TRIAL;
+use crate::parts::AFTER_TEST_RUN;
 use crate::script::{exit_of, group_of, prepare, printable, why_not_started};
 
 /// An event name that no version of hastmon will use.
-const NO_EVENT: &str = "no-such-event";
+const UNKNOWN_EVENT: &str = "no-such-event";
 /// The maximum output shown for one run, in bytes.
 const MAX_OUTPUT: usize = 4096;
 /// The environment variable that marks processes started by a test run. Its value is this process's PID.
-const MARK: &str = "HASTMON_TRIAL";
+const MARKER_VARIABLE: &str = "HASTMON_TRIAL";
 /// A process that was told to stop has usually exited after this time.
-const GONE_TIME: Duration = Duration::from_millis(100);
+const EXIT_GRACE: Duration = Duration::from_millis(100);
 /// How long to wait after a run for other processes to close its output.
-const OUTPUT_TIME: Duration = Duration::from_millis(200);
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The result of one script run.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct ScriptResult {
     event: String,
     /// The resource consists of parts, which explain their exit codes themselves.
     is_of_parts: bool,
@@ -44,16 +44,16 @@ pub(crate) struct Ran {
     pub(crate) holds_output: bool,
 }
 
-impl Ran {
-    fn is(&self, code: i32) -> bool {
+impl ScriptResult {
+    fn exited_with(&self, code: i32) -> bool {
         !self.timed_out && self.exit == Exit::Code(code)
     }
 
     /// Describes how the run ended. For `status`, this includes the meaning of the exit code.
-    pub(crate) fn how(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let took = self.took.as_secs_f64();
         let has_meaning = self.event == Hook::Status.name() && !self.is_of_parts;
-        let meaning = |code| if has_meaning { meaning(code) } else { None };
+        let meaning = |code| if has_meaning { explain_status_code(code) } else { None };
         match &self.exit {
             _ if self.timed_out => format!("did not end in its time limit and was ended after {took:.2} s"),
             Exit::Code(code) => {
@@ -70,12 +70,12 @@ impl Ran {
 ///
 /// # Errors
 /// If the runtime, the pipe or the command cannot be set up, or waiting for the process fails.
-pub(crate) fn call(resource: &Resource, node: &str, event: &str, limit: Duration) -> io::Result<Ran> {
+pub(crate) fn run_script(resource: &Resource, node: &str, event: &str, limit: Duration) -> io::Result<ScriptResult> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(call_once(resource, node, event, limit))
+    runtime.block_on(run_script_async(resource, node, event, limit))
 }
 
-async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration) -> io::Result<Ran> {
+async fn run_script_async(resource: &Resource, node: &str, event: &str, limit: Duration) -> io::Result<ScriptResult> {
     let is_of_parts = matches!(resource.exec, Program::Parts(_));
     let (reader, writer) = io::pipe()?;
     let mut output = pipe::Receiver::from_owned_fd(reader.into())?;
@@ -86,10 +86,10 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
         (event, limit),
         "hastmonctl tries the script",
     )?;
-    command.env(MARK, std::process::id().to_string());
+    command.env(MARKER_VARIABLE, std::process::id().to_string());
     command.arg(event).arg(&resource.name).stdout(writer.try_clone()?).stderr(writer);
     let began = clock::now();
-    let ran = |exit| Ran {
+    let ran = |exit| ScriptResult {
         event: event.to_string(),
         is_of_parts,
         exit,
@@ -129,9 +129,9 @@ async fn call_once(resource: &Resource, node: &str, event: &str, limit: Duration
         signal(Signal::KILL);
     }
     let drained =
-        tokio::time::timeout(OUTPUT_TIME, async { while is_open && read_some(&mut output, &mut text).await {} });
+        tokio::time::timeout(OUTPUT_TIMEOUT, async { while is_open && read_some(&mut output, &mut text).await {} });
     let holds_output = drained.await.is_err();
-    Ok(Ran { timed_out, output: printable::text(&String::from_utf8_lossy(&text)), holds_output, ..ran })
+    Ok(ScriptResult { timed_out, output: printable::text(&String::from_utf8_lossy(&text)), holds_output, ..ran })
 }
 
 /// Reads the available output. Returns whether more may follow.
@@ -140,8 +140,8 @@ async fn read_some(output: &mut (impl AsyncRead + Unpin), text: &mut Vec<u8>) ->
     match output.read(&mut chunk).await {
         Ok(0) | Err(_) => false,
         Ok(count) => {
-            let room = MAX_OUTPUT.saturating_sub(text.len());
-            text.extend(chunk.iter().take(count.min(room)));
+            let space = MAX_OUTPUT.saturating_sub(text.len());
+            text.extend(chunk.iter().take(count.min(space)));
             true
         }
     }
@@ -149,22 +149,22 @@ async fn read_some(output: &mut (impl AsyncRead + Unpin), text: &mut Vec<u8>) ->
 
 /// The result of a contract test.
 #[derive(Debug)]
-pub(crate) struct Contract {
+pub(crate) struct ContractReport {
     /// A line for each run, with its output if it violates the contract.
     pub(crate) text: String,
     /// The number of violations.
-    pub(crate) breaks: u32,
+    pub(crate) violations: u32,
 }
 
 /// Tests the script of a stopped resource against the hook contract.
 ///
 /// # Errors
 /// If the system cannot set up or wait for a run.
-pub(crate) fn contract(resource: &Resource, node: &str) -> io::Result<Contract> {
-    let mut trial = Trial { resource, node, found: Contract { text: String::new(), breaks: 0 } };
-    if !trial.step("status", 1, "it must exit with 1 while the resource does not run")? {
-        trial.say("It was not started: it may run, or its status does not tell.");
-        return Ok(trial.found);
+pub(crate) fn test_contract(resource: &Resource, node: &str) -> io::Result<ContractReport> {
+    let mut test = TestRun { resource, node, report: ContractReport { text: String::new(), violations: 0 } };
+    if !test.step("status", 1, "it must exit with 1 while the resource does not run")? {
+        test.add_line("It was not started: it may run, or its status does not tell.");
+        return Ok(test.report);
     }
     let steps = [
         ("start", 0, "it must exit with 0 when the resource runs"),
@@ -185,95 +185,95 @@ pub(crate) fn contract(resource: &Resource, node: &str) -> io::Result<Contract> 
         ),
         ("status", 1, "it must exit with 1 when the resource was killed"),
     ];
-    let last = [(NO_EVENT, 0, "it must exit with 0 for events that it does not know")];
+    let last = [(UNKNOWN_EVENT, 0, "it must exit with 0 for events that it does not know")];
     let kills = kills.into_iter().filter(|_| resource.promises_kill());
-    for (event, code, must) in steps.into_iter().chain(kills).chain(last) {
-        trial.step(event, code, must)?;
+    for (event, code, rule) in steps.into_iter().chain(kills).chain(last) {
+        test.step(event, code, rule)?;
     }
-    if trial.found.breaks > 0 && !trial.last_status()? {
-        trial.say("ATTENTION: the resource may still run on this node.");
+    if test.report.violations > 0 && !test.final_stop()? {
+        test.add_line("ATTENTION: the resource may still run on this node.");
     }
     if matches!(resource.exec, Program::Parts(_)) {
-        let left = call(resource, node, AFTER_TRIAL, resource.hook_timeout)?;
-        left.output.lines().for_each(|line| trial.say(&format!("LEFT    {line}")));
+        let left = run_script(resource, node, AFTER_TEST_RUN, resource.hook_timeout)?;
+        left.output.lines().for_each(|line| test.add_line(&format!("LEFT    {line}")));
     }
     let (what, s) = match resource.exec {
         Program::Script(_) => ("The script", "s"),
         Program::Parts(_) => ("The parts", ""),
     };
-    let verdict = match trial.found.breaks {
+    let verdict = match test.report.violations {
         0 => format!("{what} keep{s} the contract."),
         1 => format!("{what} break{s} the contract in 1 place."),
         many => format!("{what} break{s} the contract in {many} places."),
     };
-    trial.say(&verdict);
-    Ok(trial.found)
+    test.add_line(&verdict);
+    Ok(test.report)
 }
 
-struct Trial<'a> {
+struct TestRun<'a> {
     resource: &'a Resource,
     node: &'a str,
-    found: Contract,
+    report: ContractReport,
 }
 
 /// A process that an earlier run of this test started and that is still running, as PID and command line.
 fn left_running() -> Option<String> {
-    let entry = [format!("{MARK}={}", std::process::id())];
+    let entry = [format!("{MARKER_VARIABLE}={}", std::process::id())];
     // Not every system exposes the environment of processes.
     let first = || process::marked(&entry, None).ok()?.into_iter().map(|found| found.process).next();
     first()?;
-    crate::ctl::sleep(GONE_TIME);
+    crate::ctl::sleep(EXIT_GRACE);
     let process = first()?;
     let words = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     let words: Vec<_> = words.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
     Some(format!("{process} ({})", words.join(" ").trim_end()))
 }
 
-impl Trial<'_> {
-    fn say(&mut self, line: &str) {
+impl TestRun<'_> {
+    fn add_line(&mut self, line: &str) {
         // Writing to a string cannot fail.
-        let _ = writeln!(self.found.text, "{line}");
+        let _ = writeln!(self.report.text, "{line}");
     }
 
     fn limit(&self, event: &str) -> Duration {
         match event {
             "start" => self.resource.start_timeout,
             "stop" => self.resource.stop_timeout,
-            "kill" => self.resource.last_budget(),
+            "kill" => self.resource.stop_budget(),
             "status" => self.resource.status_timeout,
             _ => self.resource.hook_timeout,
         }
     }
 
-    fn step(&mut self, event: &str, code: i32, must: &str) -> io::Result<bool> {
-        let ran = call(self.resource, self.node, event, self.limit(event))?;
-        let is_kept = ran.is(code);
-        self.say(&format!("{}  {event}: {}", if is_kept { "ok    " } else { "BREAKS" }, ran.how()));
-        if !is_kept {
-            self.found.breaks += 1;
-            self.say(&format!("        {must}"));
-            ran.output.lines().for_each(|line| self.say(&format!("        | {line}")));
+    fn step(&mut self, event: &str, code: i32, rule: &str) -> io::Result<bool> {
+        let ran = run_script(self.resource, self.node, event, self.limit(event))?;
+        let passed = ran.exited_with(code);
+        self.add_line(&format!("{}  {event}: {}", if passed { "ok    " } else { "BREAKS" }, ran.describe()));
+        if !passed {
+            self.report.violations += 1;
+            self.add_line(&format!("        {rule}"));
+            ran.output.lines().for_each(|line| self.add_line(&format!("        | {line}")));
         }
         if event == "start" && ran.holds_output {
-            self.found.breaks += 1;
-            self.say("BREAKS  start: what it has left running holds its output open");
-            self.say("        begin it with >/dev/null 2>&1 (or a log): it would die of SIGPIPE with the worker");
+            self.report.violations += 1;
+            self.add_line("BREAKS  start: what it has left running holds its output open");
+            self.add_line("        begin it with >/dev/null 2>&1 (or a log): it would die of SIGPIPE with the worker");
         }
         if matches!(event, "stop" | "kill")
-            && is_kept
+            && passed
             && let Some(left) = left_running()
         {
-            self.found.breaks += 1;
-            self.say(&format!("BREAKS  {event}: it has left running what start has begun: {left}"));
-            self.say("        it must wait until that has ended: another node may start the resource at once");
+            self.report.violations += 1;
+            self.add_line(&format!("BREAKS  {event}: it has left running what start has begun: {left}"));
+            self.add_line("        it must wait until that has ended: another node may start the resource at once");
         }
-        Ok(is_kept)
+        Ok(passed)
     }
 
     /// Runs a final `stop`, because a faulty script may have left something running. Returns whether `status` then
     /// reports stopped.
-    fn last_status(&self) -> io::Result<bool> {
-        call(self.resource, self.node, "stop", self.resource.stop_timeout)?;
-        Ok(call(self.resource, self.node, "status", self.resource.status_timeout)?.is(1))
+    fn final_stop(&self) -> io::Result<bool> {
+        run_script(self.resource, self.node, "stop", self.resource.stop_timeout)?;
+        Ok(run_script(self.resource, self.node, "status", self.resource.status_timeout)?.exited_with(1))
     }
 }

@@ -11,12 +11,12 @@ use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
 
 use crate::cli::CtlArgs;
-use crate::config_file::Source;
-use crate::ctl::client::{ControlError, about, ask, control_path, end_daemon, print};
+use crate::config_file::ConfigSource;
+use crate::ctl::client::{ControlError, about, control_path, end_daemon, print, query};
 use crate::os::sysexits;
 
 /// How long to wait for the daemon to exit. It flushes its history first.
-const LONGEST_END: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const UNIT: &str = "hastmon.service";
 
 /// Runs the command and returns the process exit code. `for_service`: the service manager is stopping the daemon, which
@@ -27,7 +27,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     }
     // If the next daemon rejected the configuration, the running resources would be left unmanaged.
     if for_service || args.control.is_none() || args.common.config.is_some() {
-        Source::new(&args.common)?.load().inspect_err(|_| {
+        ConfigSource::new(&args.common)?.load().inspect_err(|_| {
             log::error!(
                 "The next hastmon would refuse the configuration. {}",
                 if for_service {
@@ -39,7 +39,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         })?;
     }
     let control = control_path(args)?;
-    let leaves = about(&control).is_some_and(|about| about.leaves);
+    let leaves = about(&control).is_some_and(|about| about.can_leave);
     if !leaves && for_service {
         log::info!(
             "The daemon that runs here does not answer, or is of an earlier version: what is not paused is stopped with it."
@@ -48,14 +48,14 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     }
     if !leaves {
         // If there is no daemon at all, fail with the usual error.
-        ask(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
+        query(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
         log::error!(
             "The daemon that runs here cannot leave its resources running without a pause: it is of an earlier version, or runs with --legacy-peers. \
              Nothing was done. See: hastmonctl man hastmon"
         );
         return Ok(sysexits::REFUSED);
     }
-    if !end(&control)? {
+    if !request_leave(&control)? {
         log::error!("The daemon is being stopped already, with what runs here.");
         return Ok(sysexits::REFUSED);
     }
@@ -69,8 +69,8 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
 }
 
 /// Asks a daemon that supports `leave` to exit. Returns whether it did.
-pub(crate) fn end(control: &Path) -> Result<bool, ControlError> {
-    end_daemon(control, &Request::Leave, LONGEST_END)
+pub(crate) fn request_leave(control: &Path) -> Result<bool, ControlError> {
+    end_daemon(control, &Request::Leave, EXIT_TIMEOUT)
 }
 
 /// Whether systemd is stopping the unit for a restart, and will leave its other processes alive.
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_is_told_from_a_stop() {
+    fn restart_job_is_distinguished_from_stop_job() {
         assert!(has_restart_job("12 nginx.service stop waiting\n 7 hastmon.service restart running\n"));
         for jobs in ["", "7 hastmon.service stop running\n", "7 other-hastmon.service restart running\n"] {
             assert!(!has_restart_job(jobs), "{jobs}");

@@ -8,14 +8,14 @@ use crate::script::printable;
 
 /// The plugin status; its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
+enum ProbeStatus {
     Ok = 0,
     Warning = 1,
     Critical = 2,
     Unknown = 3,
 }
 
-impl Verdict {
+impl ProbeStatus {
     const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "OK",
@@ -29,43 +29,43 @@ impl Verdict {
 /// The output line and the exit code. `found`: the daemon's status, or why there is none. That is critical, because
 /// nothing fails over without a daemon.
 pub(crate) fn line(found: Result<&[Entry<ResourceStatus>], &str>) -> (String, u8) {
-    let (verdict, text) = match found {
-        Err(why) => (Verdict::Critical, why.lines().collect::<Vec<_>>().join(" ")),
+    let (level, text) = match found {
+        Err(why) => (ProbeStatus::Critical, why.lines().collect::<Vec<_>>().join(" ")),
         Ok(entries) => judge(entries),
     };
     // In plugin output, `|` starts the performance data.
     let text = printable::line(&text).replace('|', "/");
-    (format!("{}: {text}\n", verdict.as_str()), verdict as u8)
+    (format!("{}: {text}\n", level.as_str()), level as u8)
 }
 
-fn judge(entries: &[Entry<ResourceStatus>]) -> (Verdict, String) {
+fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
     let unknown: Vec<&str> =
         entries.iter().filter(|entry| entry.outcome.is_err()).map(|entry| entry.resource.as_str()).collect();
     if !unknown.is_empty() {
-        return (Verdict::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
+        return (ProbeStatus::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
     }
     // Problems are reported in the detail, so a reply without it does not show that all is well.
     let lacks_detail = |entry: &&Entry<ResourceStatus>| matches!(&entry.outcome, Ok(status) if status.detail.is_none());
     if let Some(Entry { resource, .. }) = entries.iter().find(lacks_detail) {
         return (
-            Verdict::Unknown,
+            ProbeStatus::Unknown,
             format!("the daemon's reply about {resource} is incomplete (hastmonctl status {resource})"),
         );
     }
-    let view::Summary { counts, mut troubles } = view::summarize(entries.iter());
-    troubles.extend(entries.iter().filter_map(off_and_unheard));
-    troubles.extend(entries.iter().filter_map(down_without_reason));
-    let verdict = match troubles.iter().map(|(is_grave, _)| *is_grave).max() {
-        None => Verdict::Ok,
-        Some(false) => Verdict::Warning,
-        Some(true) => Verdict::Critical,
+    let view::StatusSummary { counts, mut problems } = view::summarize(entries.iter());
+    problems.extend(entries.iter().filter_map(init_without_primary));
+    problems.extend(entries.iter().filter_map(down_without_reason));
+    let level = match problems.iter().map(|(is_grave, _)| *is_grave).max() {
+        None => ProbeStatus::Ok,
+        Some(false) => ProbeStatus::Warning,
+        Some(true) => ProbeStatus::Critical,
     };
-    (verdict, troubles.into_iter().fold(counts, |text, (_, trouble)| text + "; " + &trouble))
+    (level, problems.into_iter().fold(counts, |text, (_, problem)| text + "; " + &problem))
 }
 
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
 /// is only a warning, because an init node receives nothing from the primary.
-fn off_and_unheard(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
+fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
     let name = &entry.resource;
@@ -75,7 +75,7 @@ fn off_and_unheard(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
 /// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
 fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !view::runs(status))?;
-    status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.troubles.is_empty())?;
+    status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;
     Some((true, format!("{}: not known to run, and the daemon's reply gives no reason", entry.resource)))
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use crate::ctl::view::tests::entry;
 
     #[test]
-    fn the_gravest_trouble_decides() {
+    fn most_severe_problem_sets_the_status() {
         let web = |troubles: &[(bool, &str)]| entry("web", State::Run, Some("a"), troubles);
         let line = |entry: Entry<ResourceStatus>| super::line(Ok(&[entry]));
         assert_eq!(line(web(&[])), ("OK: 1 of 1 resource runs\n".to_string(), 0));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_many_is_said_once() {
+    fn problem_shared_by_many_resources_is_listed_once() {
         let of = |name| entry(name, State::Run, Some("a"), &[(false, if name == "db" { "late" } else { "paused" })]);
         let all = ["r1", "db", "r2", "r3", "r4"].map(of);
         assert_eq!(line(Ok(&all)).0, "WARNING: 5 of 5 resources run; r1 and 3 more: paused; db: late\n");
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_nowhere_is_not_well_in_the_role_init_either() {
+    fn resource_running_nowhere_is_not_ok_in_role_init() {
         let code = |runs_on, voters| {
             let mut entry = entry("web", State::Unknown, runs_on, &[]);
             let status = entry.outcome.as_mut().unwrap();

@@ -11,7 +11,7 @@ use crate::ctl::view;
 use crate::os::{log as log_sink, sysexits};
 
 /// The maximum number of resource names listed after an unknown name.
-const MOST_NAMES: usize = 20;
+const MAX_LISTED_NAMES: usize = 20;
 
 /// The error message for an unknown resource name. `known`: the resources of this node.
 pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
@@ -23,9 +23,12 @@ pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) 
         [] => String::new(),
         [only] => format!("; there is: {only}"),
         _ => {
-            let more = known.len().saturating_sub(MOST_NAMES);
+            let more = known.len().saturating_sub(MAX_LISTED_NAMES);
             let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-            format!("; there are: {}{more}", known.iter().take(MOST_NAMES).copied().collect::<Vec<_>>().join(", "))
+            format!(
+                "; there are: {}{more}",
+                known.iter().take(MAX_LISTED_NAMES).copied().collect::<Vec<_>>().join(", ")
+            )
         }
     };
     format!("there is no resource {name} on this node{are}")
@@ -49,7 +52,7 @@ pub(crate) fn show_role_reply(reply: &RoleReply) -> u8 {
         }
         log::warn!(target: resource, "Received error {error} from hastmon.");
     }
-    code_of(entries)
+    exit_code_of(entries)
 }
 
 pub(crate) fn show_pause_reply(reply: &PauseReply) -> Result<u8, ControlError> {
@@ -86,9 +89,9 @@ pub(crate) fn show_status_reply(reply: &StatusReply) -> Result<u8, ControlError>
     print(&match view::Screen::of_stdout() {
         // Scripts parse this output, so add nothing to it.
         None => blocks.map(|(_, text)| text).collect(),
-        Some(screen) => view::for_people(&blocks.collect::<Vec<_>>(), screen),
+        Some(screen) => view::for_terminal(&blocks.collect::<Vec<_>>(), screen),
     })?;
-    Ok(code_of(entries))
+    Ok(exit_code_of(entries))
 }
 
 /// The status block of one resource. Scripts parse it, so it matches hastmon 0.3 byte for byte, followed by our
@@ -148,7 +151,7 @@ pub(crate) fn seconds(span: Duration) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-pub(crate) fn code_of<T>(entries: &[Entry<T>]) -> u8 {
+pub(crate) fn exit_code_of<T>(entries: &[Entry<T>]) -> u8 {
     if entries.iter().all(|entry| entry.outcome.is_ok()) { sysexits::OK } else { sysexits::REFUSED }
 }
 
@@ -160,17 +163,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_stands_for_nothing_is_answered_with_those_that_there_are() {
-        let told = |known: &[&str]| no_resource("wep", known.iter().copied());
-        assert_eq!(told(&[]), "there is no resource wep on this node");
-        assert_eq!(told(&["web"]), "there is no resource wep on this node; there is: web");
-        assert!(told(&["web", "db"]).ends_with("; there are: web, db"));
-        assert_eq!(told(&["wep", "db"]), "resource wep has left the configuration of this node, which is stopping it");
-        assert!(told(&["x"; 1000]).ends_with("x, x and 980 more"));
+    fn unknown_resource_error_lists_the_known_ones() {
+        let message = |known: &[&str]| no_resource("wep", known.iter().copied());
+        assert_eq!(message(&[]), "there is no resource wep on this node");
+        assert_eq!(message(&["web"]), "there is no resource wep on this node; there is: web");
+        assert!(message(&["web", "db"]).ends_with("; there are: web, db"));
+        assert_eq!(
+            message(&["wep", "db"]),
+            "resource wep has left the configuration of this node, which is stopping it"
+        );
+        assert!(message(&["x"; 1000]).ends_with("x, x and 980 more"));
     }
 
     #[test]
-    fn a_fraction_of_a_second_is_shown_only_where_there_is_one() {
+    fn seconds_have_a_fraction_only_when_needed() {
         for (ms, text) in [(1000, "1"), (60_000, "60"), (500, "0.5"), (1250, "1.25"), (10_010, "10.01"), (25, "0.025")]
         {
             assert_eq!(seconds(Duration::from_millis(ms)), text);
@@ -205,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_lines_follow_those_of_the_original() {
+    fn extra_lines_follow_the_legacy_lines() {
         let mut list = List::new().with_str("resource0", "res").with_str("exec0", "/x").with_i32("attempts_max0", 5);
         for name in ["workerpid0", "complaints0"] {
             list = list.with_i32(name, 0);
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_of_a_switchover_has_its_time_and_all_have_a_sum() {
+    fn switchover_steps_show_durations_and_total() {
         let steps = [("stopped on a", 1_250_400), ("started on b", 80_000)];
         let steps = steps.map(|(step, took_us)| (step.to_string(), Duration::from_micros(took_us)));
         assert_eq!(steps_text(&steps), "stopped on a: 1.250 s\nstarted on b: 0.080 s\ntogether: 1.330 s\n");

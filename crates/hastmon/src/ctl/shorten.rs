@@ -3,7 +3,7 @@
 use std::fs::{self};
 use std::path::Path;
 
-use hastmon_core::config::{self, Files, NotShort, Short};
+use hastmon_core::config::{self, ConfigFiles, ShortConfig, ShortenError};
 
 use crate::config_file::LoadError;
 use crate::ctl::client::ControlError;
@@ -13,14 +13,15 @@ use crate::text_file;
 ///
 /// # Errors
 /// If the configuration has errors, or no equivalent short form is found.
-pub(crate) fn shorten(files: &Files) -> Result<(Short, Option<&'static str>), ControlError> {
+pub(crate) fn shorten(files: &ConfigFiles) -> Result<(ShortConfig, Option<&'static str>), ControlError> {
     let found = config::short(files).map_err(|why| match why {
-        NotShort::Faulty(node, messages) => {
-            let told = messages.iter().map(|message| files.render(message) + "\n");
-            let report = told.collect::<String>() + &format!("So it is read by node {node}. Nothing was written.\n");
-            LoadError::Faulty { brief: report.clone(), report }.into()
+        ShortenError::Invalid(node, messages) => {
+            let rendered = messages.iter().map(|message| files.render(message) + "\n");
+            let report =
+                rendered.collect::<String>() + &format!("So it is read by node {node}. Nothing was written.\n");
+            LoadError::Invalid { summary: report.clone(), report }.into()
         }
-        NotShort::Unlike => ControlError::Unlike,
+        ShortenError::NotEquivalent => ControlError::NotEquivalent,
     })?;
     let hint = (!found.has_lines).then_some(
         "It has no `node` lines: which address is whose does not follow from the file, or its resources have different nodes.",
@@ -37,17 +38,17 @@ pub(crate) fn write(path: &Path, source: &Path, text: &str) -> Result<(), Contro
     if let (Ok(one), Ok(other)) = (path.canonicalize(), source.canonicalize())
         && one == other
     {
-        return Err(ControlError::Same { path: path.to_path_buf() });
+        return Err(ControlError::SameFile { path: path.to_path_buf() });
     }
     // A terminal or a pipe is written to, not replaced.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return fs::write(path, text).map_err(failed);
     }
     let path = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
-    let mut beside = path.clone().into_os_string();
-    beside.push(format!(".{}", std::process::id()));
-    text_file::create(beside.as_ref(), text).map_err(failed)?;
-    fs::rename(&beside, &path).inspect_err(|_| _ = fs::remove_file(&beside)).map_err(failed)
+    let mut temporary = path.clone().into_os_string();
+    temporary.push(format!(".{}", std::process::id()));
+    text_file::create(temporary.as_ref(), text).map_err(failed)?;
+    fs::rename(&temporary, &path).inspect_err(|_| _ = fs::remove_file(&temporary)).map_err(failed)
 }
 
 #[cfg(test)]
@@ -56,12 +57,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn what_is_written_is_for_its_owner_alone_and_never_over_what_is_read() {
+    fn output_is_owner_only_and_never_replaces_the_source() {
         let dir = tempfile::tempdir().unwrap();
         let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
         fs::write(&old, "# mine").unwrap();
         fs::write(&new, "before").unwrap();
-        assert!(matches!(write(&old, &old, "x"), Err(ControlError::Same { .. })));
+        assert!(matches!(write(&old, &old, "x"), Err(ControlError::SameFile { .. })));
         write(&new, &old, "after").unwrap();
         assert_eq!(
             (fs::read_to_string(&old).unwrap(), fs::read_to_string(&new).unwrap()),

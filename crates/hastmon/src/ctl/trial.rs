@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use hastmon_core::trial::Objections;
 
 use crate::cli::CtlArgs;
-use crate::config_file::Source;
+use crate::config_file::ConfigSource;
 use crate::ctl::client::{ControlError, print, status};
-use crate::ctl::others::ask_others;
+use crate::ctl::others::query_peers;
 use crate::ctl::replies::no_resource;
 use crate::os::sysexits;
 
 /// Runs the command and returns the process exit code. `yes`: the operator confirms what cannot be verified.
 pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlError> {
-    let (config, _) = Source::new(&args.common)?.read()?;
+    let (config, _) = ConfigSource::new(&args.common)?.read()?;
     let Some(resource) = config.resource(name) else {
         let known = config.resources.iter().map(|resource| resource.name.as_str());
         return Err(ControlError::Refused(no_resource(name, known)));
@@ -24,7 +24,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
     let objections = match status(&control, &[name.to_string()]) {
         Err(error) => unsure(vec![error, format!("Without a daemon nobody knows whether {name} runs on another node")]),
         Ok(entries) => match entries.into_iter().next().map(|entry| entry.outcome) {
-            Some(Ok(here)) => Objections::to(name, &here, &ask_others(&config, resource)?),
+            Some(Ok(here)) => Objections::collect(name, &here, &query_peers(&config, resource)?),
             _ => unsure(vec![format!("The daemon here has not read of {name} yet (hastmonctl reload)")]),
         },
     };
@@ -34,9 +34,9 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
         return Ok(sysexits::REFUSED);
     }
     let node = resource.own_name(&config.node).to_string();
-    let report = crate::ctl::exec::contract(resource, &node)?;
+    let report = crate::ctl::exec::test_contract(resource, &node)?;
     print(&report.text)?;
-    Ok(if report.breaks == 0 { sysexits::OK } else { sysexits::REFUSED })
+    Ok(if report.violations == 0 { sysexits::OK } else { sysexits::REFUSED })
 }
 
 /// The lines that explain why the test run is refused; `None` if it may proceed.
@@ -55,16 +55,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_of_the_operator_counts_only_where_nothing_is_certain() {
+    fn yes_overrides_only_uncertain_objections() {
         let (runs, may) = (vec!["web runs on a".to_string()], vec!["c is off".to_string()]);
         let both = Objections { certain: runs, possible: may.clone() };
         for yes in [false, true] {
             assert_eq!(why_not("web", &both, yes).unwrap(), ["web runs on a", "Nothing was done."]);
         }
         let possible = Objections { possible: may, ..Objections::default() };
-        let told = why_not("web", &possible, false).unwrap();
-        assert_eq!(told.first().map(String::as_str), Some("c is off"));
-        assert!(told.last().unwrap().ends_with("add --yes."), "{told:?}");
+        let lines = why_not("web", &possible, false).unwrap();
+        assert_eq!(lines.first().map(String::as_str), Some("c is off"));
+        assert!(lines.last().unwrap().ends_with("add --yes."), "{lines:?}");
         assert_eq!(why_not("web", &possible, true), None);
         assert_eq!(why_not("web", &Objections::default(), false), None);
     }

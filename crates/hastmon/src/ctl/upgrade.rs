@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::pause::Paused;
+use hastmon_core::pause::PauseDetails;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::reply::{Entry, PauseReply, ResourceStatus};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
@@ -19,8 +19,8 @@ use hastmon_core::wire::sentences::BY_UPGRADE;
 
 use self::service::Service;
 use crate::cli::CtlArgs;
-use crate::config_file::{Source, options};
-use crate::ctl::client::{ControlError, about, ask_within, control_path, done, operator, print, status};
+use crate::config_file::{ConfigSource, options};
+use crate::ctl::client::{ControlError, about, control_path, done, operator, print, query_within, status};
 use crate::os::{clock, sysexits};
 use crate::store::used_by;
 
@@ -28,16 +28,16 @@ use crate::store::used_by;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The pause expires after this time, in case this program is killed. The systemd unit gives a daemon 240 s to stop and
 /// 90 s to start.
-const PAUSE: Duration = Duration::from_secs(600);
+const PAUSE_DURATION: Duration = Duration::from_secs(600);
 /// How long to wait for the state to settle. The new daemon needs a heartbeat or two for its resources, and its peers
 /// must reconnect.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The polling interval while waiting.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This node's state for one resource, which must be restored after the restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct ResourceSnapshot {
     name: String,
     role: Role,
     state: Option<State>,
@@ -46,42 +46,44 @@ struct Seen {
     /// Another node whose upgrade has paused the resource and will resume it.
     upgraded_on: Option<String>,
     /// If the resource runs somewhere: the votes pinned for that node, and the votes needed.
-    kept: Option<(u32, u32)>,
+    pinned: Option<(u32, u32)>,
 }
 
-impl Seen {
+impl ResourceSnapshot {
     fn all(entries: &[Entry<ResourceStatus>]) -> Vec<Self> {
         let of = |entry: &Entry<ResourceStatus>| {
             let status = entry.outcome.as_ref().ok()?;
             let detail = status.detail.as_ref()?;
-            let kept =
-                detail.runs_on.as_ref().map(|_| (detail.kept.as_ref().map_or(0, |(_, kept)| *kept), detail.needed));
+            let pinned = detail
+                .runs_on
+                .as_ref()
+                .map(|_| (detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned), detail.needed));
             Some(Self {
                 name: entry.resource.clone(),
                 role: status.role,
                 state: status.worker.as_ref().map(|worker| worker.state),
-                in_reach: detail.in_reach,
+                in_reach: detail.reachable,
                 is_paused: detail.pause.is_some(),
                 upgraded_on: upgraded_on(&detail.node, detail.pause.as_ref()),
-                kept,
+                pinned,
             })
         };
         entries.iter().filter_map(of).collect()
     }
 
     /// Whether role, state and reachable nodes are restored to those of `before`.
-    fn is_again(&self, before: &Self) -> bool {
+    fn is_restored(&self, before: &Self) -> bool {
         (self.role, self.state) == (before.role, before.state) && self.in_reach >= before.in_reach
     }
 }
 
-fn upgraded_on(me: &str, pause: Option<&(String, Paused)>) -> Option<String> {
+fn upgraded_on(me: &str, pause: Option<&(String, PauseDetails)>) -> Option<String> {
     pause.filter(|(node, paused)| node != me && paused.by.ends_with(BY_UPGRADE)).map(|(node, _)| node.clone())
 }
 
 /// Runs the command and returns the process exit code. `no_pause`: do nothing if the upgrade would need a pause.
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
-    let source = Source::new(&args.common)?;
+    let source = ConfigSource::new(&args.common)?;
     let (config, checked) = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
         log::error!("Nothing was done, and the daemon goes on: hastmon {VERSION} cannot use the configuration.");
     })?;
@@ -95,13 +97,13 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         Ok(entries) => entries,
         Err(why) => return refuse(sysexits::OSERR, &why),
     };
-    let service = Service::find()?.filter(|service| service.is_active && is_at(service, &control));
-    if let Some(why) = service.as_ref().and_then(hides_installed) {
+    let service = Service::find()?.filter(|service| service.is_active && owns_socket(service, &control));
+    if let Some(why) = service.as_ref().and_then(version_mismatch) {
         return refuse(sysexits::UNAVAILABLE, &why);
     }
-    let service = service.ok_or_else(|| by_hand::Found::at(&control));
-    if let Some(what) = service.as_ref().map_or_else(by_hand::Found::in_force, in_force) {
-        return done(&format!("{what}.\n{}{}", own_pause(&entries), next(&entries)));
+    let service = service.ok_or_else(|| by_hand::RunningDaemon::at(&control));
+    if let Some(what) = service.as_ref().map_or_else(by_hand::RunningDaemon::already_upgraded, already_upgraded) {
+        return done(&format!("{what}.\n{}{}", leftover_pause_notice(&entries), next_steps(&entries)));
     }
     if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
@@ -112,8 +114,8 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         Ok(service) => service,
         Err(found) => return by_hand::replace(&control, found, &entries, &options(&args.common)),
     };
-    let before = Seen::all(&entries);
-    let code = match (service.leaves && about(&control).is_some_and(|about| about.leaves), no_pause) {
+    let before = ResourceSnapshot::all(&entries);
+    let code = match (service.leaves && about(&control).is_some_and(|about| about.can_leave), no_pause) {
         (true, _) => restart(&control, service.log, &before, || service.restart())?,
         (false, true) => {
             return refuse(
@@ -122,23 +124,23 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
             );
         }
         (false, false) => match after_other_upgrades(&control, before) {
-            Ok(before) => replace(&control, &service, &before)?,
+            Ok(before) => restart_with_pause(&control, &service, &before)?,
             Err(why) => return refuse(sysexits::REFUSED, &why),
         },
     };
     if code == sysexits::OK {
-        print(&next(&entries))?;
+        print(&next_steps(&entries))?;
     }
     Ok(code)
 }
 
 /// The message to print if the service already runs the installed version.
-fn in_force(service: &Service) -> Option<String> {
+fn already_upgraded(service: &Service) -> Option<String> {
     (service.runs_installed() == Some(true)).then(|| format!("hastmon {VERSION} is in force here already"))
 }
 
 /// Whether the daemon on `control` belongs to the service. Assumes so if a PID is unknown.
-fn is_at(service: &Service, control: &Path) -> bool {
+fn owns_socket(service: &Service, control: &Path) -> bool {
     let answers = || about(control).and_then(|about| used_by(Path::new(&about.statedir)));
     service.pid.is_none_or(|pid| answers().is_none_or(|answers| answers == pid))
 }
@@ -150,7 +152,7 @@ fn refuse(code: u8, why: &str) -> Result<u8, ControlError> {
 }
 
 /// An error message if the service would start a program other than the installed version.
-fn hides_installed(service: &Service) -> Option<String> {
+fn version_mismatch(service: &Service) -> Option<String> {
     let (program, file) = (service.program.display(), service.defined_in.display());
     match service::version_of(&service.program) {
         Ok(version) if version == VERSION => None,
@@ -166,7 +168,7 @@ fn hides_installed(service: &Service) -> Option<String> {
 fn restart(
     control: &Path,
     log: &str,
-    before: &[Seen],
+    before: &[ResourceSnapshot],
     restart: impl FnOnce() -> io::Result<()>,
 ) -> Result<u8, ControlError> {
     let began = clock::now();
@@ -177,7 +179,10 @@ fn restart(
         return Ok(sysexits::UNAVAILABLE);
     }
     if let Some(name) = wait_until_settled(control, before) {
-        log::error!("{name} is not as it was before, after {} s. See: hastmonctl explain {name}", PATIENCE.as_secs());
+        log::error!(
+            "{name} is not as it was before, after {} s. See: hastmonctl explain {name}",
+            SETTLE_TIMEOUT.as_secs()
+        );
         return Ok(sysexits::REFUSED);
     }
     done(&format!(
@@ -188,24 +193,25 @@ fn restart(
 
 /// Waits until no pause from another node's upgrade is left, and returns the state then. Such a pause could end during
 /// the restart here, and its end arrives here only shortly after that node's command has finished.
-fn after_other_upgrades(control: &Path, mut seen: Vec<Seen>) -> Result<Vec<Seen>, String> {
-    let until = clock::now() + PATIENCE;
+fn after_other_upgrades(control: &Path, mut seen: Vec<ResourceSnapshot>) -> Result<Vec<ResourceSnapshot>, String> {
+    let until = clock::now() + SETTLE_TIMEOUT;
     while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
         if clock::now() >= until {
             return Err(format!(
                 "{name} is paused for the upgrade of {node}. Wait until that has ended; if it has failed, mend it, then: hastmonctl resume all"
             ));
         }
-        crate::ctl::sleep(LOOK_EVERY);
-        seen = Seen::all(&status(control, &[ALL_RESOURCES.to_string()])?);
+        crate::ctl::sleep(POLL_INTERVAL);
+        seen = ResourceSnapshot::all(&status(control, &[ALL_RESOURCES.to_string()])?);
     }
     Ok(seen)
 }
 
 /// Pauses the resources that are not paused, restarts the daemon, and resumes them once the state is restored.
-fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, ControlError> {
-    let unkept = |seen: &&Seen| seen.is_paused && seen.kept.is_some_and(|(kept, needed)| kept < needed);
-    if let Some(Seen { name, .. }) = before.iter().find(unkept) {
+fn restart_with_pause(control: &Path, service: &Service, before: &[ResourceSnapshot]) -> Result<u8, ControlError> {
+    let lacks_votes =
+        |seen: &&ResourceSnapshot| seen.is_paused && seen.pinned.is_some_and(|(pinned, needed)| pinned < needed);
+    if let Some(ResourceSnapshot { name, .. }) = before.iter().find(lacks_votes) {
         let why = format!(
             "{name} is paused, and too few votes are kept for it: it would stop. See: hastmonctl explain {name}"
         );
@@ -232,8 +238,8 @@ fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, Con
         log::error!(
             "{name} is not as it was before, after {} s. It stays paused for another {} minutes at most, and nothing fails over meanwhile. \
              See: hastmonctl status {name}. Then: hastmonctl resume all",
-            PATIENCE.as_secs(),
-            PAUSE.saturating_sub(clock::now().since(began)).as_secs() / 60
+            SETTLE_TIMEOUT.as_secs(),
+            PAUSE_DURATION.saturating_sub(clock::now().since(began)).as_secs() / 60
         );
         return Ok(sysexits::REFUSED);
     }
@@ -247,7 +253,7 @@ fn replace(control: &Path, service: &Service, before: &[Seen]) -> Result<u8, Con
 /// not.
 fn pause(control: &Path, names: &[String]) -> Result<bool, ControlError> {
     let by = format!("{}{BY_UPGRADE}", operator());
-    change(control, names, &Request::Pause { resources: names.to_vec(), by, span: Some(PAUSE) })
+    change(control, names, &Request::Pause { resources: names.to_vec(), by, span: Some(PAUSE_DURATION) })
 }
 
 fn resume(control: &Path, names: &[String]) -> Result<bool, ControlError> {
@@ -259,38 +265,41 @@ fn change(control: &Path, names: &[String], request: &Request) -> Result<bool, C
         return Ok(true);
     }
     // No timeout here: the daemon limits its own wait for the other nodes.
-    let reply = ask_within(control, request, PauseReply::decode, None)?;
+    let reply = query_within(control, request, PauseReply::decode, None)?;
     let wrong: Vec<&String> = reply.entries.iter().filter_map(|entry| entry.as_ref().err()).collect();
     wrong.iter().for_each(|why| log::error!("{why}"));
     Ok(wrong.is_empty())
 }
 
 /// Waits until all resources are back in their previous state. Returns the name of one that is not, after the timeout.
-fn wait_until_settled(control: &Path, before: &[Seen]) -> Option<String> {
-    let until = clock::now() + PATIENCE;
+fn wait_until_settled(control: &Path, before: &[ResourceSnapshot]) -> Option<String> {
+    let until = clock::now() + SETTLE_TIMEOUT;
     loop {
-        let now = status(control, &[ALL_RESOURCES.to_string()]).map(|entries| Seen::all(&entries)).unwrap_or_default();
-        let is_again = |before: &Seen| now.iter().any(|seen| seen.name == before.name && seen.is_again(before));
-        let other = before.iter().find(|before| !is_again(before))?;
+        let now = status(control, &[ALL_RESOURCES.to_string()])
+            .map(|entries| ResourceSnapshot::all(&entries))
+            .unwrap_or_default();
+        let is_restored =
+            |before: &ResourceSnapshot| now.iter().any(|seen| seen.name == before.name && seen.is_restored(before));
+        let other = before.iter().find(|before| !is_restored(before))?;
         if clock::now() >= until {
             return Some(other.name.clone());
         }
-        crate::ctl::sleep(LOOK_EVERY);
+        crate::ctl::sleep(POLL_INTERVAL);
     }
 }
 
 /// Lists the names, or only their count if there are many.
 fn list(names: &[String]) -> String {
-    const READABLE: usize = 8;
+    const MAX_LISTED: usize = 8;
     match names.len() {
         0 => "nothing".to_string(),
-        1..=READABLE => names.join(" "),
+        1..=MAX_LISTED => names.join(" "),
         many => format!("{many} resources"),
     }
 }
 
 /// A notice if an interrupted upgrade on this node has left its pause in place.
-fn own_pause(entries: &[Entry<ResourceStatus>]) -> &'static str {
+fn leftover_pause_notice(entries: &[Entry<ResourceStatus>]) -> &'static str {
     let mut details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     if details.any(|detail| is_of_upgrade_on(&detail.node, detail.pause.as_ref())) {
         "The pause of an upgrade here still stands, and nothing fails over. If all is well: hastmonctl resume all\n"
@@ -299,12 +308,12 @@ fn own_pause(entries: &[Entry<ResourceStatus>]) -> &'static str {
     }
 }
 
-fn is_of_upgrade_on(me: &str, pause: Option<&(String, Paused)>) -> bool {
+fn is_of_upgrade_on(me: &str, pause: Option<&(String, PauseDetails)>) -> bool {
     pause.is_some_and(|(node, paused)| node == me && paused.by.ends_with(BY_UPGRADE))
 }
 
 /// A reminder to upgrade the other nodes.
-fn next(entries: &[Entry<ResourceStatus>]) -> String {
+fn next_steps(entries: &[Entry<ResourceStatus>]) -> String {
     let details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     let others =
         details.flat_map(|detail| detail.nodes.iter().filter(|of| of.node != detail.node).map(|of| of.node.as_str()));
@@ -319,48 +328,51 @@ fn next(entries: &[Entry<ResourceStatus>]) -> String {
 mod tests {
     use super::*;
 
-    fn seen(state: State, in_reach: u32) -> Seen {
+    fn seen(state: State, in_reach: u32) -> ResourceSnapshot {
         let state = Some(state);
-        Seen {
+        ResourceSnapshot {
             name: "web".into(),
             role: Role::Primary,
             state,
             in_reach: Some(in_reach),
             is_paused: false,
             upgraded_on: None,
-            kept: None,
+            pinned: None,
         }
     }
 
     #[test]
-    fn a_resource_is_settled_when_it_runs_again_and_as_many_nodes_are_in_reach() {
+    fn settled_means_same_state_and_as_many_reachable_nodes() {
         let before = seen(State::Run, 3);
-        assert!(seen(State::Run, 3).is_again(&before));
-        assert!(!seen(State::Unknown, 3).is_again(&before));
-        assert!(!seen(State::Run, 2).is_again(&before));
-        assert!(seen(State::Run, 3).is_again(&seen(State::Run, 2)), "more than before is no fault");
+        assert!(seen(State::Run, 3).is_restored(&before));
+        assert!(!seen(State::Unknown, 3).is_restored(&before));
+        assert!(!seen(State::Run, 2).is_restored(&before));
+        assert!(seen(State::Run, 3).is_restored(&seen(State::Run, 2)), "more than before is no fault");
     }
 
     #[test]
-    fn only_the_pause_of_an_upgrade_on_another_node_is_waited_for() {
+    fn only_another_nodes_upgrade_pause_is_waited_for() {
         let of = |node: &str, by: &str| {
-            upgraded_on("a", Some(&(node.to_string(), Paused { by: by.to_string(), since_unix_s: 0, left: None })))
+            upgraded_on(
+                "a",
+                Some(&(node.to_string(), PauseDetails { by: by.to_string(), since_unix_s: 0, left: None })),
+            )
         };
         assert_eq!(of("b", "root (upgrade)").as_deref(), Some("b"));
         assert_eq!([of("a", "root (upgrade)"), of("b", "root"), upgraded_on("a", None)], [None, None, None]);
     }
 
     #[test]
-    fn the_pause_that_an_upgrade_here_has_left_is_told_from_others() {
+    fn own_upgrade_pause_is_distinguished_from_others() {
         let of = |node: &str, by: &str| {
-            let paused = Paused { by: by.to_string(), since_unix_s: 0, left: None };
+            let paused = PauseDetails { by: by.to_string(), since_unix_s: 0, left: None };
             is_of_upgrade_on("a", Some(&(node.to_string(), paused)))
         };
         assert_eq!([of("a", "root (upgrade)"), of("b", "root (upgrade)"), of("a", "root")], [true, false, false]);
     }
 
     #[test]
-    fn a_few_names_are_told_and_many_are_counted() {
+    fn few_names_are_listed_and_many_are_counted() {
         let names = |count: usize| (0..count).map(|number| format!("r{number}")).collect::<Vec<_>>();
         assert_eq!(
             (list(&[]).as_str(), list(&names(2)).as_str(), list(&names(1000)).as_str()),

@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{Detail, Trouble};
+use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -46,21 +46,21 @@ impl Screen {
         if self.has_colours { format!("{colour}{text}{PLAIN}") } else { text.to_string() }
     }
 
-    fn trouble(self, is_grave: bool, text: &str) -> String {
+    fn paint_problem(self, is_grave: bool, text: &str) -> String {
         self.paint(if is_grave { RED } else { YELLOW }, text)
     }
 }
 
 /// Formats `status` for a terminal: a summary line, then each resource's block with its problems.
-pub(crate) fn for_people(blocks: &[(&Entry<ResourceStatus>, String)], screen: Screen) -> String {
+pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: Screen) -> String {
     let mut text = summary(blocks.iter().map(|(entry, _)| *entry), screen) + "\n\n";
     for (entry, block) in blocks {
         let mut lines = block.split_inclusive('\n');
         let head = lines.next().unwrap_or_default();
         text += &screen.paint(BOLD, head.trim_end());
         text.push('\n');
-        for trouble in troubles(entry) {
-            text += &screen.trouble(trouble.is_grave, &format!("  ! {}", trouble.text));
+        for problem in problems_of(entry) {
+            text += &screen.paint_problem(problem.is_severe, &format!("  ! {}", problem.text));
             text.push('\n');
         }
         text.extend(lines);
@@ -69,18 +69,19 @@ pub(crate) fn for_people(blocks: &[(&Entry<ResourceStatus>, String)], screen: Sc
 }
 
 /// The summary line: how many resources run, and their problems.
-pub(crate) struct Summary {
+pub(crate) struct StatusSummary {
     pub(crate) counts: String,
     /// Each problem as its severity (`true` if critical) and its text with the resource name.
-    pub(crate) troubles: Vec<(bool, String)>,
+    pub(crate) problems: Vec<(bool, String)>,
 }
 
 /// Counts the running resources and collects their problems.
-pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone) -> Summary {
+pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone) -> StatusSummary {
     let known = entries.clone().filter_map(|entry| entry.outcome.as_ref().ok());
-    let runs = known.clone().filter(|status| runs(status) && !ends_often(status)).count();
-    let is_unsure = known.clone().any(|status| status.detail.as_ref().is_some_and(|detail| detail.is_unsure));
-    let down = match known.clone().filter(|status| ends_often(status)).count() {
+    let runs = known.clone().filter(|status| runs(status) && !is_crash_looping(status)).count();
+    let is_unsure =
+        known.clone().any(|status| status.detail.as_ref().is_some_and(|detail| detail.is_location_uncertain));
+    let down = match known.clone().filter(|status| is_crash_looping(status)).count() {
         0 => String::new(),
         1 => ", 1 does not stay up".to_string(),
         many => format!(", {many} do not stay up"),
@@ -93,41 +94,41 @@ pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStat
         (1, true) => ("resource", "is known to run"),
         (_, true) => ("resources", "are known to run"),
     };
-    let in_words = |entry: &'a Entry<ResourceStatus>| {
-        let troubles = troubles(entry);
-        let words: Vec<&str> = troubles.iter().map(|trouble| trouble.text.as_str()).collect();
-        let is_grave = troubles.iter().any(|trouble| trouble.is_grave);
-        (!troubles.is_empty()).then(|| (entry.resource.as_str(), (is_grave, words.join(", "))))
+    let describe = |entry: &'a Entry<ResourceStatus>| {
+        let problems = problems_of(entry);
+        let words: Vec<&str> = problems.iter().map(|problem| problem.text.as_str()).collect();
+        let is_grave = problems.iter().any(|problem| problem.is_severe);
+        (!problems.is_empty()).then(|| (entry.resource.as_str(), (is_grave, words.join(", "))))
     };
-    Summary {
+    StatusSummary {
         counts: format!("{runs} of {all} {resources} {verb}{down}"),
-        troubles: each_once(&entries.filter_map(in_words).collect::<Vec<_>>()),
+        problems: merge_problems(&entries.filter_map(describe).collect::<Vec<_>>()),
     }
 }
 
 /// A problem shared by more resources than this is listed once. A lost node affects all resources, and an alert shows
 /// only one line.
-const MAX_ALIKE: usize = 3;
+const MAX_REPEATS: usize = 3;
 
 /// Prefixes each problem with its resource name, and merges problems that many resources share.
-fn each_once(all: &[(&str, (bool, String))]) -> Vec<(bool, String)> {
+fn merge_problems(all: &[(&str, (bool, String))]) -> Vec<(bool, String)> {
     let mut alike = BTreeMap::new();
-    all.iter().for_each(|(name, trouble)| alike.entry(trouble).or_insert((name, 0)).1 += 1);
-    let told = all.iter().filter_map(|(name, trouble @ (is_grave, words))| match *alike.get(trouble)? {
-        (_, ..=MAX_ALIKE) => Some((*is_grave, format!("{name}: {words}"))),
+    all.iter().for_each(|(name, problem)| alike.entry(problem).or_insert((name, 0)).1 += 1);
+    let lines = all.iter().filter_map(|(name, problem @ (is_grave, words))| match *alike.get(problem)? {
+        (_, ..=MAX_REPEATS) => Some((*is_grave, format!("{name}: {words}"))),
         (first, count) => (first == name).then(|| (*is_grave, format!("{name} and {} more: {words}", count - 1))),
     });
-    told.collect()
+    lines.collect()
 }
 
 fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone, screen: Screen) -> String {
-    let Summary { counts, troubles } = summarize(entries);
-    troubles.iter().fold(counts, |text, (is_grave, trouble)| text + "; " + &screen.trouble(*is_grave, trouble))
+    let StatusSummary { counts, problems } = summarize(entries);
+    problems.iter().fold(counts, |text, (is_grave, problem)| text + "; " + &screen.paint_problem(*is_grave, problem))
 }
 
-fn troubles(entry: &Entry<ResourceStatus>) -> &[Trouble] {
+fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
     let detail = entry.outcome.as_ref().ok().and_then(|status| status.detail.as_ref());
-    detail.map_or(&[], |detail| detail.troubles.as_slice())
+    detail.map_or(&[], |detail| detail.problems.as_slice())
 }
 
 /// Whether the resource runs on some node, as far as this node knows.
@@ -138,8 +139,8 @@ pub(crate) fn runs(status: &ResourceStatus) -> bool {
 }
 
 /// Whether the resource is in a crash loop.
-fn ends_often(status: &ResourceStatus) -> bool {
-    status.detail.as_ref().is_some_and(|detail| detail.ended.is_some())
+fn is_crash_looping(status: &ResourceStatus) -> bool {
+    status.detail.as_ref().is_some_and(|detail| detail.recent_exits.is_some())
 }
 
 /// The status as JSON.
@@ -180,15 +181,15 @@ fn json_of(entry: &Entry<ResourceStatus>) -> Value {
     value
 }
 
-fn detail_fields(detail: &Detail) -> Vec<(String, Value)> {
+fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
     let seconds = |span: &Option<Duration>| span.as_ref().map(Duration::as_secs_f64);
-    let troubles = |trouble: &Trouble| json!({ "grave": trouble.is_grave, "text": trouble.text });
+    let problems = |problem: &StatusProblem| json!({ "grave": problem.is_severe, "text": problem.text });
     let differences = detail
         .differences
         .iter()
         .map(|other| json!({ "node": other.node, "setting": other.setting, "here": other.here, "there": other.there }));
-    let lost_ways = detail.lost_ways.iter().map(|way| {
-        json!({ "node": way.node, "address": way.address, "seconds": way.lost_for.as_secs_f64(), "why": way.why })
+    let lost_paths = detail.lost_paths.iter().map(|path| {
+        json!({ "node": path.node, "address": path.address, "seconds": path.lost_for.as_secs_f64(), "why": path.why })
     });
     let nodes = detail.nodes.iter().map(|node| {
         json!({
@@ -197,14 +198,14 @@ fn detail_fields(detail: &Detail) -> Vec<(String, Value)> {
             "state": node.state.map(State::as_str),
             "priority": node.priority,
             "connected_seconds": seconds(&node.connected_for),
-            "last_role": node.was.map(|(role, ..)| role.as_str()),
-            "last_state": node.was.map(|(_, state, _)| state.as_str()),
-            "silent_seconds": node.was.map(|(.., silent_for)| silent_for.as_secs_f64()),
+            "last_role": node.last_report.map(|(role, ..)| role.as_str()),
+            "last_state": node.last_report.map(|(_, state, _)| state.as_str()),
+            "silent_seconds": node.last_report.map(|(.., silent_for)| silent_for.as_secs_f64()),
         })
     });
     let bound = detail.bound.as_ref().map(|(node, left)| {
-        let (left, kept, old) = (left.as_secs_f64(), detail.is_bound_kept, detail.is_bound_old);
-        json!({ "node": node, "seconds_left": left, "kept": kept, "from_before_start": old })
+        let (left, pinned, old) = (left.as_secs_f64(), detail.is_vote_pinned, detail.is_vote_recovered);
+        json!({ "node": node, "seconds_left": left, "kept": pinned, "from_before_start": old })
     });
     let pause = detail.pause.as_ref().map(|(node, paused)| {
         json!({
@@ -214,37 +215,37 @@ fn detail_fields(detail: &Detail) -> Vec<(String, Value)> {
             "seconds_left": seconds(&paused.left),
         })
     });
-    let lacking = detail.lacking.iter().map(|(node, lacks)| json!({ "node": node, "lacks": lacks }));
+    let lacking = detail.node_problems.iter().map(|(node, lacks)| json!({ "node": node, "lacks": lacks }));
     let reset = detail.hardware_watchdog.as_ref().and_then(|armed| armed.as_ref().ok()).copied();
-    let kept = detail.kept.as_ref().map(|(node, votes)| json!({ "node": node, "votes": votes }));
+    let pinned = detail.pinned_votes.as_ref().map(|(node, votes)| json!({ "node": node, "votes": votes }));
     let fields = [
         ("node", json!(detail.node)),
         ("pause", json!(pause)),
-        ("votes_kept_for", json!(kept)),
+        ("votes_kept_for", json!(pinned)),
         ("runs_on", json!(detail.runs_on)),
         ("protection", json!(detail.protection.as_str())),
         ("epoch", json!(detail.epoch)),
         ("lease_seconds_left", json!(seconds(&detail.lease_left))),
-        ("lease_kept", json!(detail.is_kept)),
+        ("lease_kept", json!(detail.is_lease_pinned)),
         ("forced", json!(detail.is_forced)),
         ("votes", json!(detail.votes)),
-        ("nodes_in_reach", json!(detail.in_reach)),
+        ("nodes_in_reach", json!(detail.reachable)),
         ("voters", json!(detail.voters)),
         ("votes_needed", json!(detail.needed)),
         ("nodes_that_may_fail_now", json!(detail.may_fail)),
         ("lacking", lacking.collect()),
         ("vote_bound_to", json!(bound)),
-        ("standby_seconds", json!(seconds(&detail.standby))),
-        ("standby", json!(detail.standby_told)),
-        ("gives_no_votes", json!(detail.no_votes)),
-        ("ended_by_itself", json!(detail.ended)),
-        ("waits_for", json!(detail.waits)),
-        ("script", json!(detail.script)),
+        ("standby_seconds", json!(seconds(&detail.takeover_time))),
+        ("standby", json!(detail.takeover_outlook)),
+        ("gives_no_votes", json!(detail.why_no_votes)),
+        ("ended_by_itself", json!(detail.recent_exits)),
+        ("waits_for", json!(detail.waiting_for)),
+        ("script", json!(detail.script_failures)),
         ("lateness_seconds", json!(seconds(&detail.lateness))),
-        ("troubles", detail.troubles.iter().map(troubles).collect()),
+        ("troubles", detail.problems.iter().map(problems).collect()),
         ("nodes", nodes.collect()),
         ("differences", differences.collect()),
-        ("lost_ways", lost_ways.collect()),
+        ("lost_ways", lost_paths.collect()),
         ("hardware_watchdog_seconds", json!(seconds(&reset))),
     ];
     fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
@@ -300,11 +301,14 @@ pub(crate) mod tests {
         name: &str,
         state: State,
         runs_on: Option<&str>,
-        troubles: &[(bool, &str)],
+        problems: &[(bool, &str)],
     ) -> Entry<ResourceStatus> {
-        let troubles = troubles.iter().map(|(is_grave, text)| Trouble::new(*is_grave, (*text).to_string()));
-        let detail =
-            Detail { runs_on: runs_on.map(ToString::to_string), troubles: troubles.collect(), ..Detail::default() };
+        let problems = problems.iter().map(|(is_grave, text)| StatusProblem::new(*is_grave, (*text).to_string()));
+        let detail = StatusDetail {
+            runs_on: runs_on.map(ToString::to_string),
+            problems: problems.collect(),
+            ..StatusDetail::default()
+        };
         let status = ResourceStatus {
             exec: "/x".to_string(),
             attempts_max: 5,
@@ -324,7 +328,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_summary_counts_and_names_what_is_wrong() {
+    fn summary_counts_resources_and_names_problems() {
         let entries = [
             entry("web", State::Run, Some("a"), &[]),
             entry("db", State::Stopped, Some("b"), &[]),
@@ -338,20 +342,20 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_may_run_unseen_is_not_counted_as_down() {
+    fn resource_in_unknown_state_is_not_counted_as_down() {
         let mut web = entry("web", State::Stopped, None, &[]);
         let screen = Screen { has_colours: false };
         assert_eq!(summary([&web].into_iter(), screen), "0 of 1 resource runs");
-        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().is_unsure = true;
+        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().is_location_uncertain = true;
         assert_eq!(summary([&web].into_iter(), screen), "0 of 1 resource is known to run");
         let db = entry("db", State::Run, Some("a"), &[]);
         assert_eq!(summary([&web, &db].into_iter(), screen), "1 of 2 resources are known to run");
     }
 
     #[test]
-    fn what_does_not_stay_up_is_not_counted_as_running() {
+    fn crash_looping_resource_is_not_counted_as_running() {
         let mut web = entry("web", State::Run, Some("a"), &[]);
-        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().ended = Some(34);
+        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().recent_exits = Some(34);
         let entries = [web, entry("db", State::Run, Some("a"), &[])];
         let screen = Screen { has_colours: false };
         assert_eq!(summary(entries.iter(), screen), "1 of 2 resources run, 1 does not stay up");
@@ -359,14 +363,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_coloured_is_said_in_words_as_well() {
+    fn colours_add_no_information_to_the_text() {
         let storage = entry("storage", State::Stopped, None, &[(true, "no primary"), (false, "1 complaint")]);
         let blocks = [(&storage, "storage:\n  role: secondary\n\n".to_string())];
-        let plain = for_people(&blocks, Screen { has_colours: false });
+        let plain = for_terminal(&blocks, Screen { has_colours: false });
         let expected = "0 of 1 resource runs; storage: no primary, 1 complaint\n\n\
                         storage:\n  ! no primary\n  ! 1 complaint\n  role: secondary\n\n";
         assert_eq!(plain, expected);
-        let mut coloured = for_people(&blocks, Screen { has_colours: true });
+        let mut coloured = for_terminal(&blocks, Screen { has_colours: true });
         assert!(coloured.contains(RED) && coloured.contains(YELLOW));
         for code in [RED, YELLOW, BOLD, PLAIN] {
             coloured = coloured.replace(code, "");
@@ -375,14 +379,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_summary_has_the_colour_of_the_gravest_wherever_that_stands() {
+    fn summary_uses_the_colour_of_the_most_severe_problem() {
         let entries = [entry("web", State::Run, None, &[(false, "paused by root on a"), (true, "1 of 3 votes")])];
         let text = summary(entries.iter(), Screen { has_colours: true });
         assert_eq!(text, "1 of 1 resource runs; \u{1b}[31mweb: paused by root on a, 1 of 3 votes\u{1b}[0m");
     }
 
     #[test]
-    fn times_are_in_the_zone_of_who_reads_them_and_name_it() {
+    fn timestamps_are_converted_to_the_named_local_zone() {
         let tokyo = TimeZone::posix("JST-9").unwrap();
         let shown = |text: &str| in_zone(text, &tokyo);
         assert_eq!(

@@ -11,37 +11,37 @@ use std::time::Duration;
 
 use hastmon_core::config::Config;
 use hastmon_core::daemon::PeerProtocol;
-use hastmon_core::succession::Found;
+use hastmon_core::succession::RecoveredState;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
-use self::trail::Trail;
-use super::forks::Forks;
+use self::trail::WorkerLocation;
+use super::forks::WorkerSpawner;
 use super::notify::Notifier;
-use super::sockets::{SocketError, Sockets, listen_addresses_soon};
+use super::sockets::{SocketError, Sockets, listen_addresses_cached};
 use super::{
-    Callers, Checks, Events, Feeder, Fences, Files, Inbox, Links, MAX_NEWS, Originals, Shell, Signals, Votes, Workers,
-    events, looks,
+    EVENT_QUEUE_SIZE, EventSink, FeederManager, FenceRunner, InboundConnections, Inbox, LegacyConnections,
+    OutboundConnections, RuntimeFiles, Shell, Signals, StatusClient, VoteStore, Workers, events, looks,
 };
 use crate::cli::DaemonArgs;
-use crate::config_file::{LoadError, Source};
+use crate::config_file::{ConfigSource, LoadError};
 use crate::forker;
-use crate::ipc::Manner;
+use crate::ipc::ProcessOptions;
 use crate::os::alarm::Alarm;
 use crate::os::background::{Readiness, detach_parent};
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::realtime::Starter;
-use crate::os::service::Manager;
+use crate::os::service::ServiceManager;
 use crate::os::{clock, log, process, realtime, sysexits, title};
 use crate::resolver::Resolver;
 use crate::store::{Store, StoreError};
 
 /// How long to wait for a previous daemon to exit, even on a busy host. A process that holds the pidfile for longer is
 /// still running.
-const LONGEST_END: Duration = Duration::from_millis(500);
+const PREVIOUS_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The additional wait per resource. Each worker wakes when its channel closes, and uses CPU time.
-const END_PER_RESOURCE: Duration = Duration::from_millis(2);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const EXIT_TIME_PER_RESOURCE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why the daemon failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
@@ -87,17 +87,17 @@ pub fn main(args: &DaemonArgs) -> ExitCode {
         Err(error) => Err(StartError::Background(error)),
     };
     // A daemon that is restarted after a crash has no terminal.
-    let is_unheard = end.is_err() && !args.foreground && log::is_stderr_nowhere();
-    if is_unheard {
+    let has_no_stderr = end.is_err() && !args.foreground && log::is_stderr_null();
+    if has_no_stderr {
         log::to_syslog();
     }
     let code = match end {
         Ok(()) => sysexits::OK,
-        Err(StartError::Load(LoadError::Faulty { brief, .. })) if is_unheard => {
-            ::log::error!("{brief}");
+        Err(StartError::Load(LoadError::Invalid { summary, .. })) if has_no_stderr => {
+            ::log::error!("{summary}");
             sysexits::CONFIG
         }
-        Err(StartError::Load(LoadError::Faulty { report, .. })) => {
+        Err(StartError::Load(LoadError::Invalid { report, .. })) => {
             log::report(&report);
             sysexits::CONFIG
         }
@@ -111,7 +111,7 @@ pub fn main(args: &DaemonArgs) -> ExitCode {
 }
 
 /// Opens the store for votes and pauses, and reads the saved state. Waiting workers are searched for later.
-fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), StartError> {
+fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, RecoveredState), StartError> {
     let statedir = args.statedir.clone().unwrap_or_else(|| config.statedir.clone().into());
     let store = Store::open(&statedir)?;
     // Report the directory that is really in use, whatever the configuration says now or later.
@@ -120,55 +120,55 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Found), 
     let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
     damaged.iter().for_each(|error| ::log::error!("{error}"));
     let names = store.read_names();
-    Ok((store, Found { pauses, names, ..Found::default() }))
+    Ok((store, RecoveredState { pauses, names, ..RecoveredState::default() }))
 }
 
-/// Acquires the pidfile, waiting up to `patience`. A previous daemon that was killed or has left may still be exiting.
+/// Acquires the pidfile, waiting up to `timeout`. A previous daemon that was killed or has left may still be exiting.
 #[expect(clippy::disallowed_methods, reason = "the loop has not begun")]
-fn acquire_pidfile(path: &Path, patience: Duration) -> Result<Pidfile, PidfileError> {
-    let until = clock::now() + patience;
+fn acquire_pidfile(path: &Path, timeout: Duration) -> Result<Pidfile, PidfileError> {
+    let until = clock::now() + timeout;
     loop {
         match Pidfile::acquire(path) {
-            Err(PidfileError::Held { .. }) if clock::now() < until => std::thread::sleep(LOOK_EVERY),
+            Err(PidfileError::Held { .. }) if clock::now() < until => std::thread::sleep(POLL_INTERVAL),
             outcome => return outcome,
         }
     }
 }
 
-fn longest_end(config: &Config) -> Duration {
-    LONGEST_END + END_PER_RESOURCE * u32::try_from(config.resources.len()).unwrap_or_default()
+fn previous_exit_timeout(config: &Config) -> Duration {
+    PREVIOUS_EXIT_TIMEOUT + EXIT_TIME_PER_RESOURCE * u32::try_from(config.resources.len()).unwrap_or_default()
 }
 
-fn follow_trail(pidfile: &Path, store: &Store, config: &Config) -> Trail {
-    Trail::follow(pidfile, store.directory(), &config.control, |earlier| {
-        acquire_pidfile(earlier, longest_end(config)).ok()
+fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLocation {
+    WorkerLocation::follow(pidfile, store.directory(), &config.control, |earlier| {
+        acquire_pidfile(earlier, previous_exit_timeout(config)).ok()
     })
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
-    go_first();
+    raise_priority();
     title::set_short_name();
-    let again = forker::start_again(args.foreground)?;
-    let source = Source::new(&args.common)?;
+    let again = forker::restart_args(args.foreground)?;
+    let source = ConfigSource::new(&args.common)?;
     let mut config = source.load()?;
     let limit = process::raise_descriptor_limit()?;
 
-    let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, longest_end(&config))?));
+    let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, previous_exit_timeout(&config))?));
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
-    let (store, found) = open_store(args, &mut config)?;
-    let trail = follow_trail(pidfile.borrow().path(), &store, &config);
+    let (store, recovered) = open_store(args, &mut config)?;
+    let previous = locate_previous(pidfile.borrow().path(), &store, &config);
     let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {
         // Install the signal handlers first, so that a reload signal does not kill the starting daemon.
         let signals = Signals::new()?;
         process::default_signals_for_children();
-        let listen = listen_addresses_soon(&config.listen, &found.names).await?;
+        let listen = listen_addresses_cached(&config.listen, &recovered.names).await?;
         let sockets = Sockets::open(&config, &listen, None)?;
-        trail.note_options(args);
-        let manager = say_ready(readiness)?;
-        let ((news, others), (urgent, first)) = (mpsc::channel(MAX_NEWS), mpsc::channel(MAX_NEWS));
-        let history = events::start_history(news.clone(), &store, config.history_bytes)?;
+        previous.save_options(args);
+        let manager = notify_ready(readiness)?;
+        let ((to_loop, others), (urgent, first)) = (mpsc::channel(EVENT_QUEUE_SIZE), mpsc::channel(EVENT_QUEUE_SIZE));
+        let history = events::start_history(to_loop.clone(), &store, config.history_bytes)?;
         // Do this after starting the threads that need no realtime priority, and before the thread that writes votes.
         log::keep_thread();
         let starter = Rc::new(Starter::new()?);
@@ -177,36 +177,37 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         {
             ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
         }
-        let events = Events::new(history, &trail.workers, Notifier::new(news.clone(), Rc::clone(&starter)));
-        let feeder = Feeder::new(news.clone(), args, &trail.workers, Rc::clone(&starter));
-        let manner = manner(args, limit.inherited);
-        let checks = Checks::new(news.clone(), manner, Rc::clone(&starter));
-        let forks = Forks::new(Rc::clone(&starter), &trail.workers, again, manager.restarts(), config.realtime);
-        let votes = Votes::new(urgent.clone(), store)?;
-        let resolver = Resolver::knowing(&found.names);
-        let (parts_changed, reloaded) = start_part_tasks(&news, &starter, args);
+        let events = EventSink::new(history, &previous.workers, Notifier::new(to_loop.clone(), Rc::clone(&starter)));
+        let feeder = FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter));
+        let options = process_options(args, limit.inherited);
+        let checks = StatusClient::new(to_loop.clone(), options, Rc::clone(&starter));
+        let forks =
+            WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
+        let votes = VoteStore::new(urgent.clone(), store)?;
+        let resolver = Resolver::with_saved(&recovered.names);
+        let (parts_changed, reloaded) = start_part_tasks(&to_loop, &starter, args);
         let shell = Shell {
             source,
-            callers: Callers::new(urgent.clone(), sockets, limit.now),
-            fences: Fences::new(news.clone(), Rc::clone(&starter), resolver.clone()),
+            inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
+            fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             starter,
-            workers: Workers::new(news.clone(), manner, trail.workers.clone(), forks, config.realtime),
+            workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
             checks,
             feeder,
-            files: Files::new(Rc::clone(&pidfile), trail.workers.clone()),
+            files: RuntimeFiles::new(Rc::clone(&pidfile), previous.workers.clone()),
             roles: None,
-            originals: Originals::new(urgent.clone()),
-            links: Links::new(urgent.clone(), resolver.clone()),
+            legacy: LegacyConnections::new(urgent.clone()),
+            links: OutboundConnections::new(urgent.clone(), resolver.clone()),
             votes,
             parts_changed,
             reloaded,
             events,
             resolver,
             manager,
-            news,
+            to_loop,
             opened: None,
-            names_due: clock::now(),
-            found,
+            housekeeping_due: clock::now(),
+            recovered,
             statedir_wanted,
         };
         let left = shell.run(config, peers, signals, Alarm::new()?, Inbox { urgent: first, others }).await;
@@ -216,30 +217,30 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     if let Some(Err(error)) = Rc::into_inner(pidfile).map(|pidfile| pidfile.into_inner().remove()) {
         ::log::warn!("{error}");
     }
-    trail.end();
+    previous.end();
     end
 }
 
 /// Starts the tasks that look after parts. Returns what wakes them: for a change of parts, and for a reload.
 fn start_part_tasks(
-    news: &mpsc::Sender<super::News>,
+    to_loop: &mpsc::Sender<super::LoopEvent>,
     starter: &Rc<Starter>,
     args: &DaemonArgs,
 ) -> (Rc<Notify>, Rc<Notify>) {
     let (parts_changed, reloaded) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
-    tokio::task::spawn_local(looks::watch(news.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
-    tokio::task::spawn_local(looks::keep_room(news.clone(), Rc::clone(starter)));
+    tokio::task::spawn_local(looks::watch(to_loop.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
+    tokio::task::spawn_local(looks::reserve_output_space(to_loop.clone(), Rc::clone(starter)));
     let pidfile = args.pidfile.display().to_string();
-    tokio::task::spawn_local(super::units::keep_up(news.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
+    tokio::task::spawn_local(super::units::keep_up(to_loop.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
     (parts_changed, reloaded)
 }
 
 /// Tells the parent process or service manager that the daemon is ready.
-fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
-    let manager = Manager::find();
+fn notify_ready(readiness: Option<Readiness>) -> Result<ServiceManager, StartError> {
+    let manager = ServiceManager::find();
     match readiness {
         Some(readiness) => readiness.ready().map_err(StartError::Background)?,
-        None => log::to_place_of_loop(true)?,
+        None => log::use_nonblocking_sink(true)?,
     }
     manager.ready();
     Ok(manager)
@@ -247,15 +248,15 @@ fn say_ready(readiness: Option<Readiness>) -> Result<Manager, StartError> {
 
 /// Raises the priority right away. Leases run out during startup, and a thousand workers that have lost their daemon
 /// compete for the CPU.
-fn go_first() {
-    if let Err(error) = realtime::go_first() {
+fn raise_priority() {
+    if let Err(error) = realtime::raise_priority() {
         ::log::debug!("no precedence over other processes: {error}");
     }
 }
 
 /// The options for this process and the processes that it starts.
-const fn manner(args: &DaemonArgs, descriptor_limit: Option<u64>) -> Manner {
-    Manner { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
+const fn process_options(args: &DaemonArgs, descriptor_limit: Option<u64>) -> ProcessOptions {
+    ProcessOptions { foreground: args.foreground, verbosity: args.common.debug, descriptor_limit }
 }
 
 #[cfg(test)]
@@ -264,13 +265,13 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "it stands for a process that takes a moment to end")]
-    fn a_daemon_that_is_ending_is_waited_for_and_one_that_runs_is_not() {
+    fn pidfile_of_an_exiting_daemon_is_waited_for_but_not_of_a_running_one() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pid");
         let before = Pidfile::acquire(&path).unwrap();
-        assert!(matches!(acquire_pidfile(&path, LOOK_EVERY), Err(PidfileError::Held { .. })));
+        assert!(matches!(acquire_pidfile(&path, POLL_INTERVAL), Err(PidfileError::Held { .. })));
         std::thread::spawn(move || {
-            std::thread::sleep(LOOK_EVERY * 10);
+            std::thread::sleep(POLL_INTERVAL * 10);
             drop(before);
         });
         assert!(acquire_pidfile(&path, Duration::from_secs(60)).is_ok());

@@ -14,7 +14,7 @@ use tokio::net::UnixListener;
 use crate::os::sysexits;
 
 /// The listen backlog, the same as Tokio's default. The system may have a lower limit (`somaxconn`).
-const CALLERS_THAT_WAIT: i32 = 1024;
+const LISTEN_BACKLOG: i32 = 1024;
 
 /// Why the control socket cannot be created.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ impl ControlSocket {
     /// See [`ControlError`].
     pub(super) fn bind(path: &str) -> Result<Self, ControlError> {
         let path = std::path::absolute(path).map_err(|source| ControlError::Io { path: path.into(), source })?;
-        make_room(&path)?;
+        remove_stale(&path)?;
         let failed = |source| ControlError::Io { path: path.clone(), source };
         let listener = listen_privately(&path).map_err(failed)?;
         let identity = identity_of(&path).map_err(failed)?;
@@ -77,7 +77,7 @@ impl ControlSocket {
     ///
     /// # Errors
     /// See [`ControlError`].
-    pub(super) fn again_if_hidden(&self) -> Result<Option<Self>, ControlError> {
+    pub(super) fn rebind_if_missing(&self) -> Result<Option<Self>, ControlError> {
         let path = self.path.to_string_lossy();
         if self.is_at(&path) {
             return Ok(None);
@@ -88,7 +88,7 @@ impl ControlSocket {
     }
 
     /// Removes the socket's file. Existing connections stay open.
-    pub(super) fn hide(&self) {
+    pub(super) fn unlink(&self) {
         if identity_of(&self.path).is_ok_and(|identity| identity == self.identity) {
             // At exit there is nobody left to report an error to.
             let _ = std::fs::remove_file(&self.path);
@@ -98,7 +98,7 @@ impl ControlSocket {
 
 impl Drop for ControlSocket {
     fn drop(&mut self) {
-        self.hide();
+        self.unlink();
     }
 }
 
@@ -108,13 +108,13 @@ fn identity_of(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Removes the socket file of a dead daemon.
-fn make_room(path: &Path) -> Result<(), ControlError> {
+fn remove_stale(path: &Path) -> Result<(), ControlError> {
     let failed = |source| ControlError::Io { path: path.to_path_buf(), source };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(failed(error)),
         Ok(file) if !file.file_type().is_socket() => Err(ControlError::NotASocket(path.to_path_buf())),
-        Ok(_) => match call(path) {
+        Ok(_) => match try_connect(path) {
             Err(Errno::CONNREFUSED) => std::fs::remove_file(path).map_err(failed),
             // A full backlog also means that a process is listening.
             Ok(()) | Err(Errno::AGAIN) => Err(ControlError::InUse(path.to_path_buf())),
@@ -134,7 +134,7 @@ fn listen_privately(path: &Path) -> io::Result<UnixListener> {
         // Needed on FreeBSD before 14.3. There is no race, because connections are refused until `listen`.
         std::fs::set_permissions(path, Permissions::from_mode(0o600))?;
     }
-    listen(&socket, CALLERS_THAT_WAIT)?;
+    listen(&socket, LISTEN_BACKLOG)?;
     UnixListener::from_std(socket.into())
 }
 
@@ -143,7 +143,7 @@ fn new_socket() -> Result<OwnedFd, Errno> {
 }
 
 /// Tries to connect to a socket, without blocking on a stuck owner.
-fn call(path: &Path) -> Result<(), Errno> {
+fn try_connect(path: &Path) -> Result<(), Errno> {
     connect(&new_socket()?, &SocketAddrUnix::new(path)?)
 }
 
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_is_for_its_owner_alone_and_goes_with_the_daemon() {
+    fn socket_is_private_to_its_owner_and_removed_on_drop() {
         in_runtime(|| {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("ctl");
@@ -174,22 +174,22 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_whose_file_is_gone_is_made_again_and_the_old_one_does_not_take_it_along() {
+    fn missing_socket_file_is_recreated_and_not_removed_by_the_old_socket() {
         in_runtime(|| {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("run/ctl");
             std::fs::create_dir(dir.path().join("run")).unwrap();
             let old = bind_control(&path).unwrap();
-            assert!(old.again_if_hidden().unwrap().is_none());
+            assert!(old.rebind_if_missing().unwrap().is_none());
             std::fs::remove_dir_all(dir.path().join("run")).unwrap();
-            let new = old.again_if_hidden().unwrap().unwrap();
+            let new = old.rebind_if_missing().unwrap().unwrap();
             drop(old);
             assert!(new.is_at(path.to_str().unwrap()));
         });
     }
 
     #[test]
-    fn a_socket_is_taken_over_from_the_dead_and_left_to_the_living() {
+    fn stale_socket_is_replaced_but_a_live_one_is_not() {
         in_runtime(|| {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("ctl");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_is_stuck_is_alive_also_when_its_line_is_full() {
+    fn stuck_owner_with_a_full_backlog_counts_as_alive() {
         in_runtime(|| {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("ctl");

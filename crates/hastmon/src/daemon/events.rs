@@ -11,12 +11,12 @@ use hastmon_core::time::Instant;
 use hastmon_core::types::State;
 use tokio::sync::mpsc;
 
-use super::News;
-use super::metrics::{Metrics, Tally};
+use super::LoopEvent;
+use super::metrics::{HookStats, Metrics};
 use super::notify::Notifier;
 use crate::guardian::alone;
-use crate::history::Record;
-use crate::history::writer::{Trouble, Writer};
+use crate::history::HistoryRecord;
+use crate::history::writer::{HistoryWriter, WriteStatus};
 use crate::log_event;
 use crate::os::clock;
 use crate::store::Store;
@@ -24,24 +24,24 @@ use crate::store::Store;
 /// The queue size for changes of the history writer's state, which is either failing or working.
 const MAX_TROUBLES: usize = 2;
 /// A worker event that arrives within this time gets the daemon's timestamp, so that times are usually in order.
-const LATE: Duration = Duration::from_millis(250);
+const MAX_REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// Starts the history writer, with a size limit in bytes. Call it before the process gets realtime priority, which the
 /// history does not need.
 ///
 /// # Errors
 /// Fails if no thread can be started.
-pub(super) fn start_history(news: mpsc::Sender<News>, store: &Store, limit: u64) -> io::Result<Writer> {
-    let (teller, mut troubles) = mpsc::channel(MAX_TROUBLES);
-    let tell = move |trouble| teller.try_send(trouble).is_ok();
-    let writer = Writer::start(store.directory().to_path_buf(), limit, tell)?;
+pub(super) fn start_history(to_loop: mpsc::Sender<LoopEvent>, store: &Store, limit: u64) -> io::Result<HistoryWriter> {
+    let (sender, mut troubles) = mpsc::channel(MAX_TROUBLES);
+    let report = move |trouble| sender.try_send(trouble).is_ok();
+    let writer = HistoryWriter::start(store.directory().to_path_buf(), limit, report)?;
     tokio::task::spawn_local(async move {
         while let Some(trouble) = troubles.recv().await {
             let event = match trouble {
-                Trouble::Begins(why) => Event::HistoryFailed { why },
-                Trouble::Ends => Event::HistoryBack,
+                WriteStatus::Failing(why) => Event::HistoryFailed { why },
+                WriteStatus::Recovered => Event::HistoryBack,
             };
-            let _ = news.send(News::Event(None, Box::new(event))).await;
+            let _ = to_loop.send(LoopEvent::Event(None, Box::new(event))).await;
         }
     });
     Ok(writer)
@@ -49,43 +49,43 @@ pub(super) fn start_history(news: mpsc::Sender<News>, store: &Store, limit: u64)
 
 /// The sink for all events of this daemon and its workers.
 #[derive(Debug)]
-pub(super) struct Events {
-    history: Writer,
+pub(super) struct EventSink {
+    history: HistoryWriter,
     metrics: Metrics,
     notifier: Notifier,
     /// Events about the previous daemon, which become this daemon's first records.
     earlier: Vec<(Instant, Event)>,
     /// When the worker did what the current loop step handles. This may be long ago if the daemon was stalled.
-    pub(super) deeds_at: Option<Instant>,
+    pub(super) worker_time: Option<Instant>,
     seq: u64,
     /// The number of events dropped from the history that are not yet reported in it.
     lost: u64,
 }
 
-impl Events {
-    pub(super) fn new(history: Writer, pidfile: &Path, notifier: Notifier) -> Self {
+impl EventSink {
+    pub(super) fn new(history: HistoryWriter, pidfile: &Path, notifier: Notifier) -> Self {
         Self {
             history,
             metrics: Metrics::new(),
             notifier,
             earlier: alone::take(pidfile),
-            deeds_at: None,
+            worker_time: None,
             seq: 0,
             lost: 0,
         }
     }
 
     /// Logs and records an event of this process.
-    pub(super) fn tell(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
+    pub(super) fn emit(&mut self, daemon: &Daemon, resource: Option<&str>, event: Event) {
         for (at, event) in std::mem::take(&mut self.earlier) {
             self.record(daemon, at, None, event);
         }
         log_event(resource, &event);
-        let is_deed = matches!(
+        let is_from_worker = matches!(
             event,
             Event::HookEnded { .. } | Event::StateChanged { new: State::Stopping | State::Stopped | State::Failed, .. }
         );
-        let at = self.deeds_at.filter(|at| is_deed && clock::now().since(*at) >= LATE);
+        let at = self.worker_time.filter(|at| is_from_worker && clock::now().since(*at) >= MAX_REPORT_DELAY);
         self.record(daemon, at.unwrap_or_else(clock::now), resource, event);
     }
 
@@ -97,12 +97,12 @@ impl Events {
             if self.history.push(record).is_ok() {
                 self.lost = 0;
                 log_event(None, &missing);
-                self.metrics.note(None, &missing);
+                self.metrics.count_event(None, &missing);
             }
         }
-        self.metrics.note(resource, &event);
+        self.metrics.count_event(resource, &event);
         let record = self.record_of(daemon, at, resource, event);
-        if record.event.is_for_notify()
+        if record.event.triggers_notify()
             && let Some(path) = script_for(daemon, resource)
         {
             self.notifier.push(path, record.clone());
@@ -112,15 +112,15 @@ impl Events {
         }
     }
 
-    fn record_of(&mut self, daemon: &Daemon, at: Instant, resource: Option<&str>, event: Event) -> Record {
+    fn record_of(&mut self, daemon: &Daemon, at: Instant, resource: Option<&str>, event: Event) -> HistoryRecord {
         self.seq += 1;
         let epoch = resource.and_then(|name| daemon.resource(name)?.epoch());
-        Record::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
+        HistoryRecord::new(clock::unix_time_ms(at), self.seq, &daemon.config().node, resource, epoch, event)
     }
 
     /// The counter for `status` runs whose result is unchanged.
-    pub(super) fn of_status(&mut self, resource: &str) -> Tally {
-        self.metrics.of_status(resource)
+    pub(super) fn status_counter(&mut self, resource: &str) -> HookStats {
+        self.metrics.status_counter(resource)
     }
 
     /// The metrics in the Prometheus text format.
@@ -131,7 +131,7 @@ impl Events {
     /// Applies a new configuration.
     pub(super) fn adopt(&mut self, daemon: &Daemon) {
         self.metrics.forget_gone(daemon);
-        if !self.history.limit(daemon.config().history_bytes) {
+        if !self.history.set_limit(daemon.config().history_bytes) {
             log::warn!("the history keeps its size until the next reload: the disk does not keep up");
         }
     }
@@ -142,7 +142,7 @@ impl Events {
         if !at_once {
             let _ = tokio::time::timeout(until.since(clock::now()), self.notifier.end()).await;
         }
-        self.history.end(until.since(clock::now()));
+        self.history.finish(until.since(clock::now()));
     }
 }
 

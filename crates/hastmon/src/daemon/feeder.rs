@@ -8,35 +8,40 @@ use std::time::Duration;
 
 use hastmon_core::config::Resource;
 use hastmon_core::daemon::Input;
-use hastmon_core::hardware_watchdog::limit;
+use hastmon_core::hardware_watchdog::timeout;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::News;
+use super::LoopEvent;
 use crate::cli::DaemonArgs;
-use crate::feeder::{Armed, Setup, TITLE, Word, say, socket_beside};
+use crate::feeder::{Armed, FeederMessage, FeederSetup, TITLE, send_to_feeder, socket_beside};
 use crate::ipc::start_self;
 use crate::os::realtime::Starter;
 
 /// The delay before a dead feeder is restarted. The hardware waits for at least a second.
-const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The delay before a device that could not be opened is tried again.
-const TRY_AGAIN: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(super) struct Feeder {
-    news: mpsc::Sender<News>,
+pub(super) struct FeederManager {
+    to_loop: mpsc::Sender<LoopEvent>,
     starter: Rc<Starter>,
     foreground: bool,
     verbosity: u8,
     socket: PathBuf,
-    running: Option<(Setup, AbortHandle)>,
+    running: Option<(FeederSetup, AbortHandle)>,
 }
 
-impl Feeder {
-    pub(super) fn new(news: mpsc::Sender<News>, args: &DaemonArgs, pidfile: &Path, starter: Rc<Starter>) -> Self {
+impl FeederManager {
+    pub(super) fn new(
+        to_loop: mpsc::Sender<LoopEvent>,
+        args: &DaemonArgs,
+        pidfile: &Path,
+        starter: Rc<Starter>,
+    ) -> Self {
         let (foreground, verbosity) = (args.foreground, args.common.debug);
-        Self { news, starter, foreground, verbosity, socket: socket_beside(pidfile), running: None }
+        Self { to_loop, starter, foreground, verbosity, socket: socket_beside(pidfile), running: None }
     }
 
     /// The socket on which the feeder listens for workers, if a feeder is configured.
@@ -46,9 +51,9 @@ impl Feeder {
 
     /// Applies the configured watchdog device.
     pub(super) fn adopt<'a>(&mut self, device: Option<&str>, resources: impl Iterator<Item = &'a Resource>) {
-        let wanted = device.map(|device| Setup {
+        let wanted = device.map(|device| FeederSetup {
             device: device.into(),
-            limit: limit(resources),
+            limit: timeout(resources),
             socket: self.socket.clone(),
             foreground: self.foreground,
             verbosity: self.verbosity,
@@ -59,25 +64,25 @@ impl Feeder {
         let had_one = self.running.take().inspect(|(_, task)| task.abort()).is_some();
         let Some(setup) = wanted else {
             // Disarm in any case, because a feeder left by a previous daemon may still be running.
-            let _ = say(&self.socket, &Word::Disarm);
+            let _ = send_to_feeder(&self.socket, &FeederMessage::Disarm);
             if had_one {
-                let news = self.news.clone();
-                tokio::task::spawn_local(async move { tell(&news, None).await });
+                let to_loop = self.to_loop.clone();
+                tokio::task::spawn_local(async move { report(&to_loop, None).await });
             }
             return;
         };
-        let task = tokio::task::spawn_local(live(setup.clone(), self.news.clone(), Rc::clone(&self.starter)));
+        let task = tokio::task::spawn_local(supervise(setup.clone(), self.to_loop.clone(), Rc::clone(&self.starter)));
         self.running = Some((setup, task.abort_handle()));
     }
 }
 
-async fn live(setup: Setup, news: mpsc::Sender<News>, starter: Rc<Starter>) {
+async fn supervise(setup: FeederSetup, to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) {
     loop {
-        let pause = match feed(&setup, &news, &starter).await {
+        let pause = match feed(&setup, &to_loop, &starter).await {
             Ok(pause) => pause,
             Err(error) => {
-                tell(&news, Some(Err(format!("the process that feeds it: {error}")))).await;
-                TRY_AGAIN
+                report(&to_loop, Some(Err(format!("the process that feeds it: {error}")))).await;
+                RETRY_DELAY
             }
         };
         tokio::time::sleep(pause).await;
@@ -85,22 +90,22 @@ async fn live(setup: Setup, news: mpsc::Sender<News>, starter: Rc<Starter>) {
 }
 
 /// Runs one feeder process until it exits. Returns the delay before the next one.
-async fn feed(setup: &Setup, news: &mpsc::Sender<News>, starter: &Starter) -> io::Result<Duration> {
+async fn feed(setup: &FeederSetup, to_loop: &mpsc::Sender<LoopEvent>, starter: &Starter) -> io::Result<Duration> {
     let (mut process, channel) = start_self(starter, TITLE, &[], None).await?;
     channel.send(setup, &[]).await?;
     let (armed, _) = channel.receive::<Armed>().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     let is_armed = armed.is_ok();
-    tell(news, Some(armed)).await;
+    report(to_loop, Some(armed)).await;
     // A feeder that reports an unknown timeout still feeds the device, and has to be replaced at once if it is killed.
     if process.wait().await?.success() && !is_armed {
-        return Ok(TRY_AGAIN);
+        return Ok(RETRY_DELAY);
     }
     log::error!(
         "the process that feeds the hardware watchdog has ended: starting the next one before this host is reset"
     );
-    Ok(RESTART_PAUSE)
+    Ok(RESTART_DELAY)
 }
 
-async fn tell(news: &mpsc::Sender<News>, armed: Option<Armed>) {
-    let _ = news.send(News::Input(Input::HardwareWatchdog(armed))).await;
+async fn report(to_loop: &mpsc::Sender<LoopEvent>, armed: Option<Armed>) {
+    let _ = to_loop.send(LoopEvent::Input(Input::HardwareWatchdog(armed))).await;
 }

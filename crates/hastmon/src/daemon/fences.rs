@@ -9,57 +9,58 @@ use hastmon_core::supervisor::Supervisor;
 use hastmon_parts::address::Address;
 use tokio::sync::{mpsc, oneshot};
 
-use super::News;
+use super::LoopEvent;
 use crate::fence;
 use crate::os::realtime::Starter;
 use crate::os::thread;
 use crate::resolver::Resolver;
 
-pub(super) struct Fences {
-    news: mpsc::Sender<News>,
+pub(super) struct FenceRunner {
+    to_loop: mpsc::Sender<LoopEvent>,
     starter: Rc<Starter>,
     resolver: Resolver,
     /// The handle that aborts the latest script, for each resource and node.
-    called: BTreeMap<(String, String), oneshot::Sender<()>>,
+    aborts: BTreeMap<(String, String), oneshot::Sender<()>>,
 }
 
-impl Fences {
-    pub(super) const fn new(news: mpsc::Sender<News>, starter: Rc<Starter>, resolver: Resolver) -> Self {
-        Self { news, starter, resolver, called: BTreeMap::new() }
+impl FenceRunner {
+    pub(super) const fn new(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>, resolver: Resolver) -> Self {
+        Self { to_loop, starter, resolver, aborts: BTreeMap::new() }
     }
 
     /// Runs a resource's fence script for `node`.
-    pub(super) fn call(&mut self, daemon: &Daemon, name: &str, node: String) {
+    pub(super) fn run(&mut self, daemon: &Daemon, name: &str, node: String) {
         let settings = daemon.resource(name).map(Supervisor::settings);
         let Some((resource, path)) = settings.and_then(|settings| Some((settings.clone(), settings.fence.clone()?)))
         else {
             return;
         };
         let command = fence::command(&path, &resource, &daemon.config().node, &node);
-        let (starter, news, resolver) = (Rc::clone(&self.starter), self.news.clone(), self.resolver.clone());
-        let ways = resource.others.iter().filter(|(_, name)| *name == node).flat_map(|(address, _)| address.ways());
-        let ways: Vec<_> = ways.cloned().collect();
+        let (starter, to_loop, resolver) = (Rc::clone(&self.starter), self.to_loop.clone(), self.resolver.clone());
+        let paths =
+            resource.peer_names.iter().filter(|(_, name)| *name == node).flat_map(|(address, _)| address.paths());
+        let paths: Vec<_> = paths.cloned().collect();
         let (stops, stop) = oneshot::channel();
-        self.called.insert((resource.name.clone(), node.clone()), stops);
+        self.aborts.insert((resource.name.clone(), node.clone()), stops);
         tokio::task::spawn_local(async move {
-            let cut_off = match fence::why_cut_off(&ways, &resolver).await {
+            let cut_off = match fence::why_cut_off(&paths, &resolver).await {
                 None => why_no_link(&resource).await,
                 why => why,
             };
-            let is_called = cut_off.is_none();
-            let looked = Input::FenceLooked { resource: resource.name.clone(), node: node.clone(), cut_off };
-            let _ = news.send(News::Input(looked)).await;
-            if is_called {
-                let (exit, output) = fence::end(&path, &resource, starter.start(command).await, stop).await;
+            let may_run = cut_off.is_none();
+            let checked = Input::FencePrechecked { resource: resource.name.clone(), node: node.clone(), cut_off };
+            let _ = to_loop.send(LoopEvent::Input(checked)).await;
+            if may_run {
+                let (exit, output) = fence::wait(&path, &resource, starter.start(command).await, stop).await;
                 let ended = Input::FenceExited { resource: resource.name, node, exit, output };
-                let _ = news.send(News::Input(ended)).await;
+                let _ = to_loop.send(LoopEvent::Input(ended)).await;
             }
         });
     }
 
     /// Aborts that script if it is still running.
-    pub(super) fn end(&mut self, resource: String, node: String) {
-        let _ = self.called.remove(&(resource, node)).map(|stop| stop.send(()));
+    pub(super) fn abort(&mut self, resource: String, node: String) {
+        let _ = self.aborts.remove(&(resource, node)).map(|stop| stop.send(()));
     }
 }
 

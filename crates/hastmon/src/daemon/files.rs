@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use hastmon_core::time::Instant;
 
-use super::callers::Callers;
+use super::callers::InboundConnections;
 use super::workers::Workers;
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;
 
 /// The interval for checking the workers' locks, unless other files are missing. Checking a thousand takes a
 /// millisecond.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the periodic file check.
-pub(super) struct Files {
+pub(super) struct RuntimeFiles {
     pidfile: Rc<RefCell<Pidfile>>,
     /// The pidfile beside which the workers' files and the roles are: this daemon's, or an earlier one's.
     found_by: PathBuf,
     due: Instant,
     /// The logged reason why a file cannot be recreated.
-    told: Option<String>,
+    logged_error: Option<String>,
 }
 
-impl Files {
+impl RuntimeFiles {
     pub(super) fn new(pidfile: Rc<RefCell<Pidfile>>, found_by: PathBuf) -> Self {
-        Self { pidfile, found_by, due: clock::now() + LOOK_EVERY, told: None }
+        Self { pidfile, found_by, due: clock::now() + LOCK_CHECK_INTERVAL, logged_error: None }
     }
 
     pub(super) fn pidfile(&self) -> PathBuf {
@@ -42,23 +42,23 @@ impl Files {
     }
 
     /// Recreates the files that are missing.
-    pub(super) fn mind(&mut self, callers: &mut Callers, workers: &Workers) {
+    pub(super) fn check(&mut self, inbound: &mut InboundConnections, workers: &Workers) {
         let (mut gone, mut failed) = (Vec::new(), None);
         let mut pidfile = self.pidfile.borrow_mut();
         let path = pidfile.path().to_owned();
-        let control = callers.sockets().again_if_hidden();
+        let control = inbound.sockets().rebind_if_missing();
         let socket = control.as_ref().ok().and_then(Option::as_ref).map(|new| new.control.path.clone());
         match pidfile.renew() {
             Ok(is_new) => gone.extend(is_new.then_some(path)),
             Err(error) => failed = Some(error.to_string()),
         }
         match control {
-            Ok(sockets) => sockets.into_iter().for_each(|sockets| callers.adopt(sockets)),
+            Ok(sockets) => sockets.into_iter().for_each(|sockets| inbound.adopt(sockets)),
             Err(error) => failed = Some(error.to_string()),
         }
         gone.extend(socket);
         if !gone.is_empty() || clock::now() >= self.due {
-            self.due = clock::now() + LOOK_EVERY;
+            self.due = clock::now() + LOCK_CHECK_INTERVAL;
             // Each worker recreates its own lock.
             workers.renew_locks(!gone.is_empty());
         }
@@ -69,9 +69,9 @@ impl Files {
                 gone.join(" and ")
             );
         }
-        if let Some(why) = failed.as_ref().filter(|why| self.told.as_ref() != Some(*why)) {
+        if let Some(why) = failed.as_ref().filter(|why| self.logged_error.as_ref() != Some(*why)) {
             ::log::error!("a file by which others find hastmon is gone, and cannot be made again: {why}");
         }
-        self.told = failed;
+        self.logged_error = failed;
     }
 }

@@ -7,85 +7,98 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use hastmon_core::config::{Address, Host};
-use hastmon_core::daemon::{Input, LinkCall, LinkId, Loss};
+use hastmon_core::daemon::{Input, LinkError, LinkId, LinkParams};
 use hastmon_core::reason::NoContact;
 use hastmon_core::wire::nv::List;
 use tokio::sync::mpsc;
 
-use super::News;
-use crate::net::{Dialer, literal};
-use crate::outbox::{Refused, outbox};
+use super::LoopEvent;
+use crate::net::{Dialer, literal_ips};
+use crate::outbox::{OutboxError, outbox};
 use crate::resolver::Resolver;
 use crate::session::{SessionError, refusal_text};
-use crate::ways::{Call, CallError, Closing, Heard, Kept};
+use crate::ways::{ClosingLinks, DialError, DialRequest, LinkEvent, LinkTask};
 
 /// The maximum number of unsent messages per link: the few that await a reply, plus the shutdown messages of all
 /// resources.
 const MAX_UNSENT: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct Links {
-    news: mpsc::Sender<News>,
+pub(super) struct OutboundConnections {
+    to_loop: mpsc::Sender<LoopEvent>,
     resolver: Resolver,
     /// The source address of new connections.
     pub(super) source: Option<IpAddr>,
-    open: HashMap<LinkId, Open>,
-    closing: Closing,
+    open: HashMap<LinkId, OpenLink>,
+    closing: ClosingLinks,
 }
 
 #[derive(Debug)]
-struct Open {
-    kept: Kept,
+struct OpenLink {
+    task: LinkTask,
     /// The peer has accepted the link, so messages may have been sent.
     is_up: Rc<Cell<bool>>,
 }
 
-impl Links {
-    pub(super) fn new(news: mpsc::Sender<News>, resolver: Resolver) -> Self {
-        Self { news, resolver, source: None, open: HashMap::new(), closing: Closing::default() }
+impl OutboundConnections {
+    pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, resolver: Resolver) -> Self {
+        Self { to_loop, resolver, source: None, open: HashMap::new(), closing: ClosingLinks::default() }
     }
 
     /// The dialer for this node, which its peers expect at the addresses `called`.
     pub(super) fn dialer(&self, called: &[Address]) -> Dialer {
-        Dialer { source: self.source, own: literal(called), resolver: self.resolver.clone() }
+        Dialer { source: self.source, own: literal_ips(called), resolver: self.resolver.clone() }
     }
 
     /// Opens a link and starts its task.
-    pub(super) fn open(&mut self, id: LinkId, LinkCall { address, not_there, key, timeout, hello, called }: LinkCall) {
+    pub(super) fn open(
+        &mut self,
+        id: LinkId,
+        LinkParams { address, excluded_nodes, key, timeout, hello, own_addresses }: LinkParams,
+    ) {
         let (outbox, unsent) = outbox(MAX_UNSENT);
         let is_up = Rc::new(Cell::new(false));
-        let (news, up, has_key) = (self.news.clone(), Rc::clone(&is_up), key.is_some());
+        let (to_loop, up, has_key) = (self.to_loop.clone(), Rc::clone(&is_up), key.is_some());
         // Boxed, so that the handshake's memory is not kept for the life of the link.
-        let opened =
-            Box::pin(Box::new(Call { dialer: self.dialer(&called), address, not_there, key, hello, timeout }).open());
+        let opened = Box::pin(
+            Box::new(DialRequest {
+                dialer: self.dialer(&own_addresses),
+                address,
+                not_there: excluded_nodes,
+                key,
+                hello,
+                timeout,
+            })
+            .open(),
+        );
         let task = tokio::task::spawn_local(async move {
-            let tell = async |input| _ = news.send(News::Input(input)).await;
+            let report = async |input| _ = to_loop.send(LoopEvent::Input(input)).await;
             let (line, welcome) = match opened.await {
                 Ok(opened) => opened,
-                Err(error) => return tell(Input::LinkLost(id, loss_of(&error, &called, has_key))).await,
+                Err(error) => return report(Input::LinkLost(id, loss_of(&error, &own_addresses, has_key))).await,
             };
             up.set(true);
-            tell(Input::LinkUp(id, welcome)).await;
-            let hear = async |heard| {
-                let input = match heard {
-                    Heard::Message(message) => Input::LinkSaid(id, message),
-                    Heard::Way(report) => Input::Way(id, report),
+            report(Input::LinkUp(id, welcome)).await;
+            let on_receive = async |received| {
+                let input = match received {
+                    LinkEvent::Message(message) => Input::LinkReply(id, message),
+                    LinkEvent::NetPath(path_report) => Input::PathReport(id, path_report),
                 };
-                tell(input).await;
+                report(input).await;
                 Ok(())
             };
-            if let Some(error) = line.converse(unsent, hear).await {
-                tell(Input::LinkLost(id, Loss::Failed(error.to_string()))).await;
+            if let Some(error) = line.run(unsent, on_receive).await {
+                report(Input::LinkLost(id, LinkError::Failed(error.to_string()))).await;
             }
         });
-        self.open.insert(id, Open { kept: Kept::new(task, outbox), is_up });
+        self.open.insert(id, OpenLink { task: LinkTask::new(task, outbox), is_up });
     }
 
     /// Sends a message. Returns the loss of the link if the peer does not read its messages.
-    pub(super) fn say(&mut self, id: LinkId, message: List) -> Option<Input> {
-        (self.open.get(&id)?.kept.outbox.put(message) == Err(Refused::Full)).then(|| {
+    pub(super) fn send(&mut self, id: LinkId, message: List) -> Option<Input> {
+        (self.open.get(&id)?.task.outbox.put(message) == Err(OutboxError::Full)).then(|| {
             self.forget(id);
-            Input::LinkLost(id, Loss::Failed(SessionError::Behind.to_string()))
+            Input::LinkLost(id, LinkError::Failed(SessionError::Behind.to_string()))
         })
     }
 
@@ -97,7 +110,7 @@ impl Links {
     /// Closes a link after its queued messages have been sent.
     pub(super) fn close(&mut self, id: LinkId) {
         // Nothing was sent on a link that is not up. Do not let an unreachable host delay the shutdown.
-        self.open.remove(&id).into_iter().filter(|open| open.is_up.get()).for_each(|open| self.closing.add(open.kept));
+        self.open.remove(&id).into_iter().filter(|open| open.is_up.get()).for_each(|open| self.closing.add(open.task));
     }
 
     /// Closes all links and waits until that is done.
@@ -108,22 +121,26 @@ impl Links {
     }
 }
 
-fn loss_of(error: &CallError, called: &[Address], has_key: bool) -> Loss {
+fn loss_of(error: &DialError, called: &[Address], has_key: bool) -> LinkError {
     match error {
-        CallError::Session(SessionError::Refused(list)) => Loss::Refused(refusal_text(list).to_string()),
-        CallError::HungUp { from } => Loss::Unwelcome(format!("{error}. {}", why_strange(from, called, has_key))),
-        CallError::Session(_) => Loss::Unwelcome(error.to_string()),
-        _ if error.kind() == NoContact::NotListening => Loss::NotListening(error.to_string()),
-        CallError::Net(_) | CallError::Another(_) | CallError::Everywhere(_) => Loss::Failed(error.to_string()),
+        DialError::Session(SessionError::Refused(list)) => LinkError::Refused(refusal_text(list).to_string()),
+        DialError::HungUp { from } => {
+            LinkError::HandshakeFailed(format!("{error}. {}", why_unknown_to_peer(from, called, has_key)))
+        }
+        DialError::Session(_) => LinkError::HandshakeFailed(error.to_string()),
+        _ if error.kind() == NoContact::NotListening => LinkError::NotListening(error.to_string()),
+        DialError::Net(_) | DialError::WrongNode(_) | DialError::AllPathsFailed(_) => {
+            LinkError::Failed(error.to_string())
+        }
     }
 }
 
 /// The likely reasons why a peer does not know this node. `called` holds this node's addresses in its own
 /// configuration.
-fn why_strange(from: &IpAddr, called: &[Address], has_key: bool) -> String {
-    let ways: Vec<&Address> = called.iter().flat_map(Address::ways).collect();
-    let is_elsewhere = !ways.is_empty() && ways.iter().all(|way| matches!(way.host, Host::Ip(ip) if ip != *from));
-    let names = ways.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
+fn why_unknown_to_peer(from: &IpAddr, called: &[Address], has_key: bool) -> String {
+    let paths: Vec<&Address> = called.iter().flat_map(Address::paths).collect();
+    let is_elsewhere = !paths.is_empty() && paths.iter().all(|path| matches!(path.host, Host::Ip(ip) if ip != *from));
+    let names = paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
     let known = if names.is_empty() {
         "its log says who may call".to_string()
     } else {
@@ -152,19 +169,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_others_do_not_have_in_their_file_yet_hears_what_to_do() {
-        let hung_up = CallError::HungUp { from: IpAddr::from([192, 0, 2, 1]) };
-        let Loss::Unwelcome(told) = loss_of(&hung_up, &[], false) else { panic!() };
+    fn node_unknown_to_its_peer_gets_advice() {
+        let hung_up = DialError::HungUp { from: IpAddr::from([192, 0, 2, 1]) };
+        let LinkError::HandshakeFailed(text) = loss_of(&hung_up, &[], false) else { panic!() };
         let usual = "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload.";
         assert!(
-            told.starts_with("it closes the connection from 192.0.2.1 without an answer. ") && told.contains(usual),
-            "{told}"
+            text.starts_with("it closes the connection from 192.0.2.1 without an answer. ") && text.contains(usual),
+            "{text}"
         );
         let called = ["192.0.2.7", "192.0.2.1"].map(|address| address.parse().unwrap());
-        let of = |called: &[Address]| why_strange(&IpAddr::from([192, 0, 2, 1]), called, false);
+        let of = |called: &[Address]| why_unknown_to_peer(&IpAddr::from([192, 0, 2, 1]), called, false);
         assert!(of(&called).starts_with(usual), "it calls from one of its addresses");
         assert!(of(&called[..1]).starts_with("The file here says that this node is 192.0.2.7"));
-        let with_key = why_strange(&IpAddr::from([192, 0, 2, 1]), &called[..1], true);
+        let with_key = why_unknown_to_peer(&IpAddr::from([192, 0, 2, 1]), &called[..1], true);
         assert!(with_key.contains("another secret") && with_key.contains("it is 192.0.2.7"), "{with_key}");
     }
 }

@@ -1,5 +1,5 @@
 //! Runs the administrator's `notify` script, once per event, sequentially and rate-limited. No decision, script or
-//! worker waits for it. [`Event::is_for_notify`] selects the events.
+//! worker waits for it. [`Event::triggers_notify`] selects the events.
 
 use std::cell::Cell;
 use std::process::Stdio;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::event::Event;
-use hastmon_core::hooks::{Exit, Outcome};
+use hastmon_core::hooks::{Exit, HookOutcome};
 use hastmon_core::time::Instant;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
@@ -15,8 +15,8 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::News;
-use crate::history::Record;
+use super::LoopEvent;
+use crate::history::HistoryRecord;
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -30,13 +30,13 @@ const BURST: u32 = 20;
 /// restores one run of the burst.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout of a run. An unresponsive mail server must not block later notifications.
-const CALL_TIME: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an exiting daemon waits for its last notifications, such as a failed `stop`.
-const END_TIME: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Counters of the notification results.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct NotifyCounts {
     pub(super) done: Cell<u64>,
     pub(super) failed: Cell<u64>,
     pub(super) left_out: Cell<u64>,
@@ -45,38 +45,38 @@ pub(super) struct Counts {
 /// The handle for queueing notifications.
 #[derive(Debug)]
 pub(super) struct Notifier {
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<NotifyJob>,
     task: JoinHandle<()>,
-    pub(super) counts: Rc<Counts>,
+    pub(super) counts: Rc<NotifyCounts>,
 }
 
 /// A queued notification.
 #[derive(Debug)]
-struct Job {
+struct NotifyJob {
     path: String,
-    record: Record,
+    record: HistoryRecord,
 }
 
 /// The script's input: the event, and how many events were dropped before it.
 #[derive(Serialize)]
-struct Notice<'a> {
+struct Notification<'a> {
     #[serde(flatten)]
-    record: &'a Record,
+    record: &'a HistoryRecord,
     left_out: u64,
 }
 
 impl Notifier {
     /// `starter` starts scripts without this process's raised priority.
-    pub(super) fn new(news: mpsc::Sender<News>, starter: Rc<Starter>) -> Self {
+    pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) -> Self {
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
-        let counts = Rc::new(Counts::default());
-        let caller = Caller { news, starter, counts: Rc::clone(&counts), untold: Cell::new(0) };
-        Self { jobs, task: tokio::task::spawn_local(caller.work(waiting)), counts }
+        let counts = Rc::new(NotifyCounts::default());
+        let runner = NotifyTask { to_loop, starter, counts: Rc::clone(&counts), reported_drops: Cell::new(0) };
+        Self { jobs, task: tokio::task::spawn_local(runner.work(waiting)), counts }
     }
 
     /// Queues an event for the script at `path`.
-    pub(super) fn push(&self, path: &str, record: Record) {
-        if self.jobs.try_send(Job { path: path.to_string(), record }).is_err() {
+    pub(super) fn push(&self, path: &str, record: HistoryRecord) {
+        if self.jobs.try_send(NotifyJob { path: path.to_string(), record }).is_err() {
             add(&self.counts.left_out);
         }
     }
@@ -84,7 +84,7 @@ impl Notifier {
     /// Waits briefly for the pending notifications.
     pub(super) async fn end(self) {
         drop(self.jobs);
-        let _ = tokio::time::timeout(END_TIME, self.task).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.task).await;
     }
 }
 
@@ -93,19 +93,19 @@ fn add(count: &Cell<u64>) {
 }
 
 /// The task that runs the script.
-struct Caller {
-    news: mpsc::Sender<News>,
+struct NotifyTask {
+    to_loop: mpsc::Sender<LoopEvent>,
     starter: Rc<Starter>,
-    counts: Rc<Counts>,
+    counts: Rc<NotifyCounts>,
     /// How many of the dropped events have been reported.
-    untold: Cell<u64>,
+    reported_drops: Cell<u64>,
 }
 
-impl Caller {
-    async fn work(self, mut waiting: mpsc::Receiver<Job>) {
-        let mut limit = Limit { left: BURST, refilled: clock::now() };
+impl NotifyTask {
+    async fn work(self, mut waiting: mpsc::Receiver<NotifyJob>) {
+        let mut limit = TokenBucket { left: BURST, refilled: clock::now() };
         // The newest event that the rate limit has held back.
-        let mut held: Option<Job> = None;
+        let mut held: Option<NotifyJob> = None;
         loop {
             let due = held.is_some().then(|| limit.refilled + INTERVAL);
             let job = tokio::select! {
@@ -122,32 +122,32 @@ impl Caller {
                 () = sleep_until(due) => held.take_if(|_| limit.take(clock::now())),
             };
             if let Some(job) = job {
-                self.call(job).await;
+                self.deliver(job).await;
             }
         }
         // The rate limit no longer matters, because nothing follows.
         if let Some(job) = held {
-            self.call(job).await;
+            self.deliver(job).await;
         }
     }
 
-    async fn call(&self, job: Job) {
-        let left_out = self.counts.left_out.get() - self.untold.replace(self.counts.left_out.get());
-        let mut text = serde_json::to_vec(&Notice { record: &job.record, left_out }).unwrap_or_default();
+    async fn deliver(&self, job: NotifyJob) {
+        let left_out = self.counts.left_out.get() - self.reported_drops.replace(self.counts.left_out.get());
+        let mut text = serde_json::to_vec(&Notification { record: &job.record, left_out }).unwrap_or_default();
         text.push(b'\n');
-        let (outcome, said) = self.run(&job, &text).await;
+        let (outcome, stderr) = self.run(&job, &text).await;
         if outcome.is_success() {
             add(&self.counts.done);
             return;
         }
         add(&self.counts.failed);
-        let event = Box::new(Event::NotifyFailed { path: job.path, outcome, output: said });
-        let _ = self.news.send(News::Event(job.record.resource, event)).await;
+        let event = Box::new(Event::NotifyFailed { path: job.path, outcome, output: stderr });
+        let _ = self.to_loop.send(LoopEvent::Event(job.record.resource, event)).await;
     }
 
     /// Runs the script. Returns its outcome and its standard error output.
-    async fn run(&self, job: &Job, text: &[u8]) -> (Outcome, Vec<String>) {
-        let Job { path, record } = job;
+    async fn run(&self, job: &NotifyJob, text: &[u8]) -> (HookOutcome, Vec<String>) {
+        let NotifyJob { path, record } = job;
         let mut command = Command::new(path);
         command
             .env("HASTMON_RESOURCE", record.resource.as_deref().unwrap_or_default())
@@ -160,26 +160,26 @@ impl Caller {
             .process_group(0);
         let mut child = match self.starter.start(command).await {
             Ok(child) => child,
-            Err(error) => return (Outcome::Ended(Exit::NotStarted(why_not_started(path, &error))), Vec::new()),
+            Err(error) => return (HookOutcome::Ended(Exit::NotStarted(why_not_started(path, &error))), Vec::new()),
         };
         let input = child.stdin.take();
-        let talk = async {
+        let write_input = async {
             // A script that does not read its input still counts as notified.
             let _ = async { input?.write_all(text).await.ok() }.await;
             std::future::pending::<()>().await
         };
-        let (ended, said) = errand::end(child, tokio::time::timeout(CALL_TIME, talk)).await;
-        (ended.map_or(Outcome::TimedOut(CALL_TIME), Outcome::Ended), said)
+        let (ended, stderr) = errand::wait(child, tokio::time::timeout(RUN_TIMEOUT, write_input)).await;
+        (ended.map_or(HookOutcome::TimedOut(RUN_TIMEOUT), HookOutcome::Ended), stderr)
     }
 }
 
 /// A token bucket that limits the rate of runs.
-struct Limit {
+struct TokenBucket {
     left: u32,
     refilled: Instant,
 }
 
-impl Limit {
+impl TokenBucket {
     fn take(&mut self, now: Instant) -> bool {
         let earned = now.since(self.refilled).as_nanos() / INTERVAL.as_nanos();
         if earned > 0 {
@@ -207,15 +207,15 @@ mod tests {
         path.display().to_string()
     }
 
-    fn record(number: u64) -> Record {
-        Record::new(number, number, "a", Some("web"), Some(3), Event::Forced)
+    fn record(number: u64) -> HistoryRecord {
+        HistoryRecord::new(number, number, "a", Some("web"), Some(3), Event::Forced)
     }
 
-    fn run<T>(work: impl AsyncFnOnce(mpsc::Receiver<News>, Notifier) -> T) -> T {
+    fn run<T>(work: impl AsyncFnOnce(mpsc::Receiver<LoopEvent>, Notifier) -> T) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         LocalSet::new().block_on(&runtime, async {
-            let (news, inbox) = mpsc::channel(64);
-            work(inbox, Notifier::new(news, Rc::new(Starter::new().unwrap()))).await
+            let (to_loop, inbox) = mpsc::channel(64);
+            work(inbox, Notifier::new(to_loop, Rc::new(Starter::new().unwrap()))).await
         })
     }
 
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_gets_the_event_as_json_and_its_words_in_the_environment() {
+    fn script_gets_the_event_as_json_and_its_text_in_the_environment() {
         let directory = tempfile::tempdir().unwrap();
         let path = script(
             directory.path(),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_is_told_as_a_burst_and_the_rest_as_a_number_with_the_last() {
+    fn flood_is_delivered_as_a_burst_and_then_the_last_event_with_a_count() {
         let directory = tempfile::tempdir().unwrap();
         let path = script(directory.path(), "cat >>json");
         run(async |_inbox, notifier| {
@@ -264,36 +264,41 @@ mod tests {
             notifier.end().await;
         });
         let text = fs::read_to_string(directory.path().join("json")).unwrap();
-        let told: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        assert!(told[..20].iter().zip(0..20).all(|(told, number)| told["seq"] == number && told["left_out"] == 0));
-        assert_eq!((told.len(), &told[20]["seq"], &told[20]["left_out"]), (21, &49.into(), &29.into()));
+        let received: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(
+            received[..20]
+                .iter()
+                .zip(0..20)
+                .all(|(received, number)| received["seq"] == number && received["left_out"] == 0)
+        );
+        assert_eq!((received.len(), &received[20]["seq"], &received[20]["left_out"]), (21, &49.into(), &29.into()));
     }
 
     #[test]
-    fn a_script_that_fails_or_does_not_exist_is_told_with_what_it_said() {
+    fn failing_or_missing_script_is_reported_with_its_output() {
         let directory = tempfile::tempdir().unwrap();
         let path = script(directory.path(), "echo no mail server >&2; exit 3");
         run(async |mut inbox, notifier| {
             notifier.push(&path, record(1));
             notifier.push("/no/such/script", record(2));
-            let mut told = async || {
-                let Some(News::Event(resource, event)) = inbox.recv().await else { panic!("no event") };
+            let mut received = async || {
+                let Some(LoopEvent::Event(resource, event)) = inbox.recv().await else { panic!("no event") };
                 assert_eq!(resource.as_deref(), Some("web"));
                 (event.to_string(), *event)
             };
-            let (text, event) = told().await;
+            let (text, event) = received().await;
             assert!(text.ends_with("notify.sh: exit code 3: no mail server"), "{text}");
             assert!(matches!(event, Event::NotifyFailed { output, .. } if output == ["no mail server"]));
-            let (text, _) = told().await;
+            let (text, _) = received().await;
             assert!(text.contains("/no/such/script: could not be started") && text.contains("does it exist"), "{text}");
             assert_eq!(notifier.counts.failed.get(), 2);
         });
     }
 
     #[test]
-    fn quiet_times_make_up_for_a_burst() {
+    fn quiet_periods_refill_the_burst() {
         let start = Instant::from_nanos(1_000_000_000_000);
-        let mut limit = Limit { left: 2, refilled: start };
+        let mut limit = TokenBucket { left: 2, refilled: start };
         let mut take = |after: Duration| limit.take(start + after);
         assert!(take(Duration::ZERO) && take(Duration::ZERO) && !take(Duration::ZERO));
         assert!(!take(INTERVAL - Duration::from_millis(1)) && take(INTERVAL) && !take(INTERVAL));

@@ -13,7 +13,7 @@ use hastmon_core::types::Role;
 
 use super::looks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
-use crate::config_file::{LoadError, Source};
+use crate::config_file::{ConfigSource, LoadError};
 use crate::net::why_nobody_reaches;
 use crate::os::realtime::Starter;
 use crate::os::thread;
@@ -36,11 +36,11 @@ pub(super) enum ReloadError {
 /// Loads the configuration, and opens the sockets that it needs in addition to those in use.
 pub(super) fn read(
     daemon: &Daemon,
-    source: Source,
+    source: ConfigSource,
     in_use: Sockets,
     starter: Rc<Starter>,
 ) -> impl Future<Output = Result<(Box<Config>, Sockets), ReloadError>> + use<> {
-    let parts = looks::subjects(daemon);
+    let parts = looks::check_targets(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
     let fences = needed.clone().map(|of| (of.settings().name.clone(), of.settings().fence.clone())).collect();
     let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
@@ -50,9 +50,9 @@ pub(super) fn read(
         let listen = listen_addresses(&config.listen)?;
         let scripts = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed));
         let scripts = scripts.chain(config.resources.iter().filter_map(|new| fault_of_new_fence(new, &fences)));
-        let place =
+        let listen_fault =
             listen.first().filter(|_| config.listen != listens).and_then(|at| fault_of_new_listen(&config, at.ip()));
-        let faults: Vec<_> = scripts.chain(place).collect();
+        let faults: Vec<_> = scripts.chain(listen_fault).collect();
         Ok((config, listen, faults))
     };
     async move {
@@ -80,7 +80,7 @@ fn fault_of_new_listen(config: &Config, ip: IpAddr) -> Option<String> {
 fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Option<String> {
     let Program::Script(path) = &new.exec else { return None };
     let file = Path::new(path);
-    if *needed.get(&new.name)? == new.exec || new.role_on_start == Role::Watchdog || file.is_relative() {
+    if *needed.get(&new.name)? == new.exec || new.role_on_start == Role::Witness || file.is_relative() {
         return None;
     }
     Some(format!("{}: exec {path}: {}", new.name, why_it_cannot_start(file)?))
@@ -89,7 +89,7 @@ fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Op
 /// Why a changed fence script cannot be run, which would otherwise go unnoticed until it is needed. `fences` holds the
 /// current scripts of the primaries and secondaries here.
 fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>) -> Option<String> {
-    let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Watchdog;
+    let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Witness;
     let path = new.fence.as_ref().filter(|path| is_needed && Path::new(path).is_absolute())?;
     Some(format!("{}: fence {path}: {}", new.name, why_it_cannot_start(Path::new(path))?))
 }

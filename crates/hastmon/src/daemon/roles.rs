@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::roles::Roles;
+use hastmon_core::roles::SavedRoles;
 use hastmon_core::time::Instant;
 
 use crate::file_name::beside;
@@ -12,42 +12,42 @@ use crate::note;
 use crate::os::clock;
 
 /// A file older than this is ignored, because the start is then not a restart. The systemd unit allows 90 s to start.
-const LONGEST_RESTART: Duration = Duration::from_secs(90);
+const MAX_FILE_AGE: Duration = Duration::from_secs(90);
 /// The interval at which the file is rewritten to keep it fresh.
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay per resource before a change is written. Changes are batched because each write contains all roles.
-const GATHER_EACH: Duration = Duration::from_micros(100);
+const DELAY_PER_RESOURCE: Duration = Duration::from_micros(100);
 
 /// When to write a change that happens now, given the number of resources.
 pub(super) fn due(resources: usize) -> Instant {
-    clock::now() + GATHER_EACH * u32::try_from(resources).unwrap_or_default()
+    clock::now() + DELAY_PER_RESOURCE * u32::try_from(resources).unwrap_or_default()
 }
 
 #[derive(Debug)]
-pub(super) struct Note {
+pub(super) struct RolesFile {
     path: PathBuf,
     /// What was written last, and when.
-    written: Option<(Roles, Instant)>,
+    written: Option<(SavedRoles, Instant)>,
     /// The write failure has been logged.
     is_failing: bool,
 }
 
-impl Note {
+impl RolesFile {
     /// Opens the file, and returns the roles that the previous daemon has just left in it.
-    pub(super) fn inherit(pidfile: &Path) -> (Self, Roles) {
+    pub(super) fn inherit(pidfile: &Path) -> (Self, SavedRoles) {
         let path = beside(pidfile, "roles");
         // Ignore a file from before the boot, because not every host clears this directory. The clock counts from the
         // boot.
-        let longest = LONGEST_RESTART.min(clock::now().since(Instant::default()));
+        let longest = MAX_FILE_AGE.min(clock::now().since(Instant::default()));
         let left = note::read(&path).filter(|(_, age)| *age < longest);
-        let roles = left.and_then(|(text, _)| Roles::from_text(&text)).unwrap_or_default();
+        let roles = left.and_then(|(text, _)| SavedRoles::from_text(&text)).unwrap_or_default();
         (Self { path, written: None, is_failing: false }, roles)
     }
 
     /// Writes the file if the roles have changed or a refresh is due.
-    pub(super) fn keep(&mut self, roles: Roles) {
+    pub(super) fn save(&mut self, roles: SavedRoles) {
         let now = clock::now();
-        if self.written.as_ref().is_some_and(|(written, at)| *written == roles && now.since(*at) < RENEW_EVERY) {
+        if self.written.as_ref().is_some_and(|(written, at)| *written == roles && now.since(*at) < REFRESH_INTERVAL) {
             return;
         }
         note::remove(&self.path);

@@ -6,18 +6,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::{Address, Config, Host};
-use hastmon_core::names::Names;
+use hastmon_core::names::DnsCache;
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseport};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::control_socket::{ControlError, ControlSocket};
-use crate::net::{is_of, limit_segments};
+use crate::net::{is_of_family, limit_segments};
 use crate::os::{sysexits, thread};
 
 /// The listen backlog, the same as the usual default.
 pub(super) const BACKLOG: u32 = 1024;
 /// A working name service replies within this time.
-const LOOK_UP_TIME: Duration = Duration::from_millis(100);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The daemon's listening sockets.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, Sock
     };
     let none = || Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address of its family"));
     let found = found.and_then(|mut found: Vec<SocketAddr>| {
-        found.retain(|address| is_of(listen.family, &address.ip()));
+        found.retain(|address| is_of_family(listen.family, &address.ip()));
         if found.is_empty() { none() } else { Ok(found) }
     });
     found.map_err(|source| SocketError::Listen { address: listen.to_string(), source })
@@ -72,12 +72,15 @@ pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, Sock
 
 /// Like `listen_addresses`, but for startup, while leases run out. Unless the name service replies at once, the cached
 /// address is used if this host still has it.
-pub(super) async fn listen_addresses_soon(listen: &Address, names: &Names) -> Result<Vec<SocketAddr>, SocketError> {
+pub(super) async fn listen_addresses_cached(
+    listen: &Address,
+    names: &DnsCache,
+) -> Result<Vec<SocketAddr>, SocketError> {
     let Host::Name(name) = &listen.host else { return listen_addresses(listen) };
-    let is_here = |ip: &&IpAddr| is_of(listen.family, ip) && UdpSocket::bind((**ip, 0)).is_ok();
+    let is_here = |ip: &&IpAddr| is_of_family(listen.family, ip) && UdpSocket::bind((**ip, 0)).is_ok();
     let Some(known) = names.get(name).unwrap_or_default().iter().find(is_here) else { return listen_addresses(listen) };
     let wanted = listen.clone();
-    match tokio::time::timeout(LOOK_UP_TIME, thread::run("look-up", move || listen_addresses(&wanted))).await {
+    match tokio::time::timeout(LOOKUP_TIMEOUT, thread::run("look-up", move || listen_addresses(&wanted))).await {
         Ok(Ok(Ok(found))) => Ok(found),
         _ => Ok(vec![SocketAddr::new(*known, listen.port)]),
     }
@@ -103,8 +106,8 @@ impl Sockets {
     ///
     /// # Errors
     /// Fails if the control socket cannot be created. The sockets in use are not affected.
-    pub(super) fn again_if_hidden(self) -> Result<Option<Self>, ControlError> {
-        let control = self.control.again_if_hidden()?;
+    pub(super) fn rebind_if_missing(self) -> Result<Option<Self>, ControlError> {
+        let control = self.control.rebind_if_missing()?;
         Ok(control.map(|control| Self { control: Rc::new(control), ..self }))
     }
 
@@ -170,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_addresses_are_those_of_ipv4_where_there_is_no_ipv6_unless_that_is_asked_for() {
+    fn wildcard_address_falls_back_to_ipv4_unless_ipv6_is_required() {
         let tried = |listen: &str| format!("{:?}", listen_addresses(&listen.parse().unwrap()).unwrap());
         assert_eq!(tried("tcp://[::]:7"), "[[::]:7, 0.0.0.0:7]");
         assert_eq!(tried("tcp6://[::]:7"), "[[::]:7]");

@@ -22,7 +22,7 @@ pub(super) const START_TIME: Duration = Duration::from_secs(1);
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct Starts {
+pub(super) struct SpawnLimiter {
     /// Slots for workers that must run or stop a resource, so that they do not wait behind standbys.
     urgent: Arc<Semaphore>,
     others: Arc<Semaphore>,
@@ -31,46 +31,46 @@ pub(super) struct Starts {
 
 /// The slot of one starting worker.
 #[derive(Debug)]
-pub(super) struct Turn {
-    place: OwnedSemaphorePermit,
+pub(super) struct SpawnSlot {
+    permit: OwnedSemaphorePermit,
     began: Instant,
 }
 
-impl Starts {
+impl SpawnLimiter {
     pub(super) fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(MIN_AT_ONCE, NonZero::get);
-        let places = || Arc::new(Semaphore::new(processors.clamp(MIN_AT_ONCE, MAX_AT_ONCE)));
-        Self { urgent: places(), others: places(), load: Load::default() }
+        let slots = || Arc::new(Semaphore::new(processors.clamp(MIN_AT_ONCE, MAX_AT_ONCE)));
+        Self { urgent: slots(), others: slots(), load: Load::default() }
     }
 
     /// Waits until the next worker may start. `urgent` may signal meanwhile that it has become urgent.
-    pub(super) async fn turn(&self, urgent: &Notify) -> io::Result<Turn> {
-        let place = tokio::select! {
+    pub(super) async fn acquire(&self, urgent: &Notify) -> io::Result<SpawnSlot> {
+        let permit = tokio::select! {
             biased;
             () = urgent.notified() => Arc::clone(&self.urgent).acquire_owned().await,
-            place = self.place_behind_others() => place,
+            permit = self.acquire_normal() => permit,
         };
-        Ok(Turn { place: place.map_err(io::Error::other)?, began: clock::now() })
+        Ok(SpawnSlot { permit: permit.map_err(io::Error::other)?, began: clock::now() })
     }
 
-    async fn place_behind_others(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
-        let place = Arc::clone(&self.others).acquire_owned().await?;
+    async fn acquire_normal(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
+        let permit = Arc::clone(&self.others).acquire_owned().await?;
         // No delay is needed while other slots are free.
         if self.others.available_permits() == 0 && self.load.is_busy() {
             tokio::time::sleep(MAX_WAIT).await;
         }
-        Ok(place)
+        Ok(permit)
     }
 }
 
-impl Turn {
+impl SpawnSlot {
     /// Ends the start once the worker has reported or timed out. The slot stays empty for as long again, which leaves
     /// at least half of the CPUs to running workers.
     pub(super) fn end(self) {
         let rest = clock::now().since(self.began).min(START_TIME);
         tokio::task::spawn_local(async move {
             tokio::time::sleep(rest).await;
-            drop(self.place);
+            drop(self.permit);
         });
     }
 }

@@ -10,7 +10,7 @@ use hastmon_core::event::Event;
 use hastmon_parts::unit::{self, Claims, Upkeep};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::{News, looks};
+use super::{LoopEvent, looks};
 use crate::cli::DEFAULT_PIDFILE;
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -41,7 +41,12 @@ impl Guarded {
 }
 
 /// Runs as long as the daemon. `pidfile` identifies this daemon among several on one host.
-pub(super) async fn keep_up(news: mpsc::Sender<News>, starter: Rc<Starter>, reloaded: Rc<Notify>, pidfile: String) {
+pub(super) async fn keep_up(
+    news: mpsc::Sender<LoopEvent>,
+    starter: Rc<Starter>,
+    reloaded: Rc<Notify>,
+    pidfile: String,
+) {
     if !unit::needs_upkeep() {
         return;
     }
@@ -67,9 +72,9 @@ pub(super) async fn keep_up(news: mpsc::Sender<News>, starter: Rc<Starter>, relo
 }
 
 /// `None` when the daemon ends.
-async fn ask_loop(news: &mpsc::Sender<News>) -> Option<Guarded> {
+async fn ask_loop(news: &mpsc::Sender<LoopEvent>) -> Option<Guarded> {
     let (request, answer) = oneshot::channel();
-    news.send(News::GuardedUnits(request)).await.ok()?;
+    news.send(LoopEvent::GuardedUnits(request)).await.ok()?;
     answer.await.ok()
 }
 
@@ -82,11 +87,11 @@ async fn run(starter: &Starter, claims: &Claims) -> io::Result<Vec<Upkeep>> {
     Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(unit_upkeep::parse_outcome).collect())
 }
 
-async fn report(news: &mpsc::Sender<News>, outcome: &Upkeep) {
+async fn report(news: &mpsc::Sender<LoopEvent>, outcome: &Upkeep) {
     match outcome {
         Upkeep::Released(unit) => {
             // Fails only when the daemon ends.
-            let _ = news.send(News::Event(None, Box::new(Event::UnitReleased { unit: unit.clone() }))).await;
+            let _ = news.send(LoopEvent::Event(None, Box::new(Event::UnitReleased { unit: unit.clone() }))).await;
         }
         Upkeep::Kept(unit, why) => {
             log::info!("unit {unit} is no longer in the configuration, but systemctl cannot start it yet: {why}");

@@ -14,23 +14,23 @@ use hashbrown::HashMap;
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::daemon::{Daemon, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{Brief, Charge};
-use hastmon_core::lease::FOR_EVER;
-use hastmon_core::succession::{Found, Left};
+use hastmon_core::guardian::{WorkerRequest, WorkerSetup};
+use hastmon_core::lease::FOREVER;
+use hastmon_core::succession::{LeftoverResource, RecoveredState};
 use hastmon_core::supervisor::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use tokio::sync::mpsc;
 
-use self::life::Life;
-use self::line::Line;
-use self::search::{Met, search};
-use super::News;
-use super::forks::Forks;
-use super::pulse::Pulse;
-use super::starts::Starts;
+use self::life::WorkerTask;
+use self::line::WorkerChannel;
+use self::search::{FoundWorker, search};
+use super::LoopEvent;
+use super::forks::WorkerSpawner;
+use super::pulse::Keepalive;
+use super::starts::SpawnLimiter;
 use crate::file_name::{lock_path, locks_beside};
-use crate::ipc::{Manner, Setup, ToWorker, worker_title};
+use crate::ipc::{ProcessOptions, ToWorker, WorkerLaunch, worker_title};
 use crate::leftover;
 use crate::os::pidfile::{self, Pidfile};
 use crate::os::{clock, lease_timer};
@@ -38,27 +38,27 @@ use crate::os::{clock, lease_timer};
 /// All workers.
 #[derive(Debug)]
 pub(super) struct Workers {
-    news: mpsc::Sender<News>,
-    running: HashMap<WorkerId, Handle>,
-    starts: Rc<Starts>,
+    to_loop: mpsc::Sender<LoopEvent>,
+    running: HashMap<WorkerId, WorkerEntry>,
+    spawn_limiter: Rc<SpawnLimiter>,
     /// The previous daemon's workers that wait to be adopted, by resource.
-    waiting: BTreeMap<String, Met>,
-    pulse: Pulse,
+    waiting: BTreeMap<String, FoundWorker>,
+    keepalive: Keepalive,
     is_stopping: bool,
     feeder: Option<PathBuf>,
-    manner: Manner,
+    options: ProcessOptions,
     pidfile: PathBuf,
-    forks: Rc<Forks>,
+    spawner: Rc<WorkerSpawner>,
     /// The locks of the previous daemon's workers that had something running, until the next worker is started.
-    in_hand: BTreeSet<PathBuf>,
+    held_locks: BTreeSet<PathBuf>,
     /// This process was started with `realtime on`. Each worker sets that priority itself.
     pub(super) realtime: bool,
 }
 
 #[derive(Debug)]
-struct Handle {
+struct WorkerEntry {
     lock: PathBuf,
-    line: Rc<Line>,
+    channel: Rc<WorkerChannel>,
     /// The timer that holds a primary's deadline.
     timer: Option<OwnedFd>,
     /// The end of the worker's permit.
@@ -67,110 +67,110 @@ struct Handle {
     waits: bool,
 }
 
-impl Handle {
-    fn note(&mut self, brief: &Brief) {
-        self.until = brief.permit.map(|permit| permit.until);
-        let Some(will) = &brief.will else { return };
-        self.waits = will.waits.is_some();
+impl WorkerEntry {
+    fn track(&mut self, request: &WorkerRequest) {
+        self.until = request.permit.map(|permit| permit.until);
+        let Some(policy) = &request.policy else { return };
+        self.waits = policy.await_daemon.is_some();
         // Its successor is waiting for this worker to exit.
-        if will.is_ending {
-            self.line.hurry.notify_one();
+        if policy.is_shutting_down {
+            self.channel.urgent.notify_one();
         }
     }
 
     /// When the resource is stopped unless this daemon or the next one renews the lease.
-    fn at_stake(&self) -> Option<Instant> {
-        self.until.filter(|until| self.waits && *until != FOR_EVER)
+    fn renewal_deadline(&self) -> Option<Instant> {
+        self.until.filter(|until| self.waits && *until != FOREVER)
     }
 }
 
 impl Workers {
     pub(super) fn new(
-        news: mpsc::Sender<News>,
-        manner: Manner,
+        to_loop: mpsc::Sender<LoopEvent>,
+        options: ProcessOptions,
         pidfile: PathBuf,
-        forks: Forks,
+        forks: WorkerSpawner,
         realtime: bool,
     ) -> Self {
         Self {
-            news,
+            to_loop,
             running: HashMap::new(),
-            starts: Rc::new(Starts::new()),
+            spawn_limiter: Rc::new(SpawnLimiter::new()),
             waiting: BTreeMap::new(),
-            pulse: Pulse::default(),
+            keepalive: Keepalive::default(),
             is_stopping: false,
             feeder: None,
-            manner,
+            options,
             pidfile,
-            in_hand: BTreeSet::new(),
-            forks: Rc::new(forks),
+            held_locks: BTreeSet::new(),
+            spawner: Rc::new(forks),
             realtime,
         }
     }
 
     /// Starts the fork server, which restarts this daemon, if no worker has needed it yet or it has died.
-    pub(super) fn keep_forker(&self) {
-        Rc::clone(&self.forks).keep();
+    pub(super) fn ensure_fork_server(&self) {
+        Rc::clone(&self.spawner).ensure_running();
     }
 
     /// Announces the daemon's orderly exit.
-    pub(super) async fn say_farewell(&self) {
+    pub(super) async fn announce_exit(&self) {
         if !self.is_stopping {
-            self.running.values().for_each(|handle| handle.line.tell(ToWorker::Leaving, None));
+            self.running.values().for_each(|handle| handle.channel.send(ToWorker::Leaving, None));
         }
-        self.forks.say_farewell().await;
+        self.spawner.announce_exit().await;
     }
 
-    /// When [`show_life`](Self::show_life) is to be called.
-    pub(super) fn sign_due(&self) -> Option<Instant> {
-        self.forks.is_followed.then_some(self.pulse.due)
+    /// When [`send_keepalive`](Self::send_keepalive) is to be called.
+    pub(super) fn keepalive_due(&self) -> Option<Instant> {
+        self.spawner.is_supervised.then_some(self.keepalive.due)
     }
 
     /// Sends a keepalive to the fork server if one is due. A daemon that `is_stopping` must not be restarted.
-    pub(super) fn show_life(&mut self, daemon: &Daemon, is_stopping: bool) {
+    pub(super) fn send_keepalive(&mut self, daemon: &Daemon, is_stopping: bool) {
         if std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping {
-            self.pulse.hasten();
+            self.keepalive.send_soon();
         }
-        if self.sign_due().is_some_and(|due| clock::now() >= due) {
-            let (now, permits) = (clock::now(), self.running.values().filter_map(Handle::at_stake));
+        if self.keepalive_due().is_some_and(|due| clock::now() >= due) {
+            let (now, permits) = (clock::now(), self.running.values().filter_map(WorkerEntry::renewal_deadline));
             let fenced = daemon.resources().iter().filter_map(|resource| Some(now + resource.fenced_after()?));
-            let next = Some(self.pulse.beat(now, permits.chain(fenced))).filter(|_| !is_stopping);
-            if !self.forks.show_life(next) {
-                self.pulse.hasten();
+            let next = Some(self.keepalive.beat(now, permits.chain(fenced))).filter(|_| !is_stopping);
+            if !self.spawner.send_keepalive(next) {
+                self.keepalive.send_soon();
             }
         }
     }
 
     /// The earliest end of a permit that the next daemon could renew.
-    pub(super) fn first_at_stake(&self) -> Option<Instant> {
-        self.running.values().filter_map(Handle::at_stake).min()
+    pub(super) fn first_renewal_deadline(&self) -> Option<Instant> {
+        self.running.values().filter_map(WorkerEntry::renewal_deadline).min()
     }
 
     /// Sends the watchdog feeder's socket, if any, to all workers. They must send their state again to a new feeder.
     pub(super) fn set_feeder(&mut self, feeder: Option<PathBuf>) {
         self.feeder.clone_from(&feeder);
-        self.running.values().for_each(|handle| handle.line.tell(ToWorker::Feeder(feeder.clone()), None));
+        self.running.values().for_each(|handle| handle.channel.send(ToWorker::Feeder(feeder.clone()), None));
     }
 
     /// Asks workers to recreate their locks: those whose file is gone, or all of them if other files are gone, which
     /// has been logged.
     pub(super) fn renew_locks(&self, others_are_gone: bool) {
-        let is_gone = |handle: &Handle| std::fs::symlink_metadata(&handle.lock).is_err();
+        let is_gone = |handle: &WorkerEntry| std::fs::symlink_metadata(&handle.lock).is_err();
         for handle in self.running.values().filter(|handle| others_are_gone || is_gone(handle)) {
-            handle.line.tell(ToWorker::RenewLock(others_are_gone), None);
+            handle.channel.send(ToWorker::RenewLock(others_are_gone), None);
         }
     }
 
     /// Asks the worker of a resource to check it, even though its monitor reports no change.
-    pub(super) fn look_again(&self, resource: &str) {
-        for handle in self.running.values().filter(|handle| handle.line.resource == resource) {
-            handle.line.tell(ToWorker::LookAgain, None);
+    pub(super) fn recheck(&self, resource: &str) {
+        for handle in self.running.values().filter(|handle| handle.channel.resource == resource) {
+            handle.channel.send(ToWorker::Recheck, None);
         }
     }
 
     /// Finds the previous daemon's workers and what they left running. A worker whose resource is no longer configured
     /// cannot be adopted, so its state file counts too.
-    pub(super) async fn find(&mut self, config: &Config, peers: PeerProtocol, found: &mut Found) {
+    pub(super) async fn find(&mut self, config: &Config, peers: PeerProtocol, found: &mut RecoveredState) {
         let has_leases = peers == PeerProtocol::Lease;
         let mut locks = locks_beside(&self.pidfile);
         locks.extend(config.resources.iter().map(|resource| lock_path(&self.pidfile, &resource.name)));
@@ -182,33 +182,35 @@ impl Workers {
                 noted.insert(lock);
             }
             if config.resource(&waiting.resource).is_none() {
-                let (news, told) =
-                    (self.news.clone(), News::Event(Some(waiting.resource.clone()), Event::Removed.into()));
-                tokio::task::spawn_local(async move { news.send(told).await });
+                let (to_loop, event) =
+                    (self.to_loop.clone(), LoopEvent::Event(Some(waiting.resource.clone()), Event::Removed.into()));
+                tokio::task::spawn_local(async move { to_loop.send(event).await });
             }
             self.waiting.insert(waiting.resource.clone(), met);
             found.waiting.extend(has_leases.then(|| (waiting.resource.clone(), waiting)));
         }
         for (lock, left, is_held) in leftover::find(noted.into_iter(), |name| config.resource(name).is_some()) {
-            self.in_hand.extend(is_held.then_some(lock));
-            found.left.insert(left.resource, Left { runs: left.runs, is_in_hand: is_held });
+            self.held_locks.extend(is_held.then_some(lock));
+            found
+                .leftovers
+                .insert(left.resource, LeftoverResource { started_by: left.started_by, is_being_stopped: is_held });
         }
     }
 
     /// Makes the workers that were found but not adopted stop their resources, which may soon start under another name.
     pub(super) fn dismiss_unadopted(&mut self) {
-        std::mem::take(&mut self.waiting).into_values().for_each(Met::dismiss);
+        std::mem::take(&mut self.waiting).into_values().for_each(FoundWorker::dismiss);
     }
 
     /// Logs resources that the previous daemon may have left running unsupervised, which is known from a remaining
     /// lock. This affects only the role init: in other roles the next worker checks. A waiting primary is adopted, and
     /// a recorded leftover is stopped.
-    pub(super) fn tell_of_left_over(&self, config: &Config, found: &Found) {
-        let is_seen_to = |name: &String| found.waiting.contains_key(name) || found.left.contains_key(name);
+    pub(super) fn log_leftovers(&self, config: &Config, found: &RecoveredState) {
+        let is_seen_to = |name: &String| found.waiting.contains_key(name) || found.leftovers.contains_key(name);
         let is_init = |resource: &&Resource| resource.role_on_start == Role::Init && !is_seen_to(&resource.name);
         for resource in config.resources.iter().filter(is_init) {
             let name = &resource.name;
-            let Some(pidfile::Found { pid, is_held }) = Pidfile::found(&lock_path(&self.pidfile, name)) else {
+            let Some(pidfile::PidfileOwner { pid, is_held }) = Pidfile::owner(&lock_path(&self.pidfile, name)) else {
                 continue;
             };
             let how = if is_held { "has not ended yet" } else { "was killed" };
@@ -220,90 +222,98 @@ impl Workers {
         }
     }
 
-    pub(super) fn start(&mut self, id: WorkerId, charge: Box<Charge>) {
-        let name = &charge.resource.name;
-        let title = worker_title(name, charge.role);
-        let (mut handle, life, timer) = self.prepare(id, name, charge.role == Role::Primary && charge.in_haste);
-        handle.note(&charge.first);
-        if charge.is_urgent {
-            handle.line.hurry.notify_one();
+    pub(super) fn start(&mut self, id: WorkerId, worker_setup: Box<WorkerSetup>) {
+        let name = &worker_setup.resource.name;
+        let title = worker_title(name, worker_setup.role);
+        let (mut handle, task, timer) =
+            self.prepare(id, name, worker_setup.role == Role::Primary && worker_setup.uses_lease);
+        handle.track(&worker_setup.first_request);
+        if worker_setup.is_urgent {
+            handle.channel.urgent.notify_one();
         }
-        let reads_note = self.in_hand.remove(&handle.lock) || self.waiting.contains_key(name);
+        let reads_state_file = self.held_locks.remove(&handle.lock) || self.waiting.contains_key(name);
         let (feeder, lock) = (self.feeder.clone(), handle.lock.clone());
-        let setup = Setup { charge, feeder, manner: self.manner, lock, reads_note, realtime: self.realtime };
-        handle.line.tell(ToWorker::Setup(Box::new(setup)), timer);
+        let setup = WorkerLaunch {
+            worker: worker_setup,
+            feeder,
+            options: self.options,
+            lock,
+            reads_state_file,
+            realtime: self.realtime,
+        };
+        handle.channel.send(ToWorker::WorkerLaunch(Box::new(setup)), timer);
         self.running.insert(id, handle);
-        self.pulse.hasten();
-        tokio::task::spawn_local(life.of_new(title, Rc::clone(&self.starts), Rc::clone(&self.forks)));
+        self.keepalive.send_soon();
+        tokio::task::spawn_local(task.run_new(title, Rc::clone(&self.spawn_limiter), Rc::clone(&self.spawner)));
     }
 
     /// Adopts the worker that was found waiting.
     pub(super) fn adopt(&mut self, id: WorkerId, resource: &str) {
-        let (handle, life, timer) = self.prepare(id, resource, true);
-        let Some(Met { channel, pid }) = self.waiting.remove(resource) else {
-            tokio::task::spawn_local(async move { life.end(WorkerExit::NotStarted("none waits".to_string())).await });
+        let (handle, task, timer) = self.prepare(id, resource, true);
+        let Some(FoundWorker { channel, pid }) = self.waiting.remove(resource) else {
+            tokio::task::spawn_local(async move { task.end(WorkerExit::NotStarted("none waits".to_string())).await });
             return;
         };
-        self.in_hand.remove(&handle.lock);
-        handle.line.connect(channel);
-        handle.line.tell(ToWorker::Adopt { feeder: self.feeder.clone(), verbosity: self.manner.verbosity }, timer);
+        self.held_locks.remove(&handle.lock);
+        handle.channel.connect(channel);
+        handle.channel.send(ToWorker::Adopt { feeder: self.feeder.clone(), verbosity: self.options.verbosity }, timer);
         self.running.insert(id, handle);
-        tokio::task::spawn_local(life.of_adopted(pid));
+        tokio::task::spawn_local(task.run_adopted(pid));
     }
 
     /// Creates the loop's handle for a worker, its task, and the worker's copy of the timer.
-    fn prepare(&self, id: WorkerId, resource: &str, has_lease: bool) -> (Handle, Life, Option<OwnedFd>) {
-        let (lock, line) = (lock_path(&self.pidfile, resource), Rc::new(Line::new(resource.to_owned())));
+    fn prepare(&self, id: WorkerId, resource: &str, has_lease: bool) -> (WorkerEntry, WorkerTask, Option<OwnedFd>) {
+        let (lock, channel) = (lock_path(&self.pidfile, resource), Rc::new(WorkerChannel::new(resource.to_owned())));
         let timer = has_lease.then(lease_timer::create).and_then(Result::ok);
         let (theirs, timer) = timer.and_then(|timer| Some((timer.try_clone().ok()?, timer))).unzip();
-        let life = Life::new(id, lock.clone(), Rc::clone(&line), self.news.clone());
-        (Handle { lock, line, timer, until: None, waits: false }, life, theirs)
+        let task = WorkerTask::new(id, lock.clone(), Rc::clone(&channel), self.to_loop.clone());
+        (WorkerEntry { lock, channel, timer, until: None, waits: false }, task, theirs)
     }
 
-    pub(super) fn brief(&mut self, id: WorkerId, brief: Brief) {
+    pub(super) fn send_request(&mut self, id: WorkerId, request: WorkerRequest) {
         let Some(handle) = self.running.get_mut(&id) else { return };
-        let before = handle.at_stake();
-        handle.note(&brief);
-        handle.line.tell(ToWorker::Brief(brief), None);
-        if handle.at_stake() != before {
-            self.pulse.hasten();
+        let before = handle.renewal_deadline();
+        handle.track(&request);
+        handle.channel.send(ToWorker::Request(request), None);
+        if handle.renewal_deadline() != before {
+            self.keepalive.send_soon();
         }
     }
 
     pub(super) fn set_deadline(&mut self, id: WorkerId, until: Instant) {
         let Some(handle) = self.running.get_mut(&id) else { return };
-        let is_written = handle.timer.as_ref().is_some_and(|timer| lease_timer::move_on(timer, until).is_ok());
+        let is_written = handle.timer.as_ref().is_some_and(|timer| lease_timer::extend(timer, until).is_ok());
         // The watchdog feeder gets deadlines only from the worker, so the worker must be woken.
         if !is_written || self.feeder.is_some() {
-            handle.line.tell(ToWorker::Deadline(until), None);
+            handle.channel.send(ToWorker::Deadline(until), None);
         }
         handle.until = handle.until.map(|known| known.max(until));
-        self.pulse.note_renewal(until);
+        self.keepalive.note_renewal(until);
     }
 
     /// Gives a worker copies of the connections to a secondary. Skipped for a stuck worker, so that descriptors do not
     /// pile up.
     pub(super) fn lend(&self, id: WorkerId, both: [OwnedFd; 2]) {
-        if let Some(handle) = self.running.get(&id).filter(|handle| handle.line.is_clear()) {
-            handle.line.tell(ToWorker::Secondary, both);
+        if let Some(handle) = self.running.get(&id).filter(|handle| handle.channel.is_empty()) {
+            handle.channel.send(ToWorker::Secondary, both);
         }
     }
 
-    pub(super) fn hear_out(&self, id: WorkerId) {
+    pub(super) fn drain(&self, id: WorkerId) {
         if let Some(handle) = self.running.get(&id) {
-            handle.line.hear_out.notify_one();
+            handle.channel.drain.notify_one();
         }
     }
 
     pub(super) fn kill(&self, id: WorkerId) {
         if let Some(handle) = self.running.get(&id) {
-            handle.line.kill.notify_one();
+            handle.channel.kill.notify_one();
         }
     }
 
     /// Forgets a worker that has exited.
     pub(super) fn forget(&mut self, id: WorkerId) {
         self.running.remove(&id);
-        self.pulse.hasten();
+        self.keepalive.send_soon();
     }
 }

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::leftover::Leftover;
-use hastmon_core::names::Names;
+use hastmon_core::names::DnsCache;
 use hastmon_core::pause::PauseRecord;
-use hastmon_core::roles::Roles;
+use hastmon_core::roles::SavedRoles;
 use serde_json::Value;
 
 use super::assert_rewritten;
@@ -19,7 +19,7 @@ fn rewrite_offline_events(old: &str) -> Option<String> {
     let directory = tempfile::tempdir().unwrap();
     let (lock, file) = (directory.path().join("lock"), directory.path().join("lock~alone"));
     fs::write(&file, old).unwrap();
-    alone::take(&lock).iter().for_each(|(_, event)| alone::note(&lock, event));
+    alone::take(&lock).iter().for_each(|(_, event)| alone::save(&lock, event));
     // The event is written with the current time.
     let new = fs::read_to_string(file).ok()?;
     let time = |line: &str| Some(serde_json::from_str::<Value>(line).ok()?.get("unix_ms")?.to_string());
@@ -31,11 +31,11 @@ fn released_files_are_read_and_written() {
     assert_rewritten("files.txt", |name, old| {
         let old = old.as_str().unwrap();
         let new = match name {
-            "vote" => Record::from_text(old).ok().map(|record| record.to_text()),
+            "vote" => VoteRecord::from_text(old).ok().map(|record| record.to_text()),
             "pause" => PauseRecord::from_text(old, UNIX_NOW_S).map(|record| record.to_text(UNIX_NOW_S)),
-            "leftover" => Leftover::from_text(old).and_then(|left| Leftover::text(&left.resource, &left.runs)),
-            "roles" => Roles::from_text(old).and_then(|roles| roles.to_text()),
-            "names" => Names::from_text(old).map(|names| names.to_text()),
+            "leftover" => Leftover::from_text(old).and_then(|left| Leftover::text(&left.resource, &left.started_by)),
+            "roles" => SavedRoles::from_text(old).and_then(|roles| roles.to_text()),
+            "names" => DnsCache::from_text(old).map(|names| names.to_text()),
             "offline_events" => rewrite_offline_events(old),
             _ => None,
         };

@@ -20,10 +20,11 @@ fn rewrite<T: Serialize + DeserializeOwned>(old: &Value) -> Result<Value, String
 /// The text of the event is free, so the sample supplies it.
 fn rewrite_history(old: &Value) -> Result<Value, String> {
     let bytes = old.to_string().into_bytes();
-    let line = history::Line::read(&bytes).ok_or("not a line of the history")?;
+    let line = history::HistoryLine::parse(&bytes).ok_or("not a line of the history")?;
     let seq = old["seq"].as_u64().unwrap();
-    let record = history::Record::new(line.unix_ms, seq, &line.node, line.resource.as_deref(), line.epoch, read(old)?);
-    let record = history::Record { text: line.text.to_string(), ..record };
+    let record =
+        history::HistoryRecord::new(line.unix_ms, seq, &line.node, line.resource.as_deref(), line.epoch, read(old)?);
+    let record = history::HistoryRecord { text: line.text.to_string(), ..record };
     Ok(serde_json::from_slice(&record.to_line()).unwrap())
 }
 
@@ -37,14 +38,14 @@ fn released_json_is_read_and_written() {
         "greeting" => rewrite::<ipc::Greeting>(old),
         "to_worker" => rewrite::<ipc::ToWorker>(old),
         "from_worker" => rewrite::<ipc::FromWorker>(old),
-        "to_fork_server" => rewrite::<forker::ToForker>(old),
-        "fork_started" => rewrite::<forker::Started>(old),
-        "fork_ended" => rewrite::<forker::Ended>(old),
-        "to_status_runner" => rewrite::<Vec<checker::ToChecker>>(old),
-        "status_ended" => rewrite::<Vec<checker::Ended>>(old),
-        "watchdog_setup" => rewrite::<feeder::Setup>(old),
+        "to_fork_server" => rewrite::<forker::ForkRequest>(old),
+        "fork_started" => rewrite::<forker::ForkReply>(old),
+        "fork_ended" => rewrite::<forker::ExitReply>(old),
+        "to_status_runner" => rewrite::<Vec<checker::StatusRequest>>(old),
+        "status_ended" => rewrite::<Vec<checker::RunResult>>(old),
+        "watchdog_setup" => rewrite::<feeder::FeederSetup>(old),
         "watchdog_armed" => rewrite::<feeder::Armed>(old),
-        "to_watchdog_feeder" => rewrite::<feeder::Word>(old),
+        "to_watchdog_feeder" => rewrite::<feeder::FeederMessage>(old),
         _ => Err("unknown kind of sample".to_owned()),
     });
 }

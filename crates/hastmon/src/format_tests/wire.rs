@@ -6,13 +6,13 @@ use std::error::Error;
 use hastmon_core::wire::bundle::{self, Bundle};
 use hastmon_core::wire::inquiry::Inquiry;
 use hastmon_core::wire::nv::{self, List};
-use hastmon_core::wire::peer::{Heard, Hello, Said, Welcome};
+use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::reply::{
     AboutReply, ExplainReply, PauseReply, ReloadReply, Reply, RoleReply, StatusReply, SwitchoverReply,
 };
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{Answer, Heartbeat};
-use hastmon_core::wire::way::{Place, Way};
+use hastmon_core::wire::session::{Heartbeat, LegacyReply};
+use hastmon_core::wire::way::{PathHeader, SequenceHeader};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -60,9 +60,9 @@ fn to_sample(list: &List) -> Value {
 
 /// The fields that are added to other messages, for links over several networks and for bundles.
 fn rewrite_link_fields(old: &List) -> Option<List> {
-    let new = Place::of(old).ok()?.add_to(Way::of(old)?.add_to(List::new()));
+    let new = SequenceHeader::decode(old).ok()?.add_to(PathHeader::decode(old)?.add_to(List::new()));
     let new = bundle::with_first_session(new, bundle::first_session(old)?);
-    Way::is_welcome(old).then(|| Way::welcome(new))
+    PathHeader::is_multipath_accepted(old).then(|| PathHeader::accept_multipath(new))
 }
 
 fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
@@ -72,11 +72,11 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
         "inquiry" => Inquiry::decode(old).ok_or("refused")?.encode(),
         "path" => rewrite_link_fields(old).ok_or("refused")?,
         "bundle" => Bundle::decode(old)?.encode(),
-        "peer_message" => Said::decode(old, "a")?.encode(),
-        "peer_reply" => Heard::decode(old)?.encode(),
+        "peer_message" => PeerMessage::decode(old, "a")?.encode(),
+        "peer_reply" => HeartbeatReply::decode(old)?.encode(),
         "request" => Request::decode(old)?.encode(Via::ControlSocket),
         "legacy_heartbeat" => Heartbeat::decode(old)?.encode(),
-        "legacy_reply" => Answer::decode(old)?.encode(),
+        "legacy_reply" => LegacyReply::decode(old)?.encode(),
         "reload_reply" => ReloadReply::decode(old)?.encode(),
         "about_reply" => AboutReply::decode(old)?.encode(),
         "pause_reply" => PauseReply::decode(old)?.encode(),

@@ -17,11 +17,11 @@ use crate::os::file::open_own;
 use crate::script::adopted;
 
 /// The size limit of the file, enough for several minutes of a failing `stop`. The file is usually in memory.
-const MOST_BYTES: u64 = 64 << 10;
+const MAX_BYTES: u64 = 64 << 10;
 
 /// A line of the file.
 #[derive(Serialize, Deserialize)]
-struct Noted {
+struct SavedEvent {
     /// Wall-clock time, because the monotonic clock restarts at a boot.
     unix_ms: u64,
     event: Event,
@@ -32,11 +32,11 @@ fn path_beside(lock: &Path) -> PathBuf {
 }
 
 /// Saves an event with the current time. Call it while the lock is held.
-pub(crate) fn note(lock: &Path, event: &Event) {
-    note_at(lock, clock::now(), event);
+pub(crate) fn save(lock: &Path, event: &Event) {
+    save_at(lock, clock::now(), event);
 }
 
-pub(super) fn note_at(lock: &Path, at: Instant, event: &Event) {
+pub(super) fn save_at(lock: &Path, at: Instant, event: &Event) {
     if let Err(error) = append(&path_beside(lock), at, event) {
         log::debug!("an event will be missing in the history: {error}");
     }
@@ -44,9 +44,9 @@ pub(super) fn note_at(lock: &Path, at: Instant, event: &Event) {
 
 fn append(path: &Path, at: Instant, event: &Event) -> io::Result<()> {
     let mut file = open_own(path, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?;
-    let mut line = serde_json::to_vec(&Noted { unix_ms: clock::unix_time_ms(at), event: event.clone() })?;
+    let mut line = serde_json::to_vec(&SavedEvent { unix_ms: clock::unix_time_ms(at), event: event.clone() })?;
     line.push(b'\n');
-    if file.metadata()?.len() + line.len() as u64 > MOST_BYTES {
+    if file.metadata()?.len() + line.len() as u64 > MAX_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     file.write_all(&line)
@@ -62,8 +62,8 @@ pub(crate) fn take(lock: &Path) -> Vec<(Instant, Event)> {
     }
     let now = clock::now();
     let unix_now_ms = clock::unix_time_ms(now);
-    let lines = text.split(|byte| *byte == b'\n').filter_map(adopted::from_json::<Noted>);
-    lines.map(|noted| (now - Duration::from_millis(unix_now_ms.saturating_sub(noted.unix_ms)), noted.event)).collect()
+    let lines = text.split(|byte| *byte == b'\n').filter_map(adopted::from_json::<SavedEvent>);
+    lines.map(|saved| (now - Duration::from_millis(unix_now_ms.saturating_sub(saved.unix_ms)), saved.event)).collect()
 }
 
 #[cfg(test)]
@@ -71,18 +71,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_noted_is_told_once_with_its_time_and_never_fills_a_disk() {
+    fn saved_events_are_returned_once_with_their_time_and_limited_in_size() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("pid.web");
         assert!(take(&lock).is_empty());
         let events = [Event::DaemonGone, Event::AwaitsDaemon { span: Duration::from_secs(3), fenced_in: None }];
-        events.iter().for_each(|event| note(&lock, event));
-        let told = take(&lock);
-        assert!(told.iter().all(|(at, _)| clock::now().since(*at) < Duration::from_secs(60)));
-        assert_eq!(told.into_iter().map(|(_, event)| event).collect::<Vec<_>>(), events);
+        events.iter().for_each(|event| save(&lock, event));
+        let taken = take(&lock);
+        assert!(taken.iter().all(|(at, _)| clock::now().since(*at) < Duration::from_secs(60)));
+        assert_eq!(taken.into_iter().map(|(_, event)| event).collect::<Vec<_>>(), events);
         assert!(take(&lock).is_empty());
         for _ in 0..10 {
-            note(&lock, &Event::WorkerNotStarted { why: "x".repeat(10_000) });
+            save(&lock, &Event::WorkerNotStarted { why: "x".repeat(10_000) });
         }
         assert_eq!(take(&lock).len(), 6);
     }

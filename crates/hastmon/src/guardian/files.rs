@@ -5,32 +5,32 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use hastmon_core::guardian::Guardian;
-use hastmon_core::hooks::Limits;
+use hastmon_core::guardian::Worker;
+use hastmon_core::hooks::HookTimeouts;
 
-use super::orphan::Notebook;
-use crate::door::Door;
+use super::orphan::HookRunFile;
+use crate::door::AdoptionSocket;
 use crate::leftover;
 use crate::os::pidfile::Pidfile;
 
 /// The files of this worker.
-pub(super) struct Files {
+pub(super) struct WorkerFiles {
     resource: String,
     /// The adoption socket, open while there is no daemon.
-    door: Option<Door>,
+    adoption_socket: Option<AdoptionSocket>,
     /// The lock; `None` if this worker has none and so cannot be found.
     lock: Option<Pidfile>,
-    notebook: Option<Rc<Notebook>>,
+    run_file: Option<Rc<HookRunFile>>,
     /// Whether the state file says that the resource may run, and with which timeouts; `None` if it is as the previous
     /// worker left it.
-    noted: Option<(bool, Limits)>,
+    saved: Option<(bool, HookTimeouts)>,
     /// The state file was removed to free disk space for the socket.
-    lacks_note: bool,
+    lacks_state_file: bool,
 }
 
-impl Files {
-    pub(super) const fn new(resource: String, lock: Option<Pidfile>, notebook: Option<Rc<Notebook>>) -> Self {
-        Self { resource, door: None, lock, notebook, noted: None, lacks_note: false }
+impl WorkerFiles {
+    pub(super) const fn new(resource: String, lock: Option<Pidfile>, run_file: Option<Rc<HookRunFile>>) -> Self {
+        Self { resource, adoption_socket: None, lock, run_file, saved: None, lacks_state_file: false }
     }
 
     /// The path of the lock.
@@ -40,20 +40,20 @@ impl Files {
 
     /// Records whether the resource may be running. Call it before a script is started.
     #[inline(never)]
-    pub(super) fn note(&mut self, guardian: &Guardian) {
-        let Some(may_run) = guardian.leaves_something() else { return };
-        let due = (may_run, Limits::of(guardian.resource()));
-        let is_news = self.noted.replace(due) != Some(due);
-        match (is_news, may_run) {
+    pub(super) fn save_state(&mut self, worker: &Worker) {
+        let Some(may_run) = worker.may_leave_running() else { return };
+        let due = (may_run, HookTimeouts::of(worker.resource()));
+        let has_changed = self.saved.replace(due) != Some(due);
+        match (has_changed, may_run) {
             (false, _) => {}
             (true, false) => self.lock().into_iter().for_each(leftover::remove),
-            (true, true) => self.write_note(guardian),
+            (true, true) => self.write_state(worker),
         }
     }
 
-    fn write_note(&self, guardian: &Guardian) {
+    fn write_state(&self, worker: &Worker) {
         let Some(lock) = self.lock() else { return };
-        if let Err(error) = leftover::write(lock, guardian.resource()) {
+        if let Err(error) = leftover::write(lock, worker.resource()) {
             log::warn!(
                 target: &self.resource,
                 "cannot note beside {} what runs: {error}; if all of hastmon is killed, start it with the same file",
@@ -62,52 +62,52 @@ impl Files {
         }
     }
 
-    pub(super) const fn door(&self) -> Option<&Door> {
-        self.door.as_ref()
+    pub(super) const fn adoption_socket(&self) -> Option<&AdoptionSocket> {
+        self.adoption_socket.as_ref()
     }
 
     /// Lets the next daemon find this worker. On a full disk the socket replaces the state file, as long as the worker
     /// itself reports what runs.
     #[inline(never)]
-    pub(super) fn open_door(&mut self, guardian: &Guardian) -> io::Result<()> {
-        let waits = guardian.waiting().is_some();
-        if self.renew(false) || (self.lacks_note && !waits) {
-            self.close_door(guardian);
-            self.note(guardian);
+    pub(super) fn open_adoption(&mut self, worker: &Worker) -> io::Result<()> {
+        let waits = worker.adoption_info().is_some();
+        if self.renew(false) || (self.lacks_state_file && !waits) {
+            self.close_adoption(worker);
+            self.save_state(worker);
         }
         let lock = self.lock.as_ref().map(Pidfile::path).ok_or_else(|| io::Error::other("it has no lock"))?;
-        self.door = Some(match self.door.take().map_or_else(|| Door::open(lock), Ok) {
+        self.adoption_socket = Some(match self.adoption_socket.take().map_or_else(|| AdoptionSocket::open(lock), Ok) {
             Err(error) if waits && error.kind() == io::ErrorKind::StorageFull => {
                 leftover::remove(lock);
-                self.lacks_note = true;
-                Door::open(lock)?
+                self.lacks_state_file = true;
+                AdoptionSocket::open(lock)?
             }
-            door => door?,
+            socket => socket?,
         });
         Ok(())
     }
 
     /// Closes the adoption socket, and restores the state file if the socket had replaced it.
-    pub(super) fn close_door(&mut self, guardian: &Guardian) {
-        self.door = None;
-        if std::mem::take(&mut self.lacks_note) && !guardian.has_stopped() {
-            self.write_note(guardian);
+    pub(super) fn close_adoption(&mut self, worker: &Worker) {
+        self.adoption_socket = None;
+        if std::mem::take(&mut self.lacks_state_file) && !worker.has_stopped() {
+            self.write_state(worker);
         }
     }
 
-    pub(super) fn tell_unfound(&self, error: &io::Error) {
+    pub(super) fn log_unadoptable(&self, error: &io::Error) {
         let beside = self.lock().map_or(String::new(), |lock| format!(" beside {}", lock.display()));
         log::error!(target: &self.resource, "the next daemon cannot find this worker{beside}: {error}; so what runs is stopped");
     }
 
-    /// Recreates the files if the lock is gone, and returns whether it was. `is_told` means that the loss has already
+    /// Recreates the files if the lock is gone, and returns whether it was. `is_logged` means that the loss has already
     /// been logged.
-    pub(super) fn renew(&mut self, is_told: bool) -> bool {
+    pub(super) fn renew(&mut self, is_logged: bool) -> bool {
         let Some(lock) = &mut self.lock else { return false };
         let path = lock.path().to_owned();
         match lock.renew() {
             Ok(false) => return false,
-            Ok(true) if is_told => {}
+            Ok(true) if is_logged => {}
             Ok(true) => log::warn!(target: &self.resource, "{} had gone, and is made again", path.display()),
             Err(error) => {
                 log::error!(target: &self.resource, "the next worker will not find this one: {error}");
@@ -115,18 +115,18 @@ impl Files {
                 return false;
             }
         }
-        self.noted = None;
-        let noted = self.notebook.as_ref().map_or(Ok(()), |notebook| notebook.renew(&path));
+        self.saved = None;
+        let noted = self.run_file.as_ref().map_or(Ok(()), |run_file| run_file.renew(&path));
         if let Err(error) = noted {
             log::warn!(target: &self.resource, "cannot note beside {} which call of the script runs: {error}", path.display());
         }
         true
     }
 
-    /// Removes the files at exit. `is_forgotten` means that the next worker needs nothing from the hook run file.
+    /// Removes the files at exit. `has_no_marks` means that the next worker needs nothing from the hook run file.
     pub(super) fn remove(&mut self, is_forgotten: bool) {
         // Keep the file otherwise, so that the next worker looks for what may remain.
-        self.notebook.take().filter(|_| is_forgotten).inspect(|notebook| notebook.remove());
+        self.run_file.take().filter(|_| is_forgotten).inspect(|run_file| run_file.remove());
         if let Some(Err(error)) = self.lock.take().map(Pidfile::remove) {
             log::warn!("{error}");
         }

@@ -1,4 +1,4 @@
-//! The worker process: one loop that waits for all inputs, passes them to [`hastmon_core::guardian::Guardian`], and
+//! The worker process: one loop that waits for all inputs, passes them to [`hastmon_core::guardian::Worker`], and
 //! executes the resulting actions. It makes no decisions, has no keys, and connects to no other node.
 
 pub(crate) mod alone;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{Action, Charge, Guardian, Input, Parting};
+use hastmon_core::guardian::{Action, Input, OrderlyExit, Worker, WorkerSetup};
 use hastmon_core::hooks::Hook;
 use hastmon_core::time::Instant;
 use rustix::process::Signal;
@@ -32,19 +32,19 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
-use self::files::Files;
+use self::files::WorkerFiles;
 use self::originals::Secondaries;
-use self::orphan::Notebook;
-pub(crate) use self::orphan::remove_harmless_note;
+use self::orphan::HookRunFile;
+pub(crate) use self::orphan::remove_harmless_run_file;
 use self::predecessor::wait_for_predecessor;
-use self::promises::Promises;
-use self::remains::Remains;
-use self::script::Scripts;
+use self::promises::PromiseSender;
+use self::remains::AbortedStarts;
+use self::script::HookProcesses;
 use self::sleep::Sleeper;
-use self::term::Term;
-use self::to_daemon::{Daemon, Heard};
-use self::watch::Watcher;
-use crate::door::Door;
+use self::term::Sigterm;
+use self::to_daemon::{DaemonChannel, Received};
+use self::watch::PartMonitor;
+use crate::door::AdoptionSocket;
 use crate::ipc::{Channel, FromWorker, ToWorker};
 use crate::log_event;
 use crate::os::realtime::Starter;
@@ -52,24 +52,24 @@ use crate::os::{clock, heap, log, process, realtime, sysexits};
 
 /// The capacity of the input queue. Only one or two inputs arrive per heartbeat, and a task that finds the queue full
 /// waits.
-const MAX_NEWS: usize = 64;
+const INPUT_QUEUE_SIZE: usize = 64;
 
 /// The interval at which a worker without a daemon checks that its files exist. The worker of a paused resource may
 /// wait for days.
-const LOOK_ALONE_EVERY: Duration = Duration::from_secs(5);
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of I/O events per poll, about the most descriptors that a worker has. The runtime's default would take 12
 /// kB in every worker.
-const EVENTS_AT_ONCE: usize = 64;
+const MAX_IO_EVENTS: usize = 64;
 
 /// How long an exiting worker waits for the daemon to accept its last messages.
-const FAREWELL_TIME: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The sender through which a worker's tasks deliver inputs. They are boxed because the queue reserves space for many.
-pub(crate) type News = mpsc::Sender<Box<Input>>;
+pub(crate) type InputSender = mpsc::Sender<Box<Input>>;
 
 fn runtime() -> io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(EVENTS_AT_ONCE).build()
+    tokio::runtime::Builder::new_current_thread().enable_all().max_io_events_per_tick(MAX_IO_EVENTS).build()
 }
 
 /// Initializes the libraries before the first fork, so that all workers share those pages. Whatever fails here is done
@@ -77,7 +77,7 @@ fn runtime() -> io::Result<Runtime> {
 pub(crate) fn prepare() {
     // The first runtime leaves a signal table and a signal pipe. Any worker may drain that pipe, so none may rely on
     // `tokio::signal`.
-    if process::ends_are_told_without_signal() {
+    if process::has_pidfd() {
         drop(runtime());
     }
     // The first call makes the loader look up a symbol.
@@ -93,37 +93,37 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
             return ExitCode::from(sysexits::TEMPFAIL);
         }
     };
-    let life = async {
-        if let Some(mut life) = apart(|| begin(daemon)).await? {
-            apart(|| life.run()).await;
-            apart(|| life.end()).await;
+    let shell = async {
+        if let Some(mut shell) = boxed_step(|| begin(daemon)).await? {
+            boxed_step(|| shell.run()).await;
+            boxed_step(|| shell.end()).await;
         }
         Ok(())
     };
-    crate::ipc::end("a worker cannot go on", LocalSet::new().block_on(&runtime, life))
+    crate::ipc::finish_process("a worker cannot go on", LocalSet::new().block_on(&runtime, shell))
 }
 
 /// Keeps a step out of its caller's future and stack frame. A stack page that was used once stays allocated for the
 /// life of the process.
 #[inline(never)]
-fn apart<'a, F: Future + 'a>(step: impl FnOnce() -> F) -> Pin<Box<dyn Future<Output = F::Output> + 'a>> {
+fn boxed_step<'a, F: Future + 'a>(step: impl FnOnce() -> F) -> Pin<Box<dyn Future<Output = F::Output> + 'a>> {
     Box::pin(step())
 }
 
 /// The I/O side of a running worker.
-struct Life {
-    guardian: Box<Guardian>,
-    daemon: Daemon,
+struct WorkerShell {
+    worker: Box<Worker>,
+    daemon: DaemonChannel,
     sleeper: Sleeper,
-    term: Term,
-    files: Files,
-    scripts: Scripts,
-    remains: Rc<Remains>,
-    watcher: Watcher,
+    term: Sigterm,
+    files: WorkerFiles,
+    scripts: HookProcesses,
+    aborted_starts: Rc<AbortedStarts>,
+    watcher: PartMonitor,
     secondaries: Secondaries,
     /// Sends stop promises to the hardware watchdog feeder.
-    promises: Promises,
-    news: News,
+    promises: PromiseSender,
+    to_loop: InputSender,
     inbox: mpsc::Receiver<Box<Input>>,
     /// The actions from the worker's initialization.
     first: Vec<Action>,
@@ -135,69 +135,77 @@ struct Life {
 }
 
 /// Sets the worker up. Returns `None` if it must exit without starting.
-async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<Life>>> {
+async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<WorkerShell>>> {
     // The kernel sends SIGHUP and SIGCONT to a stopped worker when its daemon dies. The worker must continue then, not
     // die.
     signal_hook::flag::register(Signal::HUP.as_raw(), Arc::default())?;
     let channel = Channel::new(daemon)?;
-    let Some((ToWorker::Setup(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
-    setup.manner.adopt()?;
+    let Some((ToWorker::WorkerLaunch(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
+    setup.options.apply()?;
     let starter = if setup.realtime { Some(begin_realtime()?) } else { None };
     let (held, was_killed) = match wait_for_predecessor(&channel, &mut setup).await {
         Ok(found) => found,
-        Err(parting) => {
-            let _ = channel.try_send(&FromWorker::Farewell(parting));
+        Err(exit) => {
+            let _ = channel.try_send(&FromWorker::Exiting(exit));
             return Ok(None);
         }
     };
     // Without the lock, the file would belong to another worker.
-    let notebook = held.as_ref().and_then(|_| open_notebook(&setup.lock, &setup.charge.resource.name)).map(Rc::new);
-    let remains = end_orphan(&setup.charge, notebook.as_ref()).await;
+    let run_file = held.as_ref().and_then(|_| open_run_file(&setup.lock, &setup.worker.resource.name)).map(Rc::new);
+    let aborted = end_orphan(&setup.worker, run_file.as_ref()).await;
 
-    let (mut daemon, sleeper) = (Daemon::new(channel), Sleeper::new(timer.pop())?);
+    let (mut daemon, sleeper) = (DaemonChannel::new(channel), Sleeper::new(timer.pop())?);
     let now = clock::now();
     daemon.read_ahead();
-    let charge = &setup.charge;
-    let (guardian, first) = new_guardian(now, charge, daemon.deadline_ahead().max(sleeper.prolonged()), was_killed);
-    let (news, inbox) = mpsc::channel(MAX_NEWS);
-    Ok(Some(Box::new(Life {
-        files: Files::new(charge.resource.name.clone(), held, notebook.clone()),
-        watcher: Watcher::new(news.clone(), charge.node.clone()),
-        scripts: Scripts::new(news.clone(), charge.node.clone(), charge.role, notebook, Rc::clone(&remains), starter),
-        promises: Promises::new(setup.feeder, &guardian),
-        guardian,
+    let worker_setup = &setup.worker;
+    let (worker, first) =
+        new_worker(now, worker_setup, daemon.deadline_ahead().max(sleeper.extended_until()), was_killed);
+    let (to_loop, inbox) = mpsc::channel(INPUT_QUEUE_SIZE);
+    Ok(Some(Box::new(WorkerShell {
+        files: WorkerFiles::new(worker_setup.resource.name.clone(), held, run_file.clone()),
+        watcher: PartMonitor::new(to_loop.clone(), worker_setup.node.clone()),
+        scripts: HookProcesses::new(
+            to_loop.clone(),
+            worker_setup.node.clone(),
+            worker_setup.role,
+            run_file,
+            Rc::clone(&aborted),
+            starter,
+        ),
+        promises: PromiseSender::new(setup.feeder, &worker),
+        worker,
         daemon,
         sleeper,
-        remains,
-        news,
+        aborted_starts: aborted,
+        to_loop,
         inbox,
         first,
         is_forewarned: false,
-        term: Term::default(),
+        term: Sigterm::default(),
         reboots: false,
         is_over: false,
         secondaries: Secondaries::default(),
     })))
 }
 
-/// Runs in its own stack frame, see [`apart`]. The clone drops the spare capacity that deserializing left in the setup.
+/// Runs in its own stack frame, see [`boxed_step`]. The clone drops the spare capacity that deserializing left in the setup.
 #[inline(never)]
-fn new_guardian(
+fn new_worker(
     now: Instant,
-    charge: &Charge,
+    worker_setup: &WorkerSetup,
     prolonged: Option<Instant>,
     was_killed: bool,
-) -> (Box<Guardian>, Vec<Action>) {
-    Guardian::new(now, charge.clone(), prolonged, was_killed)
+) -> (Box<Worker>, Vec<Action>) {
+    Worker::new(now, worker_setup.clone(), prolonged, was_killed)
 }
 
 /// Terminates the hook run that a previous worker left behind, and records its leftovers.
-async fn end_orphan(charge: &Charge, notebook: Option<&Rc<Notebook>>) -> Rc<Remains> {
-    let remains = Rc::new(Remains::new(&charge.resource.name, notebook.cloned()));
-    if let Some(notebook) = notebook {
-        notebook.end_orphan(charge, |mark| remains.note(mark)).await;
+async fn end_orphan(worker_setup: &WorkerSetup, run_file: Option<&Rc<HookRunFile>>) -> Rc<AbortedStarts> {
+    let aborted = Rc::new(AbortedStarts::new(&worker_setup.resource.name, run_file.cloned()));
+    if let Some(run_file) = run_file {
+        run_file.end_orphan(worker_setup, |mark| aborted.note_aborted(mark)).await;
     }
-    remains
+    aborted
 }
 
 /// Gives this process realtime priority, but not the scripts that it starts. The daemon has already logged missing
@@ -212,8 +220,8 @@ fn begin_realtime() -> io::Result<Starter> {
 }
 
 /// Opens the hook run file. Call it while the lock is held.
-fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
-    Notebook::open(path)
+fn open_run_file(path: &Path, resource: &str) -> Option<HookRunFile> {
+    HookRunFile::open(path)
         .inspect_err(|error| {
             ::log::warn!(
                 target: resource,
@@ -225,101 +233,101 @@ fn open_notebook(path: &Path, resource: &str) -> Option<Notebook> {
 }
 
 /// Accepts the next connection on the adoption socket, which is open only while there is no daemon.
-async fn caller(door: Option<&Door>) -> Channel {
+async fn accept_daemon(door: Option<&AdoptionSocket>) -> Channel {
     match door {
         Some(door) => door.accept().await,
         None => std::future::pending().await,
     }
 }
 
-impl Life {
+impl WorkerShell {
     async fn run(&mut self) {
-        self.tell_noted();
+        self.send_saved_events();
         let first = std::mem::take(&mut self.first);
-        self.carry_out(first);
+        self.execute(first);
         while !self.is_over {
-            let deadline = self.guardian.next_deadline();
-            let look = self.daemon.is_gone().then(|| clock::now() + LOOK_ALONE_EVERY);
-            let beat = self.secondaries.beat(&self.guardian, self.daemon.is_gone());
+            let deadline = self.worker.next_deadline();
+            let check_at = self.daemon.is_gone().then(|| clock::now() + FILE_CHECK_INTERVAL);
+            let beat = self.secondaries.beat(&self.worker, self.daemon.is_gone());
             let has_daemon = !self.daemon.is_gone();
-            let (input, caller) = tokio::select! {
-                () = self.daemon.talk() => (None, None),
+            let (input, client) = tokio::select! {
+                () = self.daemon.wait() => (None, None),
                 Some(input) = self.inbox.recv() => (Some(*input), None),
-                () = self.term.comes(has_daemon) => (Some(Input::Dismissed), None),
-                caller = caller(self.files.door()) => (Some(Input::Timer), Some(caller)),
-                () = self.sleeper.until(deadline.into_iter().chain(look).chain(beat).min(), self.guardian.permit_ends()) => (Some(Input::Timer), None),
+                () = self.term.wait(has_daemon) => (Some(Input::Dismissed), None),
+                client = accept_daemon(self.files.adoption_socket()) => (Some(Input::Timer), Some(client)),
+                () = self.sleeper.until(deadline.into_iter().chain(check_at).chain(beat).min(), self.worker.permit_expiry()) => (Some(Input::Timer), None),
             };
             // After a stall, the daemon's renewals from that period must be read before the clock is checked.
             self.daemon.read_ahead();
             while !self.is_over
-                && let Some(heard) = self.daemon.next()
+                && let Some(received) = self.daemon.next()
             {
-                self.hear(heard);
+                self.on_message(received);
             }
             input.into_iter().for_each(|input| self.handle(None, input));
             if self.daemon.is_gone() && !self.is_over {
-                self.wait_for_daemon(caller);
+                self.wait_for_daemon(client);
             }
             // The daemon may run `status` from now on, so free unused memory.
-            let may_sleep = self.guardian.guarded().is_some() || self.guardian.has_stopped();
-            if may_sleep && deadline.is_some() && self.guardian.next_deadline().is_none() {
-                heap::give_back();
+            let may_sleep = self.worker.stop_deadline().is_some() || self.worker.has_stopped();
+            if may_sleep && deadline.is_some() && self.worker.next_deadline().is_none() {
+                heap::trim();
             }
             log::retry();
         }
     }
 
     async fn end(&mut self) {
-        self.files.close_door(&self.guardian);
+        self.files.close_adoption(&self.worker);
         // Deliver the last messages, but do not let a stuck receiver delay the exit.
-        let last_words = async { tokio::join!(self.daemon.say_all(), self.scripts.all_started()) };
-        let _ = tokio::time::timeout(FAREWELL_TIME, last_words).await;
+        let flush = async { tokio::join!(self.daemon.flush_all(), self.scripts.all_started()) };
+        let _ = tokio::time::timeout(EXIT_TIMEOUT, flush).await;
         if self.reboots {
-            tokio::time::sleep(FAREWELL_TIME).await;
+            tokio::time::sleep(EXIT_TIMEOUT).await;
         }
-        self.files.remove(self.remains.is_forgotten());
+        self.files.remove(self.aborted_starts.has_no_marks());
     }
 
     /// Lets the next daemon find this worker, and greets one that has connected.
-    fn wait_for_daemon(&mut self, caller: Option<Channel>) {
+    fn wait_for_daemon(&mut self, client: Option<Channel>) {
         if let Err(error) = self.term.catch() {
             ::log::debug!("SIGTERM would leave the resource running: {error}");
         }
-        if let Err(error) = self.files.open_door(&self.guardian) {
-            if self.guardian.waiting().is_some() {
-                self.files.tell_unfound(&error);
+        if let Err(error) = self.files.open_adoption(&self.worker) {
+            if self.worker.adoption_info().is_some() {
+                self.files.log_unadoptable(&error);
             }
             self.handle(None, Input::Dismissed);
         }
-        caller.into_iter().for_each(|caller| self.daemon.greet(caller, self.guardian.waiting()));
+        client.into_iter().for_each(|client| self.daemon.greet(client, self.worker.adoption_info()));
     }
 
     /// Saves the events that the lost daemon has not acknowledged, because a hung daemon loses them.
     #[inline(never)]
-    fn note_unheard(&mut self) {
-        for (at, event) in self.guardian.take_unheard() {
-            self.files.lock().into_iter().for_each(|lock| alone::note_at(lock, at, &event));
+    fn save_unacked_events(&mut self) {
+        for (at, event) in self.worker.take_unconfirmed_events() {
+            self.files.lock().into_iter().for_each(|lock| alone::save_at(lock, at, &event));
         }
     }
 
     /// Forwards the events that were saved while there was no daemon.
     #[inline(never)]
-    fn tell_noted(&mut self) {
+    fn send_saved_events(&mut self) {
         for (at, event) in self.files.lock().map(alone::take).unwrap_or_default() {
-            self.daemon.tell_event(at, &event);
-            self.daemon.say();
+            self.daemon.queue_event(at, &event);
+            self.daemon.flush();
         }
     }
 
-    fn hear(&mut self, heard: Heard) {
-        let Some((message, mut with)) = heard else {
-            self.note_unheard();
+    fn on_message(&mut self, received: Received) {
+        let Some((message, mut with)) = received else {
+            self.save_unacked_events();
             self.handle(None, Input::DaemonGone);
             self.is_forewarned = false;
             return;
         };
         match message {
-            ToWorker::Brief(brief) => self.handle(None, Input::Brief(brief)),
+            ToWorker::Request(request) => self.handle(None, Input::Request(request)),
             ToWorker::Deadline(until) => self.handle(Some(until), Input::Timer),
             ToWorker::Leaving => self.is_forewarned = true,
             ToWorker::Dismiss => self.handle(None, Input::Dismissed),
@@ -327,8 +335,8 @@ impl Life {
                 log::init(verbosity);
                 self.sleeper.set_timer(with.pop());
                 self.promises.set_feeder(feeder);
-                self.files.close_door(&self.guardian);
-                self.tell_noted();
+                self.files.close_adoption(&self.worker);
+                self.send_saved_events();
             }
             ToWorker::Feeder(feeder) => {
                 self.promises.set_feeder(feeder);
@@ -336,51 +344,51 @@ impl Life {
                 self.handle(None, Input::Timer);
             }
             // The state files of the parts may be gone too, and checking the parts recreates them.
-            ToWorker::RenewLock(is_told) if self.files.renew(is_told) => self.look_again(),
-            ToWorker::Secondary => self.secondaries.keep(with, self.guardian.resource().heartbeat_interval),
-            ToWorker::LookAgain => self.look_again(),
-            ToWorker::RenewLock(_) | ToWorker::Setup(_) => {}
+            ToWorker::RenewLock(is_logged) if self.files.renew(is_logged) => self.recheck(),
+            ToWorker::Secondary => self.secondaries.keep(with, self.worker.resource().heartbeat_interval),
+            ToWorker::Recheck => self.recheck(),
+            ToWorker::RenewLock(_) | ToWorker::WorkerLaunch(_) => {}
         }
     }
 
-    fn look_again(&mut self) {
-        self.handle(None, if self.watcher.is_watching() { Input::Noticed } else { Input::Timer });
+    fn recheck(&mut self) {
+        self.handle(None, if self.watcher.is_watching() { Input::ChangeDetected } else { Input::Timer });
     }
 
-    /// Passes an input to the state machine. `told` is a deadline that arrived as a message.
-    fn handle(&mut self, told: Option<Instant>, input: Input) {
+    /// Passes an input to the state machine. `deadline` is a deadline that arrived as a message.
+    fn handle(&mut self, deadline: Option<Instant>, input: Input) {
         if !self.is_over {
             let now = clock::now();
             // This process may stall at any instruction, so read every message that was sent before the clock was read.
             self.daemon.read_ahead();
-            let prolonged = self.daemon.deadline_ahead().or(told).max(self.sleeper.prolonged());
-            let actions = self.guardian.handle(now, prolonged, input);
-            self.carry_out(actions);
+            let prolonged = self.daemon.deadline_ahead().or(deadline).max(self.sleeper.extended_until());
+            let actions = self.worker.handle(now, prolonged, input);
+            self.execute(actions);
         }
     }
 
-    /// Executes the actions. Callees with a large stack frame are `#[inline(never)]`, see [`apart`].
-    fn carry_out(&mut self, actions: Vec<Action>) {
-        let guardian = &self.guardian;
-        self.files.note(guardian);
-        let resource = guardian.resource();
+    /// Executes the actions. Callees with a large stack frame are `#[inline(never)]`, see [`boxed_step`].
+    fn execute(&mut self, actions: Vec<Action>) {
+        let worker = &self.worker;
+        self.files.save_state(worker);
+        let resource = worker.resource();
         for action in actions {
             match action {
                 Action::RunHook(call) => {
-                    if call.hook == Hook::Start || call.hook.ends() {
+                    if call.hook == Hook::Start || call.hook.is_stop() {
                         self.watcher.end();
                     }
-                    self.scripts.run(guardian, &call);
+                    self.scripts.run(worker, &call);
                 }
-                Action::Watch { runs } => {
+                Action::Monitor { runs } => {
                     let enough_for = self.watcher.begin(resource, runs);
                     // If the queue is full, `status` is simply run once more.
-                    let _ = self.news.try_send(Input::Watched(enough_for).into());
+                    let _ = self.to_loop.try_send(Input::Monitoring(enough_for).into());
                 }
                 Action::TerminateHook(id) => self.scripts.signal(id, Signal::TERM),
                 Action::KillHook(id) => self.scripts.signal(id, Signal::KILL),
-                Action::Tell(account) => self.daemon.tell(FromWorker::Dated(clock::now(), account)),
-                Action::FenceMyself => self.scripts.fence(resource),
+                Action::Report(report) => self.daemon.queue(FromWorker::Report(clock::now(), report)),
+                Action::FenceSelf => self.scripts.fence(resource),
                 Action::Reboot => {
                     self.reboots = true;
                     script::reboot(&resource.name);
@@ -397,17 +405,17 @@ impl Life {
                     };
                     log_event(Some(&resource.name), &event);
                     match self.files.lock() {
-                        Some(lock) if self.daemon.is_gone() => alone::note(lock, &event),
-                        _ => self.daemon.tell_event(clock::now(), &event),
+                        Some(lock) if self.daemon.is_gone() => alone::save(lock, &event),
+                        _ => self.daemon.queue_event(clock::now(), &event),
                     }
                 }
                 Action::Exit => {
-                    self.daemon.tell(FromWorker::Farewell(Parting::Done));
+                    self.daemon.queue(FromWorker::Exiting(OrderlyExit::Done));
                     self.is_over = true;
                 }
             }
         }
-        self.promises.mind(guardian);
-        self.daemon.say();
+        self.promises.update(worker);
+        self.daemon.flush();
     }
 }

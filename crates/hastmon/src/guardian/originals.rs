@@ -5,7 +5,7 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use hastmon_core::guardian::Guardian;
+use hastmon_core::guardian::Worker;
 use hastmon_core::time::Instant;
 use hastmon_core::types::State;
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
@@ -16,10 +16,10 @@ use crate::os::clock;
 
 /// The size of the buffer in which replies are discarded, once per heartbeat. It holds several replies.
 const ANSWER_BYTES: usize = 512;
-const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 /// The daemon's heartbeat may be late by the interval divided by this value. A secondary tolerates a whole interval.
-const LATE_PARTS: u32 = 4;
+const LATE_DIVISOR: u32 = 4;
 
 /// The secondaries to which the daemon has sent heartbeats.
 #[derive(Default)]
@@ -37,28 +37,28 @@ impl Secondaries {
     pub(super) fn keep(&mut self, both: Vec<OwnedFd>, interval: Duration) {
         let Ok([asks, answers]) = <[OwnedFd; 2]>::try_from(both) else { return };
         let ends = |socket: &OwnedFd| (getsockname(socket), getpeername(socket));
-        self.0.retain(|old| ends(&old.asks) != ends(&asks) && send(&old.asks, &[], AT_ONCE).is_ok());
-        self.0.push(Secondary { asks, answers, due: clock::now() + interval + interval / LATE_PARTS });
+        self.0.retain(|old| ends(&old.asks) != ends(&asks) && send(&old.asks, &[], SEND_FLAGS).is_ok());
+        self.0.push(Secondary { asks, answers, due: clock::now() + interval + interval / LATE_DIVISOR });
     }
 
-    /// Sends the heartbeats that are due, and returns when the next one is. Unless `is_alone`, replies are left for the
+    /// Sends the heartbeats that are due, and returns when the next one is. Unless `is_exclusive`, replies are left for the
     /// daemon.
     #[inline(never)]
-    pub(super) fn beat(&mut self, guardian: &Guardian, is_alone: bool) -> Option<Instant> {
+    pub(super) fn beat(&mut self, worker: &Worker, is_alone: bool) -> Option<Instant> {
         // Once no `stop` is attempted any more, another node must take over.
-        if guardian.has_stopped() || guardian.permit_ends().or(guardian.next_deadline()).is_none() {
+        if worker.has_stopped() || worker.permit_expiry().or(worker.next_deadline()).is_none() {
             return None;
         }
         let now = clock::now();
-        let state = if is_alone || guardian.permit_ends().is_none() { State::Stopping } else { State::Run };
+        let state = if is_alone || worker.permit_expiry().is_none() { State::Stopping } else { State::Run };
         for secondary in self.0.iter_mut().filter(|secondary| now >= secondary.due) {
-            secondary.due = now + guardian.resource().heartbeat_interval;
+            secondary.due = now + worker.resource().heartbeat_interval;
             if is_alone {
                 let _ = recv(&secondary.answers, &mut [0; ANSWER_BYTES], RecvFlags::DONTWAIT);
             }
             // Use sequence number 1, because a daemon that wakes up rejects a reply to a number that it has not sent.
             let beat = frame::encode(Version::V0, &Heartbeat { state, seq: 1 }.encode(), NETWORK_LIMIT);
-            let _ = beat.map(|bytes| send(&secondary.asks, &bytes, AT_ONCE));
+            let _ = beat.map(|bytes| send(&secondary.asks, &bytes, SEND_FLAGS));
         }
         self.0.iter().map(|secondary| secondary.due).min()
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hastmon_core::guardian::Parting;
+use hastmon_core::guardian::OrderlyExit;
 
-use crate::ipc::{Channel, Setup, ToWorker};
+use crate::ipc::{Channel, ToWorker, WorkerLaunch};
 use crate::os::clock;
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::{door, leftover};
@@ -12,64 +12,64 @@ use crate::{door, leftover};
 /// The interval at which a waiting worker retries the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 /// The interval at which the wait is logged again, so that it appears in recent logs.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Waits for the lock, and logs the wait. Returns the lock and whether the previous worker was killed, or an error if
 /// this worker must not start. If the lock cannot be created, for example on a read-only or full disk, the worker
 /// continues without it.
 pub(super) async fn wait_for_predecessor(
     channel: &Channel,
-    setup: &mut Setup,
-) -> Result<(Option<Pidfile>, bool), Parting> {
-    let mut told = None;
+    setup: &mut WorkerLaunch,
+) -> Result<(Option<Pidfile>, bool), OrderlyExit> {
+    let mut logged_at = None;
     loop {
         // A worker that exits in order removes its lock.
         let is_left = setup.lock.exists();
         match Pidfile::acquire(&setup.lock) {
             Ok(lock) => {
-                let noted = || leftover::read(&setup.lock).map(|left| left.runs);
+                let noted = || leftover::read(&setup.lock).map(|left| left.started_by);
                 door::remove(&setup.lock);
-                if let Some(parting) = setup.reads_note.then(|| setup.charge.why_not_begin(noted())).flatten() {
+                if let Some(exit) = setup.reads_state_file.then(|| setup.worker.early_exit(noted())).flatten() {
                     // A leftover lock would suggest that this worker was killed, which costs a `stop`.
                     let _ = lock.remove();
-                    return Err(parting);
+                    return Err(exit);
                 }
                 return Ok((Some(lock), is_left));
             }
             Err(PidfileError::Held { pid, .. }) => {
-                if told.is_none_or(|at| clock::now().since(at) >= TELL_AGAIN) {
-                    told = Some(clock::now());
+                if logged_at.is_none_or(|at| clock::now().since(at) >= LOG_INTERVAL) {
+                    logged_at = Some(clock::now());
                     let pid = pid.map_or_else(|| "?".to_string(), |pid| pid.to_string());
                     ::log::warn!(
-                        target: &setup.charge.resource.name,
+                        target: &setup.worker.resource.name,
                         "an earlier worker (pid {pid}) has not ended and the resource MAY STILL RUN on this node: waiting for it"
                     );
                 }
             }
             Err(error) => {
-                ::log::warn!(target: &setup.charge.resource.name, "going on without a lock against a second worker: {error}");
+                ::log::warn!(target: &setup.worker.resource.name, "going on without a lock against a second worker: {error}");
                 return Ok((None, false));
             }
         }
-        if let Ok(heard) = tokio::time::timeout(LOCK_RETRY, channel.receive()).await
-            && !heard.ok().flatten().is_some_and(|(message, _)| hear(setup, message))
+        if let Ok(received) = tokio::time::timeout(LOCK_RETRY, channel.receive()).await
+            && !received.ok().flatten().is_some_and(|(message, _)| apply_message(setup, message))
         {
-            return Err(Parting::Done);
+            return Err(OrderlyExit::Done);
         }
     }
 }
 
 /// Applies a message that arrives during the wait. Returns whether this worker should still start.
-fn hear(setup: &mut Setup, message: ToWorker) -> bool {
+fn apply_message(setup: &mut WorkerLaunch, message: ToWorker) -> bool {
     match message {
-        ToWorker::Brief(brief) => return setup.charge.hear(brief),
+        ToWorker::Request(request) => return setup.worker.merge_request(request),
         ToWorker::Deadline(until) => {
-            setup.charge.first.permit.iter_mut().for_each(|permit| permit.until = permit.until.max(until))
+            setup.worker.first_request.permit.iter_mut().for_each(|permit| permit.until = permit.until.max(until))
         }
         ToWorker::Feeder(feeder) => setup.feeder = feeder,
         // This worker has no lock yet, has checked nothing, and has nothing to stop.
-        ToWorker::RenewLock(_) | ToWorker::LookAgain | ToWorker::Secondary | ToWorker::Leaving => {}
-        ToWorker::Setup(_) | ToWorker::Adopt { .. } | ToWorker::Dismiss => return false,
+        ToWorker::RenewLock(_) | ToWorker::Recheck | ToWorker::Secondary | ToWorker::Leaving => {}
+        ToWorker::WorkerLaunch(_) | ToWorker::Adopt { .. } | ToWorker::Dismiss => return false,
     }
     true
 }

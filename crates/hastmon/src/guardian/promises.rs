@@ -3,47 +3,47 @@
 
 use std::path::PathBuf;
 
-use hastmon_core::guardian::Guardian;
-use hastmon_core::hardware_watchdog::{Guarded, Promise};
+use hastmon_core::guardian::Worker;
+use hastmon_core::hardware_watchdog::{StopDeadline, StopPromise};
 
-use crate::feeder::{Word, say};
+use crate::feeder::{FeederMessage, send_to_feeder};
 
 #[derive(Debug)]
-pub(super) struct Promises {
+pub(super) struct PromiseSender {
     feeder: Option<PathBuf>,
     resource: String,
     /// The deadline that was last sent.
-    said: Option<Guarded>,
+    sent: Option<StopDeadline>,
 }
 
-impl Promises {
-    pub(super) fn new(feeder: Option<PathBuf>, guardian: &Guardian) -> Self {
-        Self { feeder, resource: guardian.resource().name.clone(), said: None }
+impl PromiseSender {
+    pub(super) fn new(feeder: Option<PathBuf>, worker: &Worker) -> Self {
+        Self { feeder, resource: worker.resource().name.clone(), sent: None }
     }
 
     /// Switches to another feeder, which has received nothing yet.
     pub(super) fn set_feeder(&mut self, feeder: Option<PathBuf>) {
-        (self.feeder, self.said) = (feeder, None);
+        (self.feeder, self.sent) = (feeder, None);
     }
 
     /// Sends the promise if it has changed. If this worker exits and leaves the resource running, its last promise
     /// stays in effect, and the next worker must keep it.
-    pub(super) fn mind(&mut self, guardian: &Guardian) {
+    pub(super) fn update(&mut self, worker: &Worker) {
         if self.feeder.is_some() {
-            match guardian.guarded() {
-                _ if guardian.has_stopped() => self.say(None),
+            match worker.stop_deadline() {
+                _ if worker.has_stopped() => self.send(None),
                 None => {}
-                guarded => self.say(guarded),
+                guarded => self.send(guarded),
             }
         }
     }
 
-    fn say(&mut self, guarded: Option<Guarded>) {
-        let Some(feeder) = self.feeder.as_deref().filter(|_| self.said != guarded) else { return };
-        let promise = Promise { resource: self.resource.clone(), worker: std::process::id(), guarded };
+    fn send(&mut self, deadline: Option<StopDeadline>) {
+        let Some(feeder) = self.feeder.as_deref().filter(|_| self.sent != deadline) else { return };
+        let promise = StopPromise { resource: self.resource.clone(), worker: std::process::id(), deadline };
         // If the feeder is being replaced, the promise is sent again next time.
-        match say(feeder, &Word::Promise(promise)) {
-            Ok(()) => self.said = guarded,
+        match send_to_feeder(feeder, &FeederMessage::Promise(promise)) {
+            Ok(()) => self.sent = deadline,
             Err(error) => log::debug!(target: &self.resource, "the hardware watchdog does not listen: {error}"),
         }
     }

@@ -16,56 +16,56 @@ use std::time::Duration;
 use hastmon_core::hooks::{Exit, Hook};
 use rustix::process::{Pid, Signal};
 
-use super::orphan::{MARK, Notebook};
-use crate::os::process::{self, Marked};
+use super::orphan::{HookRunFile, MARK};
+use crate::os::process::{self, MarkedProcess};
 use crate::os::thread;
 
 /// The maximum number of aborted starts remembered; older ones are forgotten. A failing start is tried `attempts`
 /// times, and each attempt may time out.
-const MAX_CUT: usize = 16;
+const MAX_ABORTED: usize = 16;
 /// The delay after the first scan, by which killed processes are usually gone. Later delays are longer, because each
 /// scan reads the environments of all processes.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const MIN_SCAN_DELAY: Duration = Duration::from_millis(20);
 /// The longest delay between scans.
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_SCAN_DELAY: Duration = Duration::from_millis(100);
 /// The number of completed starts remembered: the first and the latest ones. One of them started the service, and the
 /// later ones found it running or failed.
 const MAX_STARTED: usize = 4;
 /// The prefix of a completed start's mark in the hook run file.
-const STARTED: char = '=';
+const STARTED_PREFIX: char = '=';
 /// The result that replaces one that does not count. It means "failed" for `stop`, and "unknown" for `status`.
 const NO_ANSWER: Exit = Exit::Code(2);
 
 /// The marks of aborted starts whose processes are not yet known to be gone.
 #[derive(Debug, Default)]
-pub(super) struct Remains {
+pub(super) struct AbortedStarts {
     resource: String,
     /// Stores the marks for the next worker, in case this one is killed.
-    notebook: Option<Rc<Notebook>>,
+    run_file: Option<Rc<HookRunFile>>,
     marks: RefCell<VecDeque<String>>,
     /// The marks of the starts that completed since the resource was last stopped.
     started: RefCell<VecDeque<String>>,
     /// The processes that the last scan found and logged.
     found: RefCell<Vec<Pid>>,
-    told_error: Cell<bool>,
+    logged_error: Cell<bool>,
     /// The script reported that nothing runs, but the leftovers were not gone in time. This has been logged.
     is_stuck: Cell<bool>,
     /// Permission to kill a leftover was denied.
     is_denied: Cell<bool>,
     /// Each scan holds a clone. Only one runs at a time, because a scan may hang on a hung process.
-    looks: Arc<()>,
+    scans: Arc<()>,
 }
 
-impl Remains {
+impl AbortedStarts {
     /// Starts with the marks that an earlier worker has left.
-    pub(super) fn new(resource: &str, notebook: Option<Rc<Notebook>>) -> Self {
-        let kept = notebook.as_ref().map(|notebook| notebook.kept()).unwrap_or_default();
-        let (started, marks): (Vec<_>, Vec<_>) = kept.into_iter().partition(|mark| mark.starts_with(STARTED));
-        let started = started.iter().filter_map(|mark| mark.strip_prefix(STARTED)).map(str::to_owned).collect();
+    pub(super) fn new(resource: &str, run_file: Option<Rc<HookRunFile>>) -> Self {
+        let kept = run_file.as_ref().map(|run_file| run_file.saved_marks()).unwrap_or_default();
+        let (started, marks): (Vec<_>, Vec<_>) = kept.into_iter().partition(|mark| mark.starts_with(STARTED_PREFIX));
+        let started = started.iter().filter_map(|mark| mark.strip_prefix(STARTED_PREFIX)).map(str::to_owned).collect();
         Self {
             resource: resource.to_string(),
-            notebook,
-            marks: RefCell::new(marks.into_iter().take(MAX_CUT).collect()),
+            run_file,
+            marks: RefCell::new(marks.into_iter().take(MAX_ABORTED).collect()),
             started: RefCell::new(started),
             ..Self::default()
         }
@@ -77,7 +77,7 @@ impl Remains {
     }
 
     /// Whether there is nothing that the next worker needs to know.
-    pub(super) fn is_forgotten(&self) -> bool {
+    pub(super) fn has_no_marks(&self) -> bool {
         self.is_empty() && self.started.borrow().is_empty()
     }
 
@@ -89,32 +89,32 @@ impl Remains {
         }
         started.push_back(mark);
         drop(started);
-        self.keep(&self.marks.borrow());
+        self.save(&self.marks.borrow());
     }
 
     /// Forgets the completed starts after a stop. Their processes are gone, or meant to stay.
     fn forget_started(&self) {
         if !self.started.take().is_empty() {
-            self.keep(&self.marks.borrow());
+            self.save(&self.marks.borrow());
         }
     }
 
     /// Records an aborted start.
-    pub(super) fn note(&self, mark: &str) {
+    pub(super) fn note_aborted(&self, mark: &str) {
         let mut marks = self.marks.borrow_mut();
         if marks.iter().any(|have| have == mark) {
             return;
         }
-        if marks.len() == MAX_CUT {
+        if marks.len() == MAX_ABORTED {
             marks.pop_front();
             log::warn!(
                 target: &self.resource,
-                "more than {MAX_CUT} starts were cut short, and it is not known that nothing of them is left: the oldest is forgotten, and what \
+                "more than {MAX_ABORTED} starts were cut short, and it is not known that nothing of them is left: the oldest is forgotten, and what \
                  it may have left running is not looked for any more"
             );
         }
         marks.push_back(mark.to_string());
-        self.keep(&marks);
+        self.save(&marks);
     }
 
     /// Checks whether a `start` may run.
@@ -128,15 +128,15 @@ impl Remains {
         Ok(())
     }
 
-    /// Verifies a hook's result: if it says that nothing runs, the leftovers are killed first. `told` returns the last
+    /// Verifies a hook's result: if it says that nothing runs, the leftovers are killed first. `last_signal` returns the last
     /// signal meant for the hook, and any signal aborts the wait.
-    pub(super) async fn check(&self, hook: Hook, exit: Exit, told: impl Fn() -> Option<Signal>) -> Exit {
-        let is_helpless = hook.ends() && matches!(exit, Exit::NotStarted(_));
-        if is_helpless {
-            self.started.take().iter().for_each(|mark| self.note(mark));
+    pub(super) async fn check(&self, hook: Hook, exit: Exit, last_signal: impl Fn() -> Option<Signal>) -> Exit {
+        let stop_not_started = hook.is_stop() && matches!(exit, Exit::NotStarted(_));
+        if stop_not_started {
+            self.started.take().iter().for_each(|mark| self.note_aborted(mark));
         }
         let is_stopped = says_stopped(hook, &exit);
-        if self.is_empty() || !(is_stopped || is_helpless) {
+        if self.is_empty() || !(is_stopped || stop_not_started) {
             if is_stopped {
                 self.forget_started();
             }
@@ -144,14 +144,14 @@ impl Remains {
         }
         let out_of_time = async {
             loop {
-                if let Some(signal) = told() {
+                if let Some(signal) = last_signal() {
                     return signal;
                 }
-                tokio::time::sleep(FIRST_PAUSE).await;
+                tokio::time::sleep(MIN_SCAN_DELAY).await;
             }
         };
         tokio::select! {
-            () = self.end(hook, is_helpless) => {
+            () = self.kill_leftovers(hook, stop_not_started) => {
                 if is_stopped {
                     self.forget_started();
                 }
@@ -160,7 +160,7 @@ impl Remains {
             signal = out_of_time => {
                 // A `status` that is no longer needed gets KILL at once. That is not a timeout, so log nothing.
                 if signal == Signal::TERM {
-                    self.tell_stuck(hook);
+                    self.log_stuck(hook);
                 }
                 NO_ANSWER
             }
@@ -168,17 +168,17 @@ impl Remains {
     }
 
     /// Kills the leftovers and waits until they are gone, however long that takes.
-    async fn end(&self, hook: Hook, is_helpless: bool) {
-        let mut pause = FIRST_PAUSE;
+    async fn kill_leftovers(&self, hook: Hook, stop_not_started: bool) {
+        let mut pause = MIN_SCAN_DELAY;
         while !self.is_empty() {
             let marks: Vec<String> = self.marks.borrow().iter().cloned().collect();
-            match self.look(&marks).await {
+            match self.scan(&marks).await {
                 Ok(left) if left.is_empty() => {
                     self.forget(&marks);
                     continue;
                 }
                 Ok(left) => {
-                    self.tell_found(hook, is_helpless, &left);
+                    self.log_found(hook, stop_not_started, &left);
                     for left in left {
                         if !process::signal_process(left.process, Signal::KILL) {
                             self.is_denied.set(true);
@@ -187,57 +187,57 @@ impl Remains {
                 }
                 // This system cannot scan for marks, so the script's result must be trusted.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                    self.tell_error(&error);
+                    self.log_scan_error(&error);
                     self.forget(&marks);
                     continue;
                 }
-                Err(error) => self.tell_error(&error),
+                Err(error) => self.log_scan_error(&error),
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_SCAN_DELAY);
         }
     }
 
     /// The live processes with one of these marks. The scan reads much and may hang, so it runs in a thread if one can
     /// be started.
-    async fn look(&self, marks: &[String]) -> io::Result<Vec<Marked>> {
-        while Arc::strong_count(&self.looks) > 1 {
-            tokio::time::sleep(FIRST_PAUSE).await;
+    async fn scan(&self, marks: &[String]) -> io::Result<Vec<MarkedProcess>> {
+        while Arc::strong_count(&self.scans) > 1 {
+            tokio::time::sleep(MIN_SCAN_DELAY).await;
         }
-        let look = Arc::clone(&self.looks);
+        let guard = Arc::clone(&self.scans);
         let entries: Vec<String> = marks.iter().map(|mark| format!("{MARK}={mark}")).collect();
         let there = entries.clone();
-        let looked = thread::run("remains", move || {
+        let scanned = thread::run("remains", move || {
             let found = process::marked(&there, None);
-            drop(look);
+            drop(guard);
             found
         });
-        looked.await.unwrap_or_else(|_| process::marked(&entries, None))
+        scanned.await.unwrap_or_else(|_| process::marked(&entries, None))
     }
 
     /// Forgets marks whose processes are gone.
     fn forget(&self, gone: &[String]) {
         let mut marks = self.marks.borrow_mut();
         marks.retain(|mark| !gone.contains(mark));
-        self.keep(&marks);
+        self.save(&marks);
         self.found.borrow_mut().clear();
-        self.told_error.set(false);
+        self.logged_error.set(false);
         self.is_stuck.set(false);
         self.is_denied.set(false);
     }
 
-    fn keep(&self, marks: &VecDeque<String>) {
-        let started: Vec<_> = self.started.borrow().iter().map(|mark| format!("{STARTED}{mark}")).collect();
-        self.notebook.iter().for_each(|notebook| notebook.keep(marks.iter().chain(&started)));
+    fn save(&self, marks: &VecDeque<String>) {
+        let started: Vec<_> = self.started.borrow().iter().map(|mark| format!("{STARTED_PREFIX}{mark}")).collect();
+        self.run_file.iter().for_each(|run_file| run_file.save_marks(marks.iter().chain(&started)));
     }
 
-    fn tell_found(&self, hook: Hook, is_helpless: bool, left: &[Marked]) {
+    fn log_found(&self, hook: Hook, stop_not_started: bool, left: &[MarkedProcess]) {
         let left: Vec<Pid> = left.iter().map(|left| left.process).collect();
         let before = self.found.replace(left.clone());
         if left.iter().all(|pid| before.contains(pid)) {
             return;
         }
-        if is_helpless {
+        if stop_not_started {
             log::warn!(
                 target: &self.resource,
                 "stop cannot be started: killing process {}, which start has left running, so that it does not run here and elsewhere",
@@ -245,7 +245,7 @@ impl Remains {
             );
             return;
         }
-        let says = if hook.ends() { "stop has succeeded" } else { "status says stopped" };
+        let says = if hook.is_stop() { "stop has succeeded" } else { "status says stopped" };
         log::warn!(
             target: &self.resource,
             "{says}, but a start that was cut short before has left process {} running: killing it \
@@ -254,8 +254,8 @@ impl Remains {
         );
     }
 
-    fn tell_error(&self, error: &io::Error) {
-        if !self.told_error.replace(true) {
+    fn log_scan_error(&self, error: &io::Error) {
+        if !self.logged_error.replace(true) {
             log::warn!(
                 target: &self.resource,
                 "a start was cut short, and what it may have left outside of its process group cannot be looked for: {error}"
@@ -263,7 +263,7 @@ impl Remains {
         }
     }
 
-    fn tell_stuck(&self, hook: Hook) {
+    fn log_stuck(&self, hook: Hook) {
         if self.is_stuck.replace(true) {
             return;
         }
@@ -302,16 +302,16 @@ fn numbers(pids: &[Pid]) -> String {
 mod tests {
     use super::*;
 
-    fn notebook(directory: &tempfile::TempDir) -> Rc<Notebook> {
-        Rc::new(Notebook::open(&directory.path().join("pid.web")).unwrap())
+    fn notebook(directory: &tempfile::TempDir) -> Rc<HookRunFile> {
+        Rc::new(HookRunFile::open(&directory.path().join("pid.web")).unwrap())
     }
 
-    fn marks(remains: &Remains) -> Vec<String> {
-        remains.marks.borrow().iter().cloned().collect()
+    fn marks(aborted: &AbortedStarts) -> Vec<String> {
+        aborted.marks.borrow().iter().cloned().collect()
     }
 
     #[test]
-    fn only_a_stop_that_succeeds_and_a_status_that_says_stopped_are_answers_to_check() {
+    fn only_results_that_mean_stopped_are_verified() {
         let says = |hook| [0, 1, 2].map(|code| says_stopped(hook, &Exit::Code(code)));
         assert_eq!(says(Hook::Stop), [true, false, false]);
         assert_eq!(says(Hook::Status), [false, true, false]);
@@ -320,23 +320,23 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_noted_once_and_of_too_many_the_oldest_is_forgotten() {
-        let remains = Remains::new("web", None);
-        for number in 0..=MAX_CUT {
-            remains.note(&number.to_string());
-            remains.note(&number.to_string());
+    fn mark_is_recorded_once_and_the_oldest_is_dropped_at_the_limit() {
+        let aborted = AbortedStarts::new("web", None);
+        for number in 0..=MAX_ABORTED {
+            aborted.note_aborted(&number.to_string());
+            aborted.note_aborted(&number.to_string());
         }
-        let have = marks(&remains);
-        assert_eq!((have.len(), have[0].as_str()), (MAX_CUT, "1"));
+        let have = marks(&aborted);
+        assert_eq!((have.len(), have[0].as_str()), (MAX_ABORTED, "1"));
     }
 
     #[test]
-    fn the_next_worker_knows_the_marks_of_one_that_was_killed_and_forgets_what_is_gone() {
+    fn next_worker_inherits_the_marks_that_are_not_yet_gone() {
         let directory = tempfile::tempdir().unwrap();
-        let begun = || Remains::new("web", Some(notebook(&directory)));
+        let begun = || AbortedStarts::new("web", Some(notebook(&directory)));
         let (first, second) = (begun(), "00-2".to_string());
-        first.note("00-1");
-        first.note(&second);
+        first.note_aborted("00-1");
+        first.note_aborted(&second);
         assert_eq!(marks(&begun()), ["00-1", "00-2"]);
         first.forget(&["00-1".to_string()]);
         assert_eq!(marks(&begun()), ["00-2"]);
@@ -346,7 +346,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn what_start_has_left_is_killed_when_stop_cannot_be_started_and_never_otherwise() {
+    fn processes_of_start_are_killed_only_if_stop_cannot_be_started() {
         let directory = tempfile::tempdir().unwrap();
         let mark = format!("01-{}", std::process::id());
         let mut child = std::process::Command::new("sleep").arg("1000").env(MARK, &mark).spawn().unwrap();
@@ -354,60 +354,60 @@ mod tests {
         while process::marked(&entry, None).unwrap().is_empty() {
             std::thread::yield_now();
         }
-        let first = Remains::new("web", Some(notebook(&directory)));
+        let first = AbortedStarts::new("web", Some(notebook(&directory)));
         first.note_started(mark);
         (0..MAX_STARTED).for_each(|call| first.note_started(format!("02-{call}")));
         // Simulate the next worker, after the one that ran `start` was killed.
-        let remains = Remains::new("web", Some(notebook(&directory)));
+        let aborted = AbortedStarts::new("web", Some(notebook(&directory)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let gone = || Exit::NotStarted("no such file".to_string());
-            remains.check(Hook::Status, gone(), || None).await;
-            remains.check(Hook::Stop, Exit::Code(1), || None).await;
-            assert!(child.try_wait().unwrap().is_none() && !remains.is_forgotten());
+            aborted.check(Hook::Status, gone(), || None).await;
+            aborted.check(Hook::Stop, Exit::Code(1), || None).await;
+            assert!(child.try_wait().unwrap().is_none() && !aborted.has_no_marks());
             assert_eq!(
-                remains.check(Hook::Stop, gone(), || None).await,
+                aborted.check(Hook::Stop, gone(), || None).await,
                 gone(),
                 "a service manager may run more of it"
             );
-            assert!(remains.is_forgotten() && process::marked(&entry, None).unwrap().is_empty());
+            assert!(aborted.has_no_marks() && process::marked(&entry, None).unwrap().is_empty());
         });
         child.wait().unwrap();
-        remains.note_started("01-x".to_string());
-        runtime.block_on(remains.check(Hook::Stop, Exit::Code(0), || None));
+        aborted.note_started("01-x".to_string());
+        runtime.block_on(aborted.check(Hook::Stop, Exit::Code(0), || None));
         assert!(
-            Remains::new("web", Some(notebook(&directory))).is_forgotten(),
+            AbortedStarts::new("web", Some(notebook(&directory))).has_no_marks(),
             "what was stopped need not be looked for"
         );
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn an_answer_counts_when_nothing_is_left_and_not_before() {
+    fn stopped_result_counts_only_once_no_leftover_remains() {
         let mark = format!("00-{}", std::process::id());
         let mut child = std::process::Command::new("sleep").arg("1000").env(MARK, &mark).spawn().unwrap();
         let entry = [format!("{MARK}={mark}")];
         while process::marked(&entry, None).unwrap().is_empty() {
             std::thread::yield_now();
         }
-        let remains = Remains::new("web", None);
-        remains.note(&mark);
+        let aborted = AbortedStarts::new("web", None);
+        aborted.note_aborted(&mark);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let free = || None;
-            assert_eq!(remains.check(Hook::Status, Exit::Code(0), free).await, Exit::Code(0));
-            assert_eq!(remains.check(Hook::Stop, Exit::Code(1), free).await, Exit::Code(1));
+            assert_eq!(aborted.check(Hook::Status, Exit::Code(0), free).await, Exit::Code(0));
+            assert_eq!(aborted.check(Hook::Stop, Exit::Code(1), free).await, Exit::Code(1));
             assert!(child.try_wait().unwrap().is_none(), "it runs, says the script: nobody looks");
             // The timeout comes before any scan result.
-            assert!(remains.permit_start().is_ok(), "what runs may be told to start again");
+            assert!(aborted.permit_start().is_ok(), "what runs may be told to start again");
             for (hook, exit) in [(Hook::Stop, 0), (Hook::Status, 1)] {
-                assert_eq!(remains.check(hook, Exit::Code(exit), || Some(Signal::TERM)).await, NO_ANSWER);
-                assert_eq!(marks(&remains), [mark.as_str()], "what is not known to be gone is looked for again");
+                assert_eq!(aborted.check(hook, Exit::Code(exit), || Some(Signal::TERM)).await, NO_ANSWER);
+                assert_eq!(marks(&aborted), [mark.as_str()], "what is not known to be gone is looked for again");
             }
-            assert!(remains.permit_start().is_err());
-            assert_eq!(remains.check(Hook::Status, Exit::Code(1), free).await, Exit::Code(1));
-            assert!(remains.permit_start().is_ok());
-            assert!(remains.is_empty() && process::marked(&entry, None).unwrap().is_empty());
+            assert!(aborted.permit_start().is_err());
+            assert_eq!(aborted.check(Hook::Status, Exit::Code(1), free).await, Exit::Code(1));
+            assert!(aborted.permit_start().is_ok());
+            assert!(aborted.is_empty() && process::marked(&entry, None).unwrap().is_empty());
         });
         child.wait().unwrap();
     }

@@ -10,22 +10,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
-use hastmon_core::guardian::{Guardian, Input};
-use hastmon_core::hooks::{Call, Exit, Hook, Outcome};
+use hastmon_core::guardian::{Input, Worker};
+use hastmon_core::hooks::{Exit, Hook, HookOutcome, HookRun};
 use hastmon_core::types::Role;
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
-use super::News;
-use super::orphan::{MARK, Notebook};
-use super::remains::Remains;
+use super::InputSender;
+use super::orphan::{HookRunFile, MARK};
+use super::remains::AbortedStarts;
 use crate::fence;
 use crate::os::realtime::Starter;
 use crate::os::{heap, process, reboot};
 use crate::parts::StopOptions;
-use crate::script::output::Output;
-use crate::script::{group_of, how_ended, prepare, why_not_started};
+use crate::script::output::HookOutput;
+use crate::script::{exit_of_wait, group_of, prepare, why_not_started};
 
 /// The maximum number of outputs read at once. Leftover processes keep an output open after the hook ends, such as each
 /// service that `start` leaves. A script that leaves one at every run would otherwise use up all descriptors.
@@ -38,18 +38,18 @@ const END_POLL: Duration = Duration::from_millis(250);
 
 /// The hook processes of a worker: the current one, and any that were abandoned.
 #[derive(Debug)]
-pub(super) struct Scripts {
-    news: News,
+pub(super) struct HookProcesses {
+    to_loop: InputSender,
     node: String,
     role: Role,
-    notebook: Option<Rc<Notebook>>,
-    remains: Rc<Remains>,
+    run_file: Option<Rc<HookRunFile>>,
+    aborted_starts: Rc<AbortedStarts>,
     /// Starts the processes if this one has realtime priority.
     starter: Option<Rc<Starter>>,
     running: Running,
     /// Each output being read holds a clone of this counter.
     outputs: Rc<()>,
-    told_outputs: Cell<bool>,
+    logged_output_limit: Cell<bool>,
 }
 
 type Running = Rc<RefCell<HashMap<u64, Group>>>;
@@ -60,7 +60,7 @@ struct Group {
     /// `None` until its process is started.
     id: Option<Pid>,
     /// The last signal that was sent to the group, or will be once it exists.
-    told: Option<Signal>,
+    last_signal: Option<Signal>,
     /// The hook has exited and its result is being verified. Its group ID may have been reused.
     has_ended: bool,
     /// The mark of a `start`, until it is aborted.
@@ -72,7 +72,7 @@ struct Group {
 impl Group {
     /// Sends the last requested signal.
     fn signal(&mut self) {
-        if let (Some(id), Some(signal)) = (self.id, self.told) {
+        if let (Some(id), Some(signal)) = (self.id, self.last_signal) {
             self.is_denied |= !process::signal_group(id, signal);
         }
     }
@@ -82,12 +82,12 @@ impl Group {
 const START_POLL: Duration = Duration::from_millis(5);
 
 /// A process that has been started, or will be by another thread.
-enum Begun {
+enum Spawn {
     Now(io::Result<Child>),
     Soon(Rc<Starter>, Box<Command>),
 }
 
-impl Begun {
+impl Spawn {
     async fn child(self) -> io::Result<Child> {
         match self {
             Self::Now(child) => child,
@@ -96,40 +96,40 @@ impl Begun {
     }
 }
 
-impl Scripts {
+impl HookProcesses {
     pub(super) fn new(
-        news: News,
+        to_loop: InputSender,
         node: String,
         role: Role,
-        notebook: Option<Rc<Notebook>>,
-        remains: Rc<Remains>,
+        run_file: Option<Rc<HookRunFile>>,
+        aborted: Rc<AbortedStarts>,
         starter: Option<Starter>,
     ) -> Self {
         Self {
-            news,
+            to_loop,
             node,
             role,
-            notebook,
-            remains,
+            run_file,
+            aborted_starts: aborted,
             starter: starter.map(Rc::new),
             running: Rc::default(),
             outputs: Rc::default(),
-            told_outputs: Cell::default(),
+            logged_output_limit: Cell::default(),
         }
     }
 
     /// Starts a hook. Its exit is sent to the main loop.
     #[inline(never)]
-    pub(super) fn run(&self, guardian: &Guardian, call: &Call) {
-        let (id, resource) = (call.id, guardian.resource());
-        let mark = self.notebook.as_ref().map(|notebook| notebook.begin(id, call.hook));
+    pub(super) fn run(&self, worker: &Worker, call: &HookRun) {
+        let (id, resource) = (call.id, worker.resource());
+        let mark = self.run_file.as_ref().map(|run_file| run_file.begin(id, call.hook));
         let start = mark.clone().filter(|_| call.hook == Hook::Start);
         self.running.borrow_mut().insert(id, Group { start: start.clone(), ..Group::default() });
-        let permitted = if call.hook == Hook::Start { self.remains.permit_start() } else { Ok(()) };
-        let (begun, output) = match permitted.and_then(|()| self.command(guardian, call, mark.as_deref())) {
+        let permitted = if call.hook == Hook::Start { self.aborted_starts.permit_start() } else { Ok(()) };
+        let (begun, output) = match permitted.and_then(|()| self.command(worker, call, mark.as_deref())) {
             Ok((command, reader)) => {
                 let output = reader.map(|reader| {
-                    let output = Rc::new(Output::new(reader, &resource.name, call.hook).of(&resource.exec));
+                    let output = Rc::new(HookOutput::new(reader, &resource.name, call.hook).of(&resource.exec));
                     let (logged, open) = (Rc::clone(&output), Rc::clone(&self.outputs));
                     let task = tokio::task::spawn_local(async move {
                         logged.log().await;
@@ -137,16 +137,16 @@ impl Scripts {
                     });
                     (output, task)
                 });
-                (self.begin(command), output)
+                (self.spawn(command), output)
             }
-            Err(error) => (Begun::Now(Err(error)), None),
+            Err(error) => (Spawn::Now(Err(error)), None),
         };
-        if let Begun::Now(Ok(child)) = &begun {
+        if let Spawn::Now(Ok(child)) = &begun {
             note_start(&self.running, id, child);
         }
         let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
-        let (news, running, notebook) = (self.news.clone(), Rc::clone(&self.running), self.notebook.clone());
-        let remains = Rc::clone(&self.remains);
+        let (to_loop, running, run_file) = (self.to_loop.clone(), Rc::clone(&self.running), self.run_file.clone());
+        let aborted = Rc::clone(&self.aborted_starts);
         tokio::task::spawn_local(async move {
             let started = begun.child().await;
             if let Ok(child) = &started {
@@ -154,18 +154,18 @@ impl Scripts {
             }
             let started = started.map_err(|error| why_not_started(&exec.to_string(), &error));
             let exit = match started {
-                Ok(mut child) => end_of(&mut child).await,
+                Ok(mut child) => wait_for_exit(&mut child).await,
                 Err(why) => Exit::NotStarted(why),
             };
-            rest_is_gone(&running, id).await;
+            wait_for_group(&running, id).await;
             running.borrow_mut().get_mut(&id).into_iter().for_each(|group| group.has_ended = true);
-            let told = || running.borrow().get(&id).and_then(|group| group.told);
-            if told().is_none() && !matches!(exit, Exit::NotStarted(_)) {
-                start.into_iter().for_each(|mark| remains.note_started(mark));
+            let last_signal = || running.borrow().get(&id).and_then(|group| group.last_signal);
+            if last_signal().is_none() && !matches!(exit, Exit::NotStarted(_)) {
+                start.into_iter().for_each(|mark| aborted.note_started(mark));
             }
-            let exit = remains.check(hook, exit, told).await;
+            let exit = aborted.check(hook, exit, last_signal).await;
             let is_denied = running.borrow_mut().remove(&id).is_some_and(|group| group.is_denied);
-            notebook.inspect(|notebook| notebook.end(id));
+            run_file.inspect(|run_file| run_file.end(id));
             // The main loop ends only with the process.
             let output = output.map(|(output, task)| {
                 let tail = output.tail();
@@ -175,21 +175,21 @@ impl Scripts {
                 tail
             });
             let mut output = output.unwrap_or_default();
-            if let Some(why) = denied(hook, &exit, &output, is_denied) {
+            if let Some(why) = permission_hint(hook, &exit, &output, is_denied) {
                 log::warn!(target: &name, "{hook}: {why}");
                 output.push(format!("(hastmon: {why})"));
             }
-            let _ = news.send(Input::HookExited { id, exit, output }.into()).await;
+            let _ = to_loop.send(Input::HookExited { id, exit, output }.into()).await;
         });
     }
 
     /// Sends a signal to a hook's process group, unless it has exited and its ID may have been reused.
     pub(super) fn signal(&self, id: u64, signal: Signal) {
         if let Some(group) = self.running.borrow_mut().get_mut(&id) {
-            group.told = Some(signal);
+            group.last_signal = Some(signal);
             // Record the abort now, because a process that hangs in the kernel may never exit.
             if let Some(mark) = group.start.take() {
-                self.remains.note(&mark);
+                self.aborted_starts.note_aborted(&mark);
             }
             if !group.has_ended {
                 group.signal();
@@ -205,11 +205,11 @@ impl Scripts {
     }
 
     /// Starts a process directly, or through a normal thread if this process has realtime priority.
-    fn begin(&self, mut command: Command) -> Begun {
-        heap::as_usual(command.as_std_mut());
+    fn spawn(&self, mut command: Command) -> Spawn {
+        heap::with_default_heap(command.as_std_mut());
         match &self.starter {
-            None => Begun::Now(command.spawn()),
-            Some(starter) => Begun::Soon(Rc::clone(starter), Box::new(command)),
+            None => Spawn::Now(command.spawn()),
+            Some(starter) => Spawn::Soon(Rc::clone(starter), Box::new(command)),
         }
     }
 
@@ -217,12 +217,12 @@ impl Scripts {
     fn output(&self, resource: &Resource) -> io::Result<(Option<OwnedFd>, OwnedFd)> {
         let open = Rc::strong_count(&self.outputs) - 1;
         if open < MAX_OUTPUTS {
-            self.told_outputs.set(false);
+            self.logged_output_limit.set(false);
             let (reader, writer) = io::pipe()?;
             rustix::io::ioctl_fionbio(&reader, true)?;
             return Ok((Some(reader.into()), writer.into()));
         }
-        if !self.told_outputs.replace(true) {
+        if !self.logged_output_limit.replace(true) {
             log::warn!(
                 target: &resource.name,
                 "{open} calls of the script have left processes behind that hold its output open: what it prints is not logged \
@@ -236,16 +236,16 @@ impl Scripts {
     #[inline(never)]
     pub(super) fn fence(&self, resource: &Resource) {
         let Some(path) = resource.fence.clone() else { return };
-        let begun = self.begin(fence::command(&path, resource, &self.node, resource.own_name(&self.node)));
-        let (resource, news) = (resource.clone(), self.news.clone());
+        let begun = self.spawn(fence::command(&path, resource, &self.node, resource.own_name(&self.node)));
+        let (resource, to_loop) = (resource.clone(), self.to_loop.clone());
         tokio::task::spawn_local(async move {
-            let (exit, output) = fence::end(&path, &resource, begun.child().await, oneshot::channel().1).await;
-            let _ = news.send(Input::FenceExited(exit, output).into()).await;
+            let (exit, output) = fence::wait(&path, &resource, begun.child().await, oneshot::channel().1).await;
+            let _ = to_loop.send(Input::FenceExited(exit, output).into()).await;
         });
     }
 
-    fn command(&self, guardian: &Guardian, call: &Call, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
-        let (resource, limit) = (guardian.resource(), guardian.limit_of(call.hook));
+    fn command(&self, worker: &Worker, call: &HookRun, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
+        let (resource, limit) = (worker.resource(), worker.hook_timeout(call.hook));
         let (output, writer) = self.output(resource)?;
         let mut command = prepare(
             (&resource.exec, &resource.name, resource.inherit_locale),
@@ -254,13 +254,13 @@ impl Scripts {
             (call.hook.name(), limit),
             &call.reason,
         )?;
-        if call.hook.ends() && matches!(resource.exec, Program::Parts(_)) {
-            let options = StopOptions { is_planned: !guardian.is_in_haste(), defaults: guardian.stop_defaults() };
+        if call.hook.is_stop() && matches!(resource.exec, Program::Parts(_)) {
+            let options = StopOptions { is_planned: !worker.is_in_haste(), defaults: worker.stop_defaults() };
             command.envs([options.variable()]);
         }
         command
             .args(call.hook.arguments(&resource.name))
-            .envs(guardian.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
+            .envs(worker.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
             .env(MARK, mark.unwrap_or_default())
             // The worker's own standard input is `/dev/null`, which saves opening it for each run.
             .stdin(Stdio::inherit())
@@ -279,21 +279,21 @@ fn note_start(running: &Running, id: u64, child: &Child) {
     }
 }
 
-async fn end_of(child: &mut Child) -> Exit {
+async fn wait_for_exit(child: &mut Child) -> Exit {
     loop {
         if let Ok(ended) = tokio::time::timeout(END_POLL, child.wait()).await {
-            return how_ended(ended);
+            return exit_of_wait(ended);
         }
     }
 }
 
 /// Waits until the whole group of a terminated hook is gone, because its leftovers would run beside the next hook. The
 /// wait ends when KILL is sent, which leaves nothing that could act.
-async fn rest_is_gone(running: &Running, id: u64) {
+async fn wait_for_group(running: &Running, id: u64) {
     loop {
-        let told = running.borrow().get(&id).and_then(|group| group.id.zip(group.told));
-        match told {
-            Some((group, signal)) if signal != Signal::KILL && process::group_lives(group) => {}
+        let last_signal = running.borrow().get(&id).and_then(|group| group.id.zip(group.last_signal));
+        match last_signal {
+            Some((group, signal)) if signal != Signal::KILL && process::is_group_alive(group) => {}
             Some(_) | None => return,
         }
         tokio::time::sleep(GROUP_POLL).await;
@@ -302,15 +302,15 @@ async fn rest_is_gone(running: &Running, id: u64) {
 
 /// Explains a failure caused by a missing capability, of the hook or of hastmon. Scripts do not say which one is
 /// missing.
-fn denied(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option<String> {
+fn permission_hint(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) -> Option<String> {
     if is_denied {
         return Some(format!("it was cut short, but not all that it has started: {}", process::NOT_PERMITTED_TO_KILL));
     }
     let is_refused = |line: &String| line.contains("ot permitted") || line.contains("ermission denied");
-    if Outcome::Ended(exit.clone()).is_expected(hook) || !output.iter().any(is_refused) {
+    if HookOutcome::Ended(exit.clone()).is_expected(hook) || !output.iter().any(is_refused) {
         return None;
     }
-    let lacks = process::lacks();
+    let lacks = process::missing_capabilities();
     (!lacks.is_empty())
         .then(|| format!("the script was refused something; hastmon, and so its scripts, lack {}", lacks.join(", ")))
 }

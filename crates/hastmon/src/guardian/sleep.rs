@@ -14,17 +14,17 @@ pub(super) struct Sleeper {
     /// The lease timer; `None` if the daemon sends each deadline as a message.
     timer: Option<LeaseTimer>,
     /// The deadline for which the timer has fired. It fires once, and slightly early.
-    rung: Option<Instant>,
+    fired_for: Option<Instant>,
 }
 
 impl Sleeper {
     pub(super) fn new(timer: Option<OwnedFd>) -> io::Result<Self> {
-        Ok(Self { alarm: Alarm::new()?, timer: timer.map(LeaseTimer::new).transpose()?, rung: None })
+        Ok(Self { alarm: Alarm::new()?, timer: timer.map(LeaseTimer::new).transpose()?, fired_for: None })
     }
 
     /// Switches to the timer of another daemon.
     pub(super) fn set_timer(&mut self, timer: Option<OwnedFd>) {
-        self.rung = None;
+        self.fired_for = None;
         self.timer = timer.map(LeaseTimer::new).transpose().unwrap_or_else(|error| {
             log::error!("the timer of the lease does not work: {error}");
             None
@@ -32,20 +32,20 @@ impl Sleeper {
     }
 
     /// The deadline that the daemon has written last.
-    pub(super) fn prolonged(&self) -> Option<Instant> {
+    pub(super) fn extended_until(&self) -> Option<Instant> {
         self.timer.as_ref()?.end()
     }
 
     /// Waits until `due` or the end of the permit. May return slightly earlier.
     pub(super) async fn until(&mut self, due: Option<Instant>, permit_ends: Option<Instant>) {
-        let will_ring = permit_ends.is_some() && self.rung != permit_ends && self.prolonged() == permit_ends;
+        let will_ring = permit_ends.is_some() && self.fired_for != permit_ends && self.extended_until() == permit_ends;
         let Some(timer) = self.timer.as_mut().filter(|_| will_ring) else {
             return self.alarm.until(due.into_iter().chain(permit_ends).min()).await;
         };
         tokio::select! {
             () = self.alarm.until(due) => {}
             // The alarm covers the remaining time, also after an error.
-            _ = timer.rings() => self.rung = timer.end(),
+            _ = timer.expired() => self.fired_for = timer.end(),
         }
     }
 }

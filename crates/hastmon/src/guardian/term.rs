@@ -10,26 +10,26 @@ use tokio::io::AsyncReadExt;
 
 /// The SIGTERM handler. It is installed only once a daemon has gone, so most workers save its memory.
 #[derive(Debug, Default)]
-pub(super) struct Term(Option<tokio::net::UnixStream>);
+pub(super) struct Sigterm(Option<tokio::net::UnixStream>);
 
-impl Term {
-    /// Installs the handler. From then on, [`comes`](Self::comes) reports the signal.
+impl Sigterm {
+    /// Installs the handler. From then on, [`wait`](Self::wait) reports the signal.
     pub(super) fn catch(&mut self) -> io::Result<()> {
         if self.0.is_none() {
-            let (hears, tells) = UnixStream::pair()?;
-            hears.set_nonblocking(true)?;
-            let hears = tokio::net::UnixStream::from_std(hears)?;
-            low_level::pipe::register(Signal::TERM.as_raw(), tells)?;
-            self.0 = Some(hears);
+            let (reader, writer) = UnixStream::pair()?;
+            reader.set_nonblocking(true)?;
+            let reader = tokio::net::UnixStream::from_std(reader)?;
+            low_level::pipe::register(Signal::TERM.as_raw(), writer)?;
+            self.0 = Some(reader);
         }
         Ok(())
     }
 
     /// Waits for SIGTERM. If `has_daemon`, the signal kills this process.
-    pub(super) async fn comes(&mut self, has_daemon: bool) {
-        let Some(hears) = &mut self.0 else { return std::future::pending().await };
+    pub(super) async fn wait(&mut self, has_daemon: bool) {
+        let Some(reader) = &mut self.0 else { return std::future::pending().await };
         // The other end is never closed.
-        let _ = hears.read_u8().await;
+        let _ = reader.read_u8().await;
         if has_daemon {
             let _ = low_level::emulate_default_handler(Signal::TERM.as_raw());
         }

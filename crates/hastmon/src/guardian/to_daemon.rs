@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{Deed, Waiting};
+use hastmon_core::guardian::{WaitingWorker, WorkerEvent};
 use hastmon_core::time::Instant;
 
 use crate::ipc::{Channel, FromWorker, Greeting, ToWorker, VERSION};
@@ -18,27 +18,27 @@ const MAX_UNSENT: usize = 64;
 /// The maximum number of messages read ahead, more than a channel holds.
 const MAX_READ_AHEAD: usize = 1024;
 /// The retry delay when the system lacks memory or descriptors.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A message from the daemon with its descriptors; `None` if the daemon is gone.
-pub(super) type Heard = Option<(ToWorker, Vec<OwnedFd>)>;
+pub(super) type Received = Option<(ToWorker, Vec<OwnedFd>)>;
 
 /// The worker's connection to its daemon.
-pub(super) struct Daemon {
+pub(super) struct DaemonChannel {
     /// The channel to the daemon or, once that is gone, to the latest client.
     channel: Option<Channel>,
     is_gone: bool,
     /// Messages that were read but not yet handled.
-    heard: VecDeque<Heard>,
+    received: VecDeque<Received>,
     /// Messages not yet sent. The queue stays small: a stuck daemon requests no reports, and events are limited.
     unsent: VecDeque<FromWorker>,
     /// The number of dropped events that have not yet been reported.
     lost: u64,
 }
 
-impl Daemon {
+impl DaemonChannel {
     pub(super) const fn new(channel: Channel) -> Self {
-        Self { channel: Some(channel), is_gone: false, heard: VecDeque::new(), unsent: VecDeque::new(), lost: 0 }
+        Self { channel: Some(channel), is_gone: false, received: VecDeque::new(), unsent: VecDeque::new(), lost: 0 }
     }
 
     pub(super) const fn is_gone(&self) -> bool {
@@ -48,32 +48,32 @@ impl Daemon {
     /// Greets a client that may be the next daemon. It replaces the previous client, because a node has one daemon at a
     /// time.
     #[inline(never)]
-    pub(super) fn greet(&mut self, caller: Channel, waiting: Option<Waiting>) {
+    pub(super) fn greet(&mut self, client: Channel, waiting: Option<WaitingWorker>) {
         // Ignore errors, because a client that has gone may still have left a message.
-        let _ = caller.try_send(&Greeting { version: VERSION, waiting: waiting.map(Box::new) });
-        self.channel = Some(caller);
+        let _ = client.try_send(&Greeting { version: VERSION, waiting: waiting.map(Box::new) });
+        self.channel = Some(client);
     }
 
     /// Queues an event, unless the queue is full.
-    pub(super) fn tell_event(&mut self, at: Instant, event: &Event) {
+    pub(super) fn queue_event(&mut self, at: Instant, event: &Event) {
         if self.unsent.len() >= MAX_UNSENT {
             self.lost += 1;
             return;
         }
         let lost = (self.lost > 0).then(|| Event::EventsLost { count: std::mem::take(&mut self.lost) });
         for text in lost.iter().chain([event]).flat_map(serde_json::to_string) {
-            self.tell(FromWorker::Event(at, text));
+            self.queue(FromWorker::Event(at, text));
         }
     }
 
-    pub(super) fn tell(&mut self, message: FromWorker) {
+    pub(super) fn queue(&mut self, message: FromWorker) {
         if !self.is_gone {
             self.unsent.push_back(message);
         }
     }
 
     /// Sends as many queued messages as the channel accepts.
-    pub(super) fn say(&mut self) {
+    pub(super) fn flush(&mut self) {
         while let (Some(channel), Some(first)) = (&self.channel, self.unsent.front_mut()) {
             match channel.try_send(first).map_err(|error| error.kind()) {
                 // The loss of the daemon is detected only on the receiving side.
@@ -87,21 +87,21 @@ impl Daemon {
     }
 
     /// Sends all queued messages, waiting for the channel if needed.
-    pub(super) async fn say_all(&mut self) {
-        self.say();
+    pub(super) async fn flush_all(&mut self) {
+        self.flush();
         while let Some(channel) = self.channel.as_ref().filter(|_| !self.unsent.is_empty()) {
-            room(channel).await;
-            self.say();
+            writable(channel).await;
+            self.flush();
         }
     }
 
     /// Waits until [`next`](Self::next) may have a message. Sends queued messages meanwhile.
-    pub(super) async fn talk(&mut self) {
-        while self.heard.is_empty() {
+    pub(super) async fn wait(&mut self) {
+        while self.received.is_empty() {
             let Some(channel) = &self.channel else { return std::future::pending().await };
             tokio::select! {
-                heard = channel.receive() => self.keep(heard),
-                () = room(channel), if !self.unsent.is_empty() => self.say(),
+                received = channel.receive() => self.push_received(received),
+                () = writable(channel), if !self.unsent.is_empty() => self.flush(),
             }
         }
     }
@@ -109,79 +109,79 @@ impl Daemon {
     /// Reads all pending messages, even those that the runtime has not noticed yet.
     #[inline(never)]
     pub(super) fn read_ahead(&mut self) {
-        while let Some(channel) = self.channel.as_ref().filter(|_| self.heard.len() < MAX_READ_AHEAD) {
+        while let Some(channel) = self.channel.as_ref().filter(|_| self.received.len() < MAX_READ_AHEAD) {
             match channel.try_receive() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                heard => self.keep(heard),
+                received => self.push_received(received),
             }
         }
     }
 
     /// The next message that was read. Messages of a new client count only if they adopt or dismiss the worker.
-    pub(super) fn next(&mut self) -> Option<Heard> {
+    pub(super) fn next(&mut self) -> Option<Received> {
         loop {
-            let heard = self.heard.pop_front()?;
-            match heard {
+            let received = self.received.pop_front()?;
+            match received {
                 Some((ToWorker::Adopt { .. }, _)) => self.is_gone = false,
                 Some((ToWorker::Dismiss, _)) => {}
                 _ if self.is_gone => continue,
                 Some(_) => {}
                 None => (self.is_gone, self.unsent) = (true, VecDeque::new()),
             }
-            return Some(heard);
+            return Some(received);
         }
     }
 
     /// The end of the last permit among the unhandled messages. After a stall, the earlier ones have expired.
     pub(super) fn deadline_ahead(&self) -> Option<Instant> {
-        let deadline = |heard: &Heard| match &heard.as_ref()?.0 {
+        let deadline = |received: &Received| match &received.as_ref()?.0 {
             ToWorker::Deadline(until) => Some(*until),
-            ToWorker::Brief(brief) => Some(brief.permit?.until),
+            ToWorker::Request(request) => Some(request.permit?.until),
             _ => None,
         };
-        self.heard.iter().rev().find_map(deadline)
+        self.received.iter().rev().find_map(deadline)
     }
 
-    fn keep(&mut self, heard: io::Result<Heard>) {
-        let heard = heard.unwrap_or_else(|error| {
+    fn push_received(&mut self, received: io::Result<Received>) {
+        let received = received.unwrap_or_else(|error| {
             log::error!("the daemon cannot be understood: {error}");
             None
         });
-        if heard.is_none() {
+        if received.is_none() {
             self.channel = None;
         }
-        self.heard.push_back(heard);
+        self.received.push_back(received);
     }
 }
 
-async fn room(channel: &Channel) {
-    tokio::time::sleep(RETRY).await;
-    let _ = channel.room().await;
+async fn writable(channel: &Channel) {
+    tokio::time::sleep(RETRY_DELAY).await;
+    let _ = channel.writable().await;
 }
 
 /// Removes one line of output from a report that is too large for a packet; the log still has it. Returns whether there
 /// was one.
 fn shorten(message: &mut FromWorker) -> bool {
-    let FromWorker::Dated(_, account) = message else { return false };
-    let mut outputs = account
-        .deeds
+    let FromWorker::Report(_, report) = message else { return false };
+    let mut outputs = report
+        .events
         .iter_mut()
-        .filter_map(|deed| if let Deed::Finished(_, output) = deed { Some(output) } else { None });
+        .filter_map(|event| if let WorkerEvent::Finished(_, output) = event { Some(output) } else { None });
     outputs.find(|output| !output.is_empty()).map(|output| output.remove(0)).is_some()
 }
 
 #[cfg(test)]
 mod tests {
-    use hastmon_core::guardian::{Account, Brief, Parting, Permit};
-    use hastmon_core::hooks::{Exit, Finished, Hook, Outcome};
-    use hastmon_core::lease::Budget;
+    use hastmon_core::guardian::{OrderlyExit, Permit, WorkerReport, WorkerRequest};
+    use hastmon_core::hooks::{Exit, FinishedHook, Hook, HookOutcome};
+    use hastmon_core::lease::StopBudget;
 
     use super::*;
     use crate::ipc::pair;
 
-    fn connected() -> (Daemon, Channel) {
+    fn connected() -> (DaemonChannel, Channel) {
         let (theirs, ours) = pair().unwrap();
-        (Daemon::new(Channel::new(ours).unwrap()), theirs)
+        (DaemonChannel::new(Channel::new(ours).unwrap()), theirs)
     }
 
     async fn next(theirs: &Channel) -> FromWorker {
@@ -189,26 +189,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_the_daemon_is_noticed_though_a_message_for_it_waits() {
+    async fn daemon_exit_is_detected_while_a_message_is_queued() {
         let (mut daemon, _) = connected();
-        daemon.tell(FromWorker::Farewell(Parting::Done));
-        tokio::time::timeout(Duration::from_secs(60), daemon.talk()).await.expect("it is noticed");
+        daemon.queue(FromWorker::Exiting(OrderlyExit::Done));
+        tokio::time::timeout(Duration::from_secs(60), daemon.wait()).await.expect("it is noticed");
         assert!(matches!(daemon.next(), Some(None)) && daemon.is_gone());
     }
 
     #[tokio::test]
-    async fn of_all_that_waits_the_last_permit_counts_whether_it_is_longer_or_shorter() {
+    async fn last_pending_permit_counts_whether_it_is_longer_or_shorter() {
         let (mut daemon, theirs) = connected();
-        let budget = Budget { span: RETRY, kills: false };
-        let brief = |until| {
-            ToWorker::Brief(Brief { permit: Some(Permit { epoch: Some(1), until, budget }), ..Brief::default() })
+        let budget = StopBudget { span: RETRY_DELAY, uses_kill: false };
+        let request = |until| {
+            ToWorker::Request(WorkerRequest {
+                permit: Some(Permit { epoch: Some(1), until, budget }),
+                ..WorkerRequest::default()
+            })
         };
         let [first, second, third] = [1, 2, 3].map(Instant::from_nanos);
         for (message, counts) in [
             (ToWorker::Deadline(first), first),
-            (brief(third), third),
-            (brief(second), second),
-            (ToWorker::LookAgain, second),
+            (request(third), third),
+            (request(second), second),
+            (ToWorker::Recheck, second),
         ] {
             theirs.try_send(&message).unwrap();
             daemon.read_ahead();
@@ -217,36 +220,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_account_that_is_too_large_loses_output_and_no_deed() {
+    async fn oversized_report_loses_output_but_no_event() {
         let (mut daemon, theirs) = connected();
-        let finished = Finished { hook: Hook::Stop, outcome: Outcome::Ended(Exit::Code(0)), took: RETRY };
-        let deeds = vec![Deed::Finished(finished, vec!["\0".repeat(512); 30]), Deed::Closed];
-        daemon.tell(FromWorker::Dated(Instant::default(), Account { deeds, ..Account::default() }));
-        daemon.say();
+        let finished = FinishedHook { hook: Hook::Stop, outcome: HookOutcome::Ended(Exit::Code(0)), took: RETRY_DELAY };
+        let events = vec![WorkerEvent::Finished(finished, vec!["\0".repeat(512); 30]), WorkerEvent::Closed];
+        daemon.queue(FromWorker::Report(Instant::default(), WorkerReport { events, ..WorkerReport::default() }));
+        daemon.flush();
         assert!(theirs.has_unread());
-        assert!(matches!(next(&theirs).await, FromWorker::Dated(_, account) if account.deeds.len() == 2));
+        assert!(matches!(next(&theirs).await, FromWorker::Report(_, report) if report.events.len() == 2));
     }
 
     #[tokio::test]
-    async fn a_daemon_that_does_not_listen_costs_events_which_are_counted_and_nothing_else() {
+    async fn stuck_daemon_loses_only_events_and_they_are_counted() {
         const COUNT: u64 = 100_000;
         let (mut daemon, theirs) = connected();
         for _ in 0..COUNT {
-            daemon.tell_event(Instant::default(), &Event::MayStillRun);
-            daemon.say();
+            daemon.queue_event(Instant::default(), &Event::MayStillRun);
+            daemon.flush();
         }
         assert!(daemon.unsent.len() <= MAX_UNSENT && daemon.lost > 0);
-        daemon.tell(FromWorker::Farewell(Parting::Done));
-        let mut heard = 0;
-        let hears = async {
+        daemon.queue(FromWorker::Exiting(OrderlyExit::Done));
+        let mut received = 0;
+        let receiving = async {
             while let FromWorker::Event(..) = next(&theirs).await {
-                heard += 1;
+                received += 1;
             }
         };
-        tokio::join!(daemon.say_all(), hears);
-        daemon.tell_event(Instant::default(), &Event::MayStillRun);
-        daemon.say();
+        tokio::join!(daemon.flush_all(), receiving);
+        daemon.queue_event(Instant::default(), &Event::MayStillRun);
+        daemon.flush();
         let FromWorker::Event(_, lost) = next(&theirs).await else { panic!() };
-        assert_eq!(serde_json::from_str::<Event>(&lost).unwrap(), Event::EventsLost { count: COUNT - heard });
+        assert_eq!(serde_json::from_str::<Event>(&lost).unwrap(), Event::EventsLost { count: COUNT - received });
     }
 }

@@ -12,44 +12,44 @@ use hastmon_core::config::{Part, Program, Resource};
 use hastmon_core::guardian::Input;
 use hastmon_core::time::Instant;
 use hastmon_parts::sequence::Named;
-use hastmon_parts::watch::{Holds, Watch};
+use hastmon_parts::watch::{IsUnchanged, Watch};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 
-use super::News;
+use super::InputSender;
 use crate::ipc::watched;
 use crate::os::clock;
 use crate::parts;
 
 /// The first delay after an irrelevant sign; it doubles each time. Hundreds of addresses change in a failover.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const MIN_DELAY: Duration = Duration::from_millis(1);
 /// The longest delay, and thus the latest that a loss is noticed.
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_DELAY: Duration = Duration::from_millis(100);
 
 /// The monitors that are currently active.
 #[derive(Debug)]
-pub(super) struct Watcher {
-    news: News,
+pub(super) struct PartMonitor {
+    to_loop: InputSender,
     node: String,
     tasks: JoinSet<()>,
-    held: Option<Held>,
+    active: Option<ActiveWatch>,
     /// Monitoring is suspended until this time after a false alarm. A faulty monitor would otherwise trigger `status`
     /// endlessly.
-    rests_until: Option<Instant>,
+    suspended_until: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct ActiveWatch {
     runs: bool,
     enough_for: Duration,
     /// No change has been noticed yet.
     is_quiet: Rc<Cell<bool>>,
 }
 
-impl Watcher {
-    pub(super) fn new(news: News, node: String) -> Self {
-        Self { news, node, tasks: JoinSet::new(), held: None, rests_until: None }
+impl PartMonitor {
+    pub(super) fn new(to_loop: InputSender, node: String) -> Self {
+        Self { to_loop, node, tasks: JoinSet::new(), active: None, suspended_until: None }
     }
 
     /// Starts monitoring the resource in the state `runs`, unless it is already monitored. Returns how long `status`
@@ -58,49 +58,50 @@ impl Watcher {
     pub(super) fn begin(&mut self, resource: &Resource, runs: bool) -> Duration {
         let now = clock::now();
         let heartbeat = resource.heartbeat_interval;
-        let is_over = |held: &mut Held| held.runs != runs || !held.is_quiet.get() || held.enough_for < heartbeat;
-        if self.held.take_if(is_over).is_some_and(|held| held.runs == runs && !held.is_quiet.get()) {
-            self.rests_until = Some(now + heartbeat);
+        let is_over =
+            |active: &mut ActiveWatch| active.runs != runs || !active.is_quiet.get() || active.enough_for < heartbeat;
+        if self.active.take_if(is_over).is_some_and(|active| active.runs == runs && !active.is_quiet.get()) {
+            self.suspended_until = Some(now + heartbeat);
         }
-        if let Some(held) = &self.held {
-            return held.enough_for;
+        if let Some(active) = &self.active {
+            return active.enough_for;
         }
         self.end();
-        if self.rests_until.is_some_and(|until| now < until) {
+        if self.suspended_until.is_some_and(|until| now < until) {
             return Duration::ZERO;
         }
-        self.rests_until = None;
+        self.suspended_until = None;
         let watches = self.watches(resource, runs);
-        let mut enough_for = watches.iter().map(|watch| watch.enough_for).min().unwrap_or_default();
+        let mut enough_for = watches.iter().map(|watch| watch.check_interval).min().unwrap_or_default();
         let is_quiet = Rc::new(Cell::new(true));
-        for sign in watches.into_iter().flat_map(|watch| watch.signs) {
+        for sign in watches.into_iter().flat_map(|watch| watch.triggers) {
             let (descriptor, is_urgent, holds) = sign.into_parts();
             let interest = if is_urgent { urgent() } else { Interest::READABLE };
             let Ok(descriptor) = watched(descriptor, interest) else {
                 enough_for = Duration::ZERO;
                 continue;
             };
-            let (news, is_quiet) = (self.news.clone(), Rc::clone(&is_quiet));
+            let (to_loop, is_quiet) = (self.to_loop.clone(), Rc::clone(&is_quiet));
             self.tasks.spawn_local(async move {
-                lost(&descriptor, interest, &holds).await;
+                wait_for_change(&descriptor, interest, &holds).await;
                 if is_quiet.replace(false) {
-                    let _ = news.send(Input::Noticed.into()).await;
+                    let _ = to_loop.send(Input::ChangeDetected.into()).await;
                 }
             });
         }
-        self.held = Some(Held { runs, enough_for, is_quiet });
+        self.active = Some(ActiveWatch { runs, enough_for, is_quiet });
         enough_for
     }
 
     /// Whether monitoring is active.
     pub(super) const fn is_watching(&self) -> bool {
-        self.held.is_some()
+        self.active.is_some()
     }
 
     /// Stops monitoring, because the resource is about to change.
     pub(super) fn end(&mut self) {
         self.tasks = JoinSet::new();
-        self.held = None;
+        self.active = None;
     }
 
     fn watches(&self, resource: &Resource, runs: bool) -> Vec<Watch> {
@@ -127,8 +128,8 @@ fn of_script(_: &Resource, _: bool) -> Watch {
 }
 
 /// Returns when the part has changed, which may have happened before the call.
-async fn lost(descriptor: &AsyncFd<OwnedFd>, interest: Interest, holds: &Holds) {
-    let mut pause = FIRST_PAUSE;
+async fn wait_for_change(descriptor: &AsyncFd<OwnedFd>, interest: Interest, holds: &IsUnchanged) {
+    let mut pause = MIN_DELAY;
     while holds(descriptor.get_ref()) {
         tokio::time::sleep(pause).await;
         let since = clock::now();
@@ -137,7 +138,7 @@ async fn lost(descriptor: &AsyncFd<OwnedFd>, interest: Interest, holds: &Holds) 
             // This happens only when the process exits.
             Err(_) => std::future::pending().await,
         }
-        pause = if clock::now().since(since) > LONGEST_PAUSE { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
+        pause = if clock::now().since(since) > MAX_DELAY { MIN_DELAY } else { (pause * 2).min(MAX_DELAY) };
     }
 }
 

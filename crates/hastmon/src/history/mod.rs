@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 /// The file name prefix of a segment; its number follows.
 const PREFIX: &str = "history.";
 /// The maximum line length, in bytes. A longer event is written without its `detail`.
-const MAX_LINE: usize = 16 << 10;
+const MAX_LINE_LEN: usize = 16 << 10;
 /// The length, in characters, to which the text of an oversized event is cut.
 const MAX_TEXT_CHARS: usize = 2048;
 
 /// An event with its context: one history line, and the data passed to `notify`. `E` is the event, or only its kind if
 /// it is too long.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Record<E = Event> {
+pub(crate) struct HistoryRecord<E = Event> {
     /// The time in UTC, in RFC 3339 format.
     pub(crate) time: String,
     /// Milliseconds since 1970, by this node's clock.
@@ -51,7 +51,7 @@ pub(crate) struct Record<E = Event> {
     pub(crate) text: String,
 }
 
-impl Record {
+impl HistoryRecord {
     /// Creates a record. `unix_ms`: milliseconds since 1970.
     pub(crate) fn new(
         unix_ms: u64,
@@ -77,8 +77,8 @@ impl Record {
     /// The JSON line, with its newline. If it would be too long, `detail` is left out.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let mut line = serde_json::to_vec(self).unwrap_or_default();
-        if line.len() >= MAX_LINE {
-            let brief = Record {
+        if line.len() >= MAX_LINE_LEN {
+            let shortened = HistoryRecord {
                 time: self.time.clone(),
                 unix_ms: self.unix_ms,
                 seq: self.seq,
@@ -86,10 +86,10 @@ impl Record {
                 resource: self.resource.clone(),
                 epoch: self.epoch,
                 level: self.level,
-                event: Brief { kind: self.event.kind() },
+                event: KindOnly { kind: self.event.kind() },
                 text: self.text.chars().take(MAX_TEXT_CHARS).collect(),
             };
-            line = serde_json::to_vec(&brief).unwrap_or_default();
+            line = serde_json::to_vec(&shortened).unwrap_or_default();
         }
         line.push(b'\n');
         line
@@ -98,7 +98,7 @@ impl Record {
 
 /// An event without its details.
 #[derive(Serialize)]
-struct Brief {
+struct KindOnly {
     kind: &'static str,
 }
 
@@ -109,7 +109,7 @@ fn rfc3339(unix_ms: u64) -> String {
 
 /// The fields read from a history line: those that every version writes.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Line<'a> {
+pub(crate) struct HistoryLine<'a> {
     /// Milliseconds since 1970.
     pub(crate) unix_ms: u64,
     #[serde(borrow)]
@@ -126,9 +126,9 @@ pub(crate) struct Line<'a> {
     pub(crate) text: Cow<'a, str>,
 }
 
-impl<'a> Line<'a> {
+impl<'a> HistoryLine<'a> {
     /// Parses a line; `None` if it is incomplete or invalid.
-    pub(crate) fn read(line: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(line: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(line).ok()
     }
 }
@@ -167,9 +167,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_one_line_of_json_with_the_words_of_the_log() {
+    fn record_is_one_json_line_with_the_log_message() {
         let event = Event::Connected { remote: "b\n(tcp4://192.0.2.2)".to_string() };
-        let record = Record::new(1_763_856_448_123, 7, "a", Some("web"), Some(17), event);
+        let record = HistoryRecord::new(1_763_856_448_123, 7, "a", Some("web"), Some(17), event);
         let expected = concat!(
             r#"{"time":"2025-11-23T00:07:28.123Z","unix_ms":1763856448123,"seq":7,"node":"a","resource":"web","epoch":17,"level":"info","#,
             r#""kind":"connected","detail":{"remote":"b\n(tcp4://192.0.2.2)"},"text":"connected to b\n(tcp4://192.0.2.2)"}"#,
@@ -177,13 +177,13 @@ mod tests {
         );
         let line = record.to_line();
         assert_eq!(String::from_utf8(line.clone()).unwrap(), expected);
-        let read = Line::read(&line).unwrap();
+        let read = HistoryLine::parse(&line).unwrap();
         assert_eq!(
             (read.unix_ms, &*read.kind, &*read.text),
             (1_763_856_448_123, "connected", "connected to b\n(tcp4://192.0.2.2)")
         );
         assert_eq!((read.resource.as_deref(), read.epoch), (Some("web"), Some(17)));
-        assert!(Line::read(&line[..line.len() - 3]).is_none());
+        assert!(HistoryLine::parse(&line[..line.len() - 3]).is_none());
     }
 
     #[test]
@@ -195,11 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_would_be_too_long_keeps_what_matters() {
-        let event = Event::WorkerNotStarted { why: "é".repeat(MAX_LINE) };
-        let line = Record::new(0, 1, "a", None, None, event).to_line();
-        assert!(line.len() < MAX_LINE, "{}", line.len());
-        let read = Line::read(&line).unwrap();
+    fn oversized_record_keeps_kind_and_start_of_text() {
+        let event = Event::WorkerNotStarted { why: "é".repeat(MAX_LINE_LEN) };
+        let line = HistoryRecord::new(0, 1, "a", None, None, event).to_line();
+        assert!(line.len() < MAX_LINE_LEN, "{}", line.len());
+        let read = HistoryLine::parse(&line).unwrap();
         assert_eq!(&*read.kind, "worker_not_started");
         assert!(read.text.starts_with("cannot start a worker process, trying again: éé"));
     }

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::event::Level;
 
-use super::{Line, MAX_LINE, Segment, segments};
+use super::{HistoryLine, MAX_LINE_LEN, Segment, segments};
 
 /// The read buffer size, in bytes.
 const BUFFER: usize = 128 << 10;
 
 /// A filter for events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct EventFilter {
     /// The earliest time, in milliseconds since 1970.
     pub(crate) since_ms: Option<u64>,
     /// Only events of this resource.
@@ -24,27 +24,27 @@ pub(crate) struct Wanted {
     pub(crate) level: Option<Level>,
 }
 
-impl Wanted {
-    fn is(&self, line: &Line<'_>) -> bool {
+impl EventFilter {
+    fn matches(&self, line: &HistoryLine<'_>) -> bool {
         self.since_ms.is_none_or(|since| line.unix_ms >= since)
             && self.resource.as_ref().is_none_or(|name| line.resource.as_deref() == Some(name))
-            && self.level.is_none_or(|least| !is_below(&line.level, least))
+            && self.level.is_none_or(|min| !is_below(&line.level, min))
     }
 }
 
-/// Whether `level` is below `least`. An unknown level from a later version is never filtered out.
-fn is_below(level: &str, least: Level) -> bool {
-    Level::ALL.into_iter().any(|known| known < least && known.as_str() == level)
+/// Whether `level` is below `min`. An unknown level from a later version is never filtered out.
+fn is_below(level: &str, min: Level) -> bool {
+    Level::ALL.into_iter().any(|known| known < min && known.as_str() == level)
 }
 
 /// A callback for each event, given the raw line and its parsed form. `Break` stops reading.
-pub(crate) type Take<'a> = dyn FnMut(&[u8], &Line<'_>) -> ControlFlow<()> + 'a;
+pub(crate) type OnEvent<'a> = dyn FnMut(&[u8], &HistoryLine<'_>) -> ControlFlow<()> + 'a;
 
 /// A cursor in the history.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
+pub(crate) struct HistoryReader {
     directory: PathBuf,
-    wanted: Wanted,
+    filter: EventFilter,
     /// The number and file of the current segment.
     open: Option<(u64, BufReader<File>)>,
     /// The start of a line whose end has not been read yet.
@@ -55,13 +55,13 @@ pub(crate) struct Reader {
     skip: u64,
 }
 
-impl Reader {
+impl HistoryReader {
     /// Starts at the oldest matching event, or at the `last` most recent ones.
     ///
     /// # Errors
     /// If the directory or a file in it cannot be read.
-    pub(crate) fn new(directory: &Path, wanted: Wanted, last: Option<u64>) -> io::Result<Self> {
-        let mut reader = Self { directory: directory.to_path_buf(), wanted, ..Self::default() };
+    pub(crate) fn new(directory: &Path, filter: EventFilter, last: Option<u64>) -> io::Result<Self> {
+        let mut reader = Self { directory: directory.to_path_buf(), filter, ..Self::default() };
         if let Some(last) = last {
             reader.go_to_last(last)?;
         }
@@ -98,7 +98,7 @@ impl Reader {
     ///
     /// # Errors
     /// If the directory or a file in it cannot be read.
-    pub(crate) fn read(&mut self, take: &mut Take<'_>) -> io::Result<ControlFlow<()>> {
+    pub(crate) fn read(&mut self, take: &mut OnEvent<'_>) -> io::Result<ControlFlow<()>> {
         loop {
             // Find the next segment first: once it exists, the open one receives no more lines.
             let number = self.open.as_ref().map(|(number, _)| *number);
@@ -124,13 +124,14 @@ impl Reader {
         Ok(None)
     }
 
-    fn read_open(&mut self, take: &mut Take<'_>) -> io::Result<ControlFlow<()>> {
+    fn read_open(&mut self, take: &mut OnEvent<'_>) -> io::Result<ControlFlow<()>> {
         let Some((_, file)) = &mut self.open else { return Ok(ControlFlow::Continue(())) };
         loop {
-            let room = (MAX_LINE + 1).saturating_sub(self.line.len());
-            let read = file.by_ref().take(u64::try_from(room).unwrap_or(u64::MAX)).read_until(b'\n', &mut self.line)?;
+            let space = (MAX_LINE_LEN + 1).saturating_sub(self.line.len());
+            let read =
+                file.by_ref().take(u64::try_from(space).unwrap_or(u64::MAX)).read_until(b'\n', &mut self.line)?;
             if self.line.last() == Some(&b'\n') {
-                let line = Line::read(&self.line).filter(|line| !self.is_too_long && self.wanted.is(line));
+                let line = HistoryLine::parse(&self.line).filter(|line| !self.is_too_long && self.filter.matches(line));
                 self.is_too_long = false;
                 if let Some(line) = line {
                     if self.skip > 0 {
@@ -142,7 +143,7 @@ impl Reader {
                 self.line.clear();
             } else if read == 0 {
                 return Ok(ControlFlow::Continue(()));
-            } else if self.line.len() > MAX_LINE {
+            } else if self.line.len() > MAX_LINE_LEN {
                 self.is_too_long = true;
                 self.line.clear();
             }
@@ -161,13 +162,13 @@ fn open(segment: &Segment) -> io::Result<Option<BufReader<File>>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Record;
+    use super::super::HistoryRecord;
     use super::*;
     use hastmon_core::event::Event;
     use std::io::Write as _;
 
     fn line(number: u64, resource: &str) -> Vec<u8> {
-        Record::new(number, number, "a", Some(resource), None, Event::Forced).to_line()
+        HistoryRecord::new(number, number, "a", Some(resource), None, Event::Forced).to_line()
     }
 
     /// Segments with these numbers and contents.
@@ -180,7 +181,7 @@ mod tests {
         directory
     }
 
-    fn take(reader: &mut Reader) -> Vec<u64> {
+    fn take(reader: &mut HistoryReader) -> Vec<u64> {
         let mut found = Vec::new();
         let end = reader.read(&mut |_, line| {
             found.push(line.unix_ms);
@@ -190,8 +191,8 @@ mod tests {
         found
     }
 
-    fn read(directory: &tempfile::TempDir, wanted: Wanted, last: Option<u64>) -> Vec<u64> {
-        take(&mut Reader::new(directory.path(), wanted, last).unwrap())
+    fn read(directory: &tempfile::TempDir, filter: EventFilter, last: Option<u64>) -> Vec<u64> {
+        take(&mut HistoryReader::new(directory.path(), filter, last).unwrap())
     }
 
     fn two_segments() -> tempfile::TempDir {
@@ -202,42 +203,42 @@ mod tests {
     }
 
     #[test]
-    fn events_come_in_their_order_over_segments_and_can_be_chosen() {
+    fn events_are_read_in_order_across_segments_and_filtered() {
         let directory = two_segments();
-        let all = Wanted::default();
+        let all = EventFilter::default();
         assert!(read(&directory, all.clone(), None).into_iter().eq(0..15));
-        let db = Wanted { resource: Some("db".to_string()), ..all.clone() };
+        let db = EventFilter { resource: Some("db".to_string()), ..all.clone() };
         assert_eq!(read(&directory, db.clone(), None), [1, 3, 5, 7, 9]);
-        assert_eq!(read(&directory, Wanted { since_ms: Some(6), ..db.clone() }, None), [7, 9]);
+        assert_eq!(read(&directory, EventFilter { since_ms: Some(6), ..db.clone() }, None), [7, 9]);
         for (last, count) in [(0, 0), (1, 1), (5, 5), (6, 6), (15, 15), (16, 15)] {
             let found = read(&directory, all.clone(), Some(last));
             assert!(found.iter().copied().eq(15 - count..15), "{last}: {found:?}");
         }
         assert_eq!(read(&directory, db, Some(2)), [7, 9]);
-        let at = |level| read(&directory, Wanted { level: Some(level), ..Wanted::default() }, None).len();
+        let at = |level| read(&directory, EventFilter { level: Some(level), ..EventFilter::default() }, None).len();
         assert_eq!([Level::Debug, Level::Warning, Level::Error].map(at), [15, 15, 0]);
         assert_eq!(read(&history(&[]), all, Some(2)), [0_u64; 0]);
     }
 
     #[test]
-    fn what_is_torn_or_makes_no_sense_is_passed_over() {
+    fn torn_and_invalid_lines_are_skipped() {
         let torn = |number| line(number, "web")[..40].to_vec();
-        let endless = [vec![b'x'; 10 * MAX_LINE], b"\n".to_vec()].concat();
-        let long_json = [b"{\"unix_ms\":".to_vec(), vec![b' '; 2 * MAX_LINE], line(99, "web")].concat();
+        let endless = [vec![b'x'; 10 * MAX_LINE_LEN], b"\n".to_vec()].concat();
+        let long_json = [b"{\"unix_ms\":".to_vec(), vec![b' '; 2 * MAX_LINE_LEN], line(99, "web")].concat();
         let first =
             [line(1, "web"), torn(2), b"\n".to_vec(), vec![0; 500], b"\n{}\n\n".to_vec(), endless, long_json].concat();
         let second = [line(3, "web"), vec![0xff, 0xfe, b'\n'], line(4, "web"), torn(5)].concat();
         let directory = history(&[(1, [first, torn(6)].concat()), (2, second)]);
-        assert_eq!(read(&directory, Wanted::default(), None), [1, 3, 4]);
-        assert_eq!(read(&directory, Wanted::default(), Some(2)), [3, 4]);
+        assert_eq!(read(&directory, EventFilter::default(), None), [1, 3, 4]);
+        assert_eq!(read(&directory, EventFilter::default(), Some(2)), [3, 4]);
     }
 
     #[test]
-    fn what_is_written_meanwhile_follows_also_in_a_new_segment() {
+    fn reader_follows_appends_and_new_segments() {
         let directory = history(&[(1, line(1, "web"))]);
         let path = Segment::new(directory.path(), 1).path;
         let append = |bytes: &[u8]| File::options().append(true).open(&path).unwrap().write_all(bytes).unwrap();
-        let mut reader = Reader::new(directory.path(), Wanted::default(), Some(10)).unwrap();
+        let mut reader = HistoryReader::new(directory.path(), EventFilter::default(), Some(10)).unwrap();
         assert_eq!(take(&mut reader), [1]);
         assert_eq!(take(&mut reader), [0_u64; 0]);
         let whole = line(2, "web");
@@ -253,9 +254,9 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_of_nothing_begins_with_what_comes() {
+    fn reader_of_empty_history_sees_later_events() {
         let directory = history(&[]);
-        let mut reader = Reader::new(directory.path(), Wanted::default(), Some(10)).unwrap();
+        let mut reader = HistoryReader::new(directory.path(), EventFilter::default(), Some(10)).unwrap();
         assert_eq!(take(&mut reader), [0_u64; 0]);
         std::fs::write(Segment::new(directory.path(), 1).path, line(1, "web")).unwrap();
         assert_eq!(take(&mut reader), [1]);

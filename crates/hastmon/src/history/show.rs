@@ -9,19 +9,19 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::Line;
-use super::reader::{Reader, Wanted};
+use super::HistoryLine;
+use super::reader::{EventFilter, HistoryReader};
 use crate::os::log::{clean, format_line};
 
 /// The polling interval for `-f`: responsive, yet cheap.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The output buffer size, in bytes.
 const BUFFER: usize = 64 << 10;
 
 /// The options for showing the history.
 #[derive(Debug)]
-pub(crate) struct Show {
-    pub(crate) wanted: Wanted,
+pub(crate) struct ShowOptions {
+    pub(crate) filter: EventFilter,
     pub(crate) last: Option<u64>,
     pub(crate) json: bool,
     pub(crate) follow: bool,
@@ -32,8 +32,8 @@ pub(crate) struct Show {
 /// # Errors
 /// If a file cannot be read or the output cannot be written.
 #[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
-pub(crate) fn show(directory: &Path, show: Show, out: impl Write) -> io::Result<()> {
-    let mut reader = Reader::new(directory, show.wanted, show.last)?;
+pub(crate) fn show(directory: &Path, show: ShowOptions, out: impl Write) -> io::Result<()> {
+    let mut reader = HistoryReader::new(directory, show.filter, show.last)?;
     let mut printer = Printer {
         out: io::BufWriter::with_capacity(BUFFER, out),
         zone: TimeZone::system(),
@@ -51,7 +51,7 @@ pub(crate) fn show(directory: &Path, show: Show, out: impl Write) -> io::Result<
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             Err(error) => return Err(error),
             Ok(()) if !show.follow || end.is_break() => return Ok(()),
-            Ok(()) => sleep(LOOK_EVERY),
+            Ok(()) => sleep(POLL_INTERVAL),
         }
     }
 }
@@ -65,7 +65,7 @@ struct Printer<W: Write> {
 }
 
 impl<W: Write> Printer<W> {
-    fn print(&mut self, raw: &[u8], line: &Line<'_>) -> io::Result<()> {
+    fn print(&mut self, raw: &[u8], line: &HistoryLine<'_>) -> io::Result<()> {
         if self.json {
             return self.out.write_all(raw);
         }
@@ -106,26 +106,26 @@ fn output_of(raw: &[u8]) -> Option<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Record, Segment};
+    use super::super::{HistoryRecord, Segment};
     use super::*;
     use hastmon_core::event::{Event, RoleReason};
-    use hastmon_core::hooks::{Exit, Hook, Outcome};
+    use hastmon_core::hooks::{Exit, Hook, HookOutcome};
     use hastmon_core::types::Role;
 
     fn shown(events: Vec<Event>, json: bool) -> String {
         let directory = tempfile::tempdir().unwrap();
         let lines = events
             .into_iter()
-            .flat_map(|event| Record::new(1_763_856_448_123, 1, "a", Some("web"), Some(17), event).to_line());
+            .flat_map(|event| HistoryRecord::new(1_763_856_448_123, 1, "a", Some("web"), Some(17), event).to_line());
         std::fs::write(Segment::new(directory.path(), 1).path, lines.collect::<Vec<u8>>()).unwrap();
-        let what = Show { wanted: Wanted::default(), last: None, json, follow: false };
+        let what = ShowOptions { filter: EventFilter::default(), last: None, json, follow: false };
         let mut out = Vec::new();
         show(directory.path(), what, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn an_event_is_shown_in_the_words_of_the_log_with_time_node_and_epoch() {
+    fn event_is_shown_as_log_text_with_time_node_and_epoch() {
         let reason = RoleReason::Takeover { complaints: 4 };
         let text = shown(vec![Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason }], false);
         let (date, rest) = text.split_at("2025-11-23 00:07:28.123".len());
@@ -136,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_is_shown_with_what_it_printed_and_steers_no_terminal() {
+    fn hook_output_is_shown_with_control_characters_escaped() {
         let event = Event::HookEnded {
             hook: Hook::Start,
-            outcome: Outcome::Ended(Exit::Code(1)),
+            outcome: HookOutcome::Ended(Exit::Code(1)),
             took: Duration::from_millis(1500),
             output: vec!["no such device".to_string(), "\u{1b}[2J".to_string()],
             parts: Vec::new(),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_what_stands_in_the_file() {
+    fn json_output_is_the_raw_lines() {
         let text = shown(vec![Event::Forced, Event::MayStillRun], true);
         let kinds: Vec<String> = text
             .lines()

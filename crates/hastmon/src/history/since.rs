@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_span_before_now_or_a_time_of_this_host() {
+    fn relative_and_local_times_are_parsed() {
         for (text, expected) in [
             ("30m", "2026-11-22T23:45:00Z"),
             ("2h", "2026-11-22T22:15:00Z"),
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_none() {
+    fn invalid_time_is_rejected() {
         for text in ["", "yesterday", "-2h", "2", "25:00", "2026-13-01", "12", "2 parsecs"] {
             assert_eq!(parsed(text), None, "{text}");
         }

@@ -13,81 +13,82 @@ use std::time::Duration;
 use rustix::fs::OFlags;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{MAX_LINE, Record, Segment, segments};
+use super::{HistoryRecord, MAX_LINE_LEN, Segment, segments};
 use crate::os::file::open_own;
 
 /// The queue length, in records of a few hundred bytes. A restart produces about ten per resource at once, and this
 /// thread has the lowest priority.
-const MAX_WAITING: usize = 32 << 10;
+const MAX_QUEUED: usize = 32 << 10;
 /// A segment is the size limit divided by this, so that little is removed at once.
 const SEGMENT_PARTS: u64 = 16;
 /// The usual maximum segment size, so that finding the last events reads little.
-const MAX_SEGMENT: u64 = 1 << 20;
+const MAX_SEGMENT_SIZE: u64 = 1 << 20;
 /// The maximum number of segments. A history of several gigabytes gets larger segments instead.
 const MAX_SEGMENTS: u64 = 1024;
 /// How long the daemon waits at shutdown for the queue to be written.
-const END_TIME: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The thread's stack size; it needs little.
-const STACK: usize = 128 << 10;
+const STACK_SIZE: usize = 128 << 10;
 
 /// A change in whether the history can be written.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum WriteStatus {
     /// Writing fails, for this reason.
-    Begins(String),
+    Failing(String),
     /// Writing works again.
-    Ends,
+    Recovered,
 }
 
 #[derive(Debug)]
-enum Job {
-    Record(Box<Record>),
+enum WriterJob {
+    Record(Box<HistoryRecord>),
     Limit(u64),
 }
 
 /// The handle of the writer thread.
 #[derive(Debug)]
-pub(crate) struct Writer {
-    jobs: mpsc::Sender<Job>,
+pub(crate) struct HistoryWriter {
+    jobs: mpsc::Sender<WriterJob>,
     ended: Receiver<()>,
 }
 
 /// Error: the queue is full.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Full;
+pub(crate) struct QueueFull;
 
-impl Writer {
+impl HistoryWriter {
     /// Starts the thread for a history in `directory` of at most `limit` bytes. With 0, nothing is written and an
-    /// existing history is left alone. `tell` is called on that thread and returns whether the report was delivered.
+    /// existing history is left alone. `report` is called on that thread and returns whether the report was delivered.
     ///
     /// # Errors
     /// If the thread cannot be created.
     pub(crate) fn start(
         directory: PathBuf,
         limit: u64,
-        mut tell: impl FnMut(Trouble) -> bool + Send + 'static,
+        mut report: impl FnMut(WriteStatus) -> bool + Send + 'static,
     ) -> io::Result<Self> {
         // This channel allocates memory only for queued items.
-        let (jobs, mut waiting) = mpsc::channel(MAX_WAITING);
+        let (jobs, mut waiting) = mpsc::channel(MAX_QUEUED);
         let (end, ended) = channel();
-        let thread = thread::Builder::new().name("history".to_string()).stack_size(STACK);
+        let thread = thread::Builder::new().name("history".to_string()).stack_size(STACK_SIZE);
         thread.spawn(move || {
-            crate::os::realtime::step_back();
-            let mut history = History::new(directory, limit);
-            let mut told = None;
+            crate::os::realtime::restore_priority();
+            let mut history = HistoryFiles::new(directory, limit);
+            let mut reported = None;
             while let Some(job) = waiting.blocking_recv() {
                 match job {
-                    Job::Limit(limit) => history.limit = limit,
-                    Job::Record(record) => {
-                        let trouble = history.append(&record.to_line()).err().map(|error| history.in_words(&error));
+                    WriterJob::Limit(limit) => history.limit = limit,
+                    WriterJob::Record(record) => {
+                        let failure =
+                            history.append(&record.to_line()).err().map(|error| history.describe_error(&error));
                         // Report a full disk once, not at every event.
-                        let news = match (&told, &trouble) {
-                            (None, Some(why)) => Some(Trouble::Begins(why.clone())),
-                            (Some(_), None) => Some(Trouble::Ends),
+                        let change = match (&reported, &failure) {
+                            (None, Some(why)) => Some(WriteStatus::Failing(why.clone())),
+                            (Some(_), None) => Some(WriteStatus::Recovered),
                             _ => None,
                         };
-                        if news.is_none_or(&mut tell) {
-                            told = trouble;
+                        if change.is_none_or(&mut report) {
+                            reported = failure;
                         }
                     }
                 }
@@ -100,32 +101,32 @@ impl Writer {
     /// Queues a record for writing.
     ///
     /// # Errors
-    /// [`Full`] if the queue is full. The record is lost.
-    pub(crate) fn push(&self, record: Record) -> Result<(), Full> {
-        self.jobs.try_send(Job::Record(Box::new(record))).map_err(|_| Full)
+    /// [`QueueFull`] if the queue is full. The record is lost.
+    pub(crate) fn push(&self, record: HistoryRecord) -> Result<(), QueueFull> {
+        self.jobs.try_send(WriterJob::Record(Box::new(record))).map_err(|_| QueueFull)
     }
 
     /// Changes the size limit. Returns `false` if the queue is full.
-    pub(crate) fn limit(&self, bytes: u64) -> bool {
-        !matches!(self.jobs.try_send(Job::Limit(bytes)), Err(TrySendError::Full(_)))
+    pub(crate) fn set_limit(&self, bytes: u64) -> bool {
+        !matches!(self.jobs.try_send(WriterJob::Limit(bytes)), Err(TrySendError::Full(_)))
     }
 
     /// Waits briefly for the queued records to be written.
-    pub(crate) fn end(self, at_most: Duration) {
+    pub(crate) fn finish(self, at_most: Duration) {
         drop(self.jobs);
-        let _ = self.ended.recv_timeout(END_TIME.min(at_most));
+        let _ = self.ended.recv_timeout(FLUSH_TIMEOUT.min(at_most));
     }
 }
 
 /// The segment files of a history.
-struct History {
+struct HistoryFiles {
     directory: PathBuf,
     limit: u64,
     /// The segment that is appended to.
-    open: Option<Open>,
+    open: Option<OpenSegment>,
 }
 
-struct Open {
+struct OpenSegment {
     segment: Segment,
     file: File,
     size: u64,
@@ -133,14 +134,14 @@ struct Open {
     is_torn: bool,
 }
 
-impl History {
+impl HistoryFiles {
     const fn new(directory: PathBuf, limit: u64) -> Self {
         Self { directory, limit, open: None }
     }
 
     fn segment_size(&self) -> u64 {
-        let longest = u64::try_from(MAX_LINE).unwrap_or(u64::MAX);
-        (self.limit / SEGMENT_PARTS).min(MAX_SEGMENT).max(self.limit / MAX_SEGMENTS).max(longest)
+        let longest = u64::try_from(MAX_LINE_LEN).unwrap_or(u64::MAX);
+        (self.limit / SEGMENT_PARTS).min(MAX_SEGMENT_SIZE).max(self.limit / MAX_SEGMENTS).max(longest)
     }
 
     fn append(&mut self, line: &[u8]) -> io::Result<()> {
@@ -148,15 +149,15 @@ impl History {
             return Ok(());
         }
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
-        let most = self.segment_size();
+        let max_size = self.segment_size();
         let mut open = match self.open.take() {
             Some(open) => open,
             None => self.open_last()?,
         };
-        if open.size > 0 && open.size.saturating_add(length) > most {
-            open = Open::create(Segment::new(&self.directory, open.segment.number.saturating_add(1)))?;
+        if open.size > 0 && open.size.saturating_add(length) > max_size {
+            open = OpenSegment::create(Segment::new(&self.directory, open.segment.number.saturating_add(1)))?;
             // Leave space for the new segment to grow to its full size.
-            self.prune(self.limit.saturating_sub(most))?;
+            self.prune(self.limit.saturating_sub(max_size))?;
         }
         let written = open.write(line);
         // After a write error, reopen the segment next time: it may have been removed, or been read-only for a while.
@@ -164,18 +165,18 @@ impl History {
         written
     }
 
-    fn open_last(&self) -> io::Result<Open> {
+    fn open_last(&self) -> io::Result<OpenSegment> {
         let last = segments(&self.directory)?.pop();
-        Open::create(last.unwrap_or_else(|| Segment::new(&self.directory, 1)))
+        OpenSegment::create(last.unwrap_or_else(|| Segment::new(&self.directory, 1)))
     }
 
-    /// Removes the oldest segments until the total size is at most `most` bytes.
-    fn prune(&self, most: u64) -> io::Result<()> {
+    /// Removes the oldest segments until the total size is at most `max_size` bytes.
+    fn prune(&self, max_size: u64) -> io::Result<()> {
         let all = segments(&self.directory)?;
         let size = |segment: &Segment| fs::symlink_metadata(&segment.path).map_or(0, |file| file.len());
         let mut total: u64 = all.iter().map(size).sum();
         for oldest in all {
-            if total <= most {
+            if total <= max_size {
                 break;
             }
             total = total.saturating_sub(size(&oldest));
@@ -184,7 +185,7 @@ impl History {
         Ok(())
     }
 
-    fn in_words(&self, error: &io::Error) -> String {
+    fn describe_error(&self, error: &io::Error) -> String {
         let advice = match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "; make room there, or set `history` to less",
             io::ErrorKind::ReadOnlyFilesystem => "; mount it for writing",
@@ -194,7 +195,7 @@ impl History {
     }
 }
 
-impl Open {
+impl OpenSegment {
     /// Opens a segment for appending, and creates it if needed.
     fn create(segment: Segment) -> io::Result<Self> {
         let file = open_own(&segment.path, OFlags::RDWR | OFlags::CREATE | OFlags::APPEND)?;
@@ -218,13 +219,13 @@ impl Open {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Line;
+    use super::super::HistoryLine;
     use super::*;
     use hastmon_core::event::Event;
     use std::sync::Mutex;
 
-    fn record(number: u64) -> Record {
-        Record::new(
+    fn record(number: u64) -> HistoryRecord {
+        HistoryRecord::new(
             1_763_856_448_000 + number,
             number,
             "a",
@@ -239,7 +240,9 @@ mod tests {
         for segment in segments(directory).unwrap() {
             let text = fs::read(segment.path).unwrap();
             found.extend(
-                text.split(|byte| *byte == b'\n').filter_map(Line::read).map(|line| line.unix_ms - 1_763_856_448_000),
+                text.split(|byte| *byte == b'\n')
+                    .filter_map(HistoryLine::parse)
+                    .map(|line| line.unix_ms - 1_763_856_448_000),
             );
         }
         found
@@ -250,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_events_are_kept_within_the_limit_and_over_restarts() {
+    fn newest_events_are_kept_within_the_limit_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         const LIMIT: u64 = 64 << 10;
         for run in 0..5 {
-            let mut history = History::new(directory.path().into(), LIMIT);
+            let mut history = HistoryFiles::new(directory.path().into(), LIMIT);
             for number in run * 1000..(run + 1) * 1000 {
                 history.append(&record(number).to_line()).unwrap();
             }
@@ -267,9 +270,10 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_end_costs_its_line_alone() {
+    fn torn_line_loses_only_that_event() {
         let directory = tempfile::tempdir().unwrap();
-        let append = |number| History::new(directory.path().into(), 1 << 20).append(&record(number).to_line()).unwrap();
+        let append =
+            |number| HistoryFiles::new(directory.path().into(), 1 << 20).append(&record(number).to_line()).unwrap();
         append(1);
         append(2);
         let segment = segments(directory.path()).unwrap().pop().unwrap();
@@ -280,9 +284,9 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_shrinks_is_kept_from_the_next_segment_on_and_none_writes_nothing() {
+    fn smaller_limit_applies_at_the_next_segment_and_zero_writes_nothing() {
         let directory = tempfile::tempdir().unwrap();
-        let mut history = History::new(directory.path().into(), 1 << 20);
+        let mut history = HistoryFiles::new(directory.path().into(), 1 << 20);
         for number in 0..3000 {
             history.append(&record(number).to_line()).unwrap();
         }
@@ -296,38 +300,39 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_told_once_and_so_is_its_end() {
+    fn write_failure_and_recovery_are_each_reported_once() {
         let directory = tempfile::tempdir().unwrap();
-        let place = directory.path().join("state");
-        let (teller, told) = channel();
-        let writer = Writer::start(place.clone(), 1 << 20, move |trouble| teller.send(trouble).is_ok()).unwrap();
+        let state_dir = directory.path().join("state");
+        let (sender, reported) = channel();
+        let writer =
+            HistoryWriter::start(state_dir.clone(), 1 << 20, move |failure| sender.send(failure).is_ok()).unwrap();
         for number in 0..5 {
             writer.push(record(number)).unwrap();
         }
-        let trouble = told.recv_timeout(Duration::from_secs(60)).unwrap();
-        assert!(matches!(&trouble, Trouble::Begins(why) if why.contains("No such file")), "{trouble:?}");
+        let failure = reported.recv_timeout(Duration::from_secs(60)).unwrap();
+        assert!(matches!(&failure, WriteStatus::Failing(why) if why.contains("No such file")), "{failure:?}");
         // The records that are still queued may or may not be written.
-        fs::create_dir(&place).unwrap();
+        fs::create_dir(&state_dir).unwrap();
         writer.push(record(5)).unwrap();
-        assert_eq!(told.recv_timeout(Duration::from_secs(60)), Ok(Trouble::Ends));
+        assert_eq!(reported.recv_timeout(Duration::from_secs(60)), Ok(WriteStatus::Recovered));
         writer.push(record(6)).unwrap();
-        writer.end(END_TIME);
-        assert!(numbers(&place).ends_with(&[5, 6]));
-        assert!(told.try_recv().is_err(), "once each");
+        writer.finish(FLUSH_TIMEOUT);
+        assert!(numbers(&state_dir).ends_with(&[5, 6]));
+        assert!(reported.try_recv().is_err(), "once each");
     }
 
     #[test]
-    fn more_than_may_wait_is_refused_and_nothing_blocks() {
+    fn full_queue_rejects_records_without_blocking() {
         let directory = tempfile::tempdir().unwrap();
         let (hold, held) = channel::<()>();
         let held = Mutex::new(held);
         // The first error report blocks the writer thread.
         let writer =
-            Writer::start(directory.path().join("none"), 1 << 20, move |_| held.lock().unwrap().recv().is_ok())
+            HistoryWriter::start(directory.path().join("none"), 1 << 20, move |_| held.lock().unwrap().recv().is_ok())
                 .unwrap();
         let taken = (0..100_000).take_while(|number| writer.push(record(*number)).is_ok()).count();
-        assert!((MAX_WAITING..MAX_WAITING + 10).contains(&taken), "{taken}");
+        assert!((MAX_QUEUED..MAX_QUEUED + 10).contains(&taken), "{taken}");
         drop(hold);
-        writer.end(END_TIME);
+        writer.finish(FLUSH_TIMEOUT);
     }
 }

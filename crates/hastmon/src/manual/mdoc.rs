@@ -28,7 +28,7 @@ impl Piece {
 
 /// How the items of a list begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mark {
+enum ListMarker {
     Tag,
     Column,
     Bullet,
@@ -37,21 +37,21 @@ enum Mark {
 }
 
 #[derive(Debug)]
-struct List {
-    mark: Mark,
+struct MdocList {
+    mark: ListMarker,
     is_compact: bool,
     /// The indentation outside of the list.
     outer: usize,
 }
 
 #[derive(Debug, Default)]
-struct Page {
+struct Renderer {
     name: String,
     text: String,
     /// The pieces of the current paragraph.
     pieces: Vec<Piece>,
     indent: usize,
-    lists: Vec<List>,
+    lists: Vec<MdocList>,
     /// The list item marker that replaces the indentation of the next line.
     mark: Option<String>,
     /// For each open display: the indentation and the `keeps_lines` value to restore.
@@ -63,7 +63,7 @@ struct Page {
 
 /// Returns the page as text, and the unknown macros in it.
 pub(super) fn render(source: &str) -> (String, Vec<String>) {
-    let mut page = Page::default();
+    let mut page = Renderer::default();
     let mut lines = source.lines();
     while let Some(line) = lines.next() {
         match line.strip_prefix('.') {
@@ -73,7 +73,7 @@ pub(super) fn render(source: &str) -> (String, Vec<String>) {
                 let head = lines.by_ref().take_while(|line| *line != ".Xc");
                 page.item(&head.flat_map(|line| words(line.trim_start_matches('.'))).collect::<Vec<_>>());
             }
-            Some(call) => page.call(&words(call)),
+            Some(call) => page.handle_macro(&words(call)),
             None if page.keeps_lines => page.line(&unescape(line)),
             None => page.pieces.extend(line.split_whitespace().map(|word| Piece::word(unescape(word)))),
         }
@@ -82,8 +82,8 @@ pub(super) fn render(source: &str) -> (String, Vec<String>) {
     (page.text, page.unknown)
 }
 
-impl Page {
-    fn call(&mut self, words: &[String]) {
+impl Renderer {
+    fn handle_macro(&mut self, words: &[String]) {
         let Some((name, rest)) = words.split_first() else { return };
         match name.as_str() {
             "Dd" | "Dt" | "Os" => {}
@@ -115,17 +115,17 @@ impl Page {
             }
             "Nd" => {
                 self.pieces.push(Piece::word("-"));
-                self.running(rest);
+                self.running_text(rest);
             }
             "Nm" if self.in_synopsis => {
                 self.flush();
-                self.running(words);
+                self.running_text(words);
             }
-            _ => self.running(words),
+            _ => self.running_text(words),
         }
     }
 
-    fn running(&mut self, words: &[String]) {
+    fn running_text(&mut self, words: &[String]) {
         if self.name.is_empty() {
             // The first name on a page is the page's own name.
             self.name = words.get(1).cloned().unwrap_or_default();
@@ -151,17 +151,21 @@ impl Page {
         self.flush();
         let has = |word: &str| words.iter().any(|found| found == word);
         let mark = match words.first().map(String::as_str) {
-            Some("-tag") => Mark::Tag,
-            Some("-column") => Mark::Column,
-            Some("-bullet") => Mark::Bullet,
-            Some("-dash") => Mark::Dash,
-            Some("-enum") => Mark::Number(0),
+            Some("-tag") => ListMarker::Tag,
+            Some("-column") => ListMarker::Column,
+            Some("-bullet") => ListMarker::Bullet,
+            Some("-dash") => ListMarker::Dash,
+            Some("-enum") => ListMarker::Number(0),
             other => {
                 self.unknown.push(format!("Bl {other:?}"));
-                Mark::Bullet
+                ListMarker::Bullet
             }
         };
-        self.lists.push(List { mark, is_compact: has("-compact") || mark == Mark::Column, outer: self.indent });
+        self.lists.push(MdocList {
+            mark,
+            is_compact: has("-compact") || mark == ListMarker::Column,
+            outer: self.indent,
+        });
     }
 
     fn item(&mut self, words: &[String]) {
@@ -169,7 +173,7 @@ impl Page {
         let head = joined(&self.inline(words));
         let Some(list) = self.lists.last_mut() else { return self.unknown.push("It outside of a list".to_string()) };
         let (outer, is_compact) = (list.outer, list.is_compact);
-        if let Mark::Number(number) = &mut list.mark {
+        if let ListMarker::Number(number) = &mut list.mark {
             *number += 1;
         }
         let mark = list.mark;
@@ -178,11 +182,11 @@ impl Page {
         }
         self.indent = outer;
         let (mark, width) = match mark {
-            Mark::Column => return self.line(&head),
-            Mark::Tag => (head, 2 * INDENT),
-            Mark::Bullet => ("*".to_string(), INDENT),
-            Mark::Dash => ("-".to_string(), INDENT),
-            Mark::Number(number) => (format!("{number}."), INDENT),
+            ListMarker::Column => return self.line(&head),
+            ListMarker::Tag => (head, 2 * INDENT),
+            ListMarker::Bullet => ("*".to_string(), INDENT),
+            ListMarker::Dash => ("-".to_string(), INDENT),
+            ListMarker::Number(number) => (format!("{number}."), INDENT),
         };
         if mark.chars().count() + GAP > width {
             self.line(&mark);
@@ -227,7 +231,7 @@ impl Page {
                 "Ns" => pieces.last_mut().into_iter().for_each(|last| last.joins_next = true),
                 "Op" | "Pq" | "Dq" | "Ql" => {
                     // These macros enclose the rest of the line, except trailing punctuation.
-                    let end = rest.iter().rposition(|word| !closes(word)).map_or(0, |last| last + 1);
+                    let end = rest.iter().rposition(|word| !is_closing_punctuation(word)).map_or(0, |last| last + 1);
                     let (inside, outside) = rest.split_at(end);
                     let (open, close) = match word.as_str() {
                         "Op" => ("[", "]"),
@@ -247,7 +251,10 @@ impl Page {
                 }
                 "Fx" => pieces.push(Piece::word("FreeBSD")),
                 "Nm" | "Fl" | "Ar" | "Cm" | "Ic" | "Pa" | "Ev" | "Dv" | "Em" | "Sy" | "Li" | "Sx" | "Xr" | "An" => {
-                    let end = rest.iter().position(|word| is_macro(word) || closes(word)).unwrap_or(rest.len());
+                    let end = rest
+                        .iter()
+                        .position(|word| is_macro(word) || is_closing_punctuation(word))
+                        .unwrap_or(rest.len());
                     let (of, after) = rest.split_at(end);
                     pieces.extend(self.styled(word, of));
                     rest = after;
@@ -255,7 +262,7 @@ impl Page {
                 _ if is_macro(word) => self.unknown.push(word.clone()),
                 _ => pieces.push(Piece {
                     text: unescape(word),
-                    joins_last: closes(word),
+                    joins_last: is_closing_punctuation(word),
                     joins_next: matches!(word.as_str(), "(" | "["),
                 }),
             }
@@ -298,7 +305,7 @@ fn is_macro(word: &str) -> bool {
     matches!(word.as_bytes(), [b'A'..=b'Z', b'a'..=b'z'])
 }
 
-fn closes(word: &str) -> bool {
+fn is_closing_punctuation(word: &str) -> bool {
     matches!(word, "." | "," | ":" | ";" | ")" | "]" | "?" | "!")
 }
 

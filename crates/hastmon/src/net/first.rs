@@ -19,7 +19,7 @@ const MAX_TRIED: usize = 16;
 
 /// Orders the addresses so that IPv4 and IPv6 alternate, because a network that drops one address usually drops the
 /// whole IP version.
-pub(super) fn in_turns(ips: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
+pub(super) fn interleave_families(ips: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
     let ips: Vec<IpAddr> = ips.into_iter().collect();
     let begins = ips.first().is_some_and(IpAddr::is_ipv4);
     let (one, other): (Vec<IpAddr>, Vec<IpAddr>) = ips.into_iter().partition(|ip| ip.is_ipv4() == begins);
@@ -36,7 +36,7 @@ pub(super) fn in_turns(ips: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
 }
 
 /// Returns the result of the first attempt that succeeds, and cancels the others. `None` if there are no attempts.
-pub(super) async fn first<T, F>(calls: impl IntoIterator<Item = F>) -> Option<io::Result<T>>
+pub(super) async fn first_success<T, F>(calls: impl IntoIterator<Item = F>) -> Option<io::Result<T>>
 where
     F: Future<Output = io::Result<T>>,
 {
@@ -44,7 +44,7 @@ where
     let mut why: Option<io::Error> = None;
     loop {
         let next = waiting.next();
-        let patience = match (&next, &why) {
+        let delay = match (&next, &why) {
             (Some(_), _) => Some(HEAD_START),
             (None, Some(why)) if is_refused(why) => Some(AFTER_REFUSAL),
             (None, _) => None,
@@ -62,7 +62,7 @@ where
                 // network.
                 Err(error) => why = Some(why.filter(is_refused).unwrap_or(error)),
             },
-            () = pause(patience) => if is_last_chance { return why.map(Err) },
+            () = pause(delay) => if is_last_chance { return why.map(Err) },
         }
     }
 }
@@ -85,9 +85,9 @@ async fn any<F: Future>(running: &mut Vec<Pin<Box<F>>>) -> F::Output {
     .await
 }
 
-async fn pause(patience: Option<Duration>) {
-    match patience {
-        Some(patience) => tokio::time::sleep(patience).await,
+async fn pause(delay: Option<Duration>) {
+    match delay {
+        Some(delay) => tokio::time::sleep(delay).await,
         None => pending().await,
     }
 }
@@ -98,7 +98,7 @@ mod tests {
     use std::cell::RefCell;
 
     /// The test timeout, long enough for a busy host. A passing test never waits for it.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// How an address responds to a connection attempt.
     #[derive(Clone, Copy)]
@@ -125,13 +125,13 @@ mod tests {
             }
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let first = runtime.block_on(async { tokio::time::timeout(PATIENCE, first(calls)).await });
+        let first = runtime.block_on(async { tokio::time::timeout(TEST_TIMEOUT, first_success(calls)).await });
         let first = first.expect("it does not end").map(|first| first.map_err(|error| error.kind()));
         (first, made.into_inner())
     }
 
     #[test]
-    fn an_address_that_swallows_everything_holds_up_no_other() {
+    fn address_that_drops_packets_blocks_no_other() {
         use Net::{Answers, IsMissing, Refuses, Swallows};
         assert_eq!(call(&[Swallows, Answers]), (Some(Ok(1)), 2));
         assert_eq!(call(&[Swallows, Swallows, Refuses, IsMissing, Answers]), (Some(Ok(4)), 5));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn when_none_answers_it_is_told_that_hastmon_does_not_run_there_if_one_says_so() {
+    fn refusal_is_the_preferred_error_when_no_address_answers() {
         use Net::{IsMissing, Refuses, Swallows};
         let refused = Some(Err(io::ErrorKind::ConnectionRefused));
         for nets in [[Refuses, IsMissing], [IsMissing, Refuses], [Refuses, Swallows], [Swallows, Refuses]] {
@@ -150,10 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_of_ip_take_turns_in_the_order_of_the_name_service() {
+    fn ip_versions_alternate_in_the_order_of_the_name_service() {
         let ips = |text: &str| text.split_whitespace().map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
-        assert_eq!(in_turns(ips("fd00::1 fd00::2 fd00::3 10.0.0.1")), ips("fd00::1 10.0.0.1 fd00::2 fd00::3"));
-        assert_eq!(in_turns(ips("10.0.0.1 10.0.0.2 fd00::1")), ips("10.0.0.1 fd00::1 10.0.0.2"));
-        assert_eq!(in_turns((0..1000u32).map(|number| IpAddr::V4(number.into()))).len(), MAX_TRIED);
+        assert_eq!(
+            interleave_families(ips("fd00::1 fd00::2 fd00::3 10.0.0.1")),
+            ips("fd00::1 10.0.0.1 fd00::2 fd00::3")
+        );
+        assert_eq!(interleave_families(ips("10.0.0.1 10.0.0.2 fd00::1")), ips("10.0.0.1 fd00::1 10.0.0.2"));
+        assert_eq!(interleave_families((0..1000u32).map(|number| IpAddr::V4(number.into()))).len(), MAX_TRIED);
     }
 }

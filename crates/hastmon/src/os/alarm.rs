@@ -1,14 +1,14 @@
 //! Wakes a loop at a given time of the clock that all decisions use (`clock.rs`).
 //!
 //! No timer runs on that clock, and the system's timers are slewed by up to 8.3 %. They are therefore set a tenth
-//! short, and the clock is then checked again ([`look_after`]).
+//! short, and the clock is then checked again ([`slew_safe_wait`]).
 //!
 //! The runtime's own timers wake a process twice for a second of sleep, have millisecond resolution, and stop during
 //! suspend. That is good enough for timeouts, and as a fallback.
 
 use std::io;
 
-use hastmon_core::time::{Instant, look_after};
+use hastmon_core::time::{Instant, slew_safe_wait};
 
 pub use self::system::Alarm;
 #[cfg(target_os = "linux")]
@@ -23,7 +23,7 @@ pub async fn sleep_until(deadline: Option<Instant>) {
         if left.is_zero() {
             return;
         }
-        tokio::time::sleep(look_after(left)).await;
+        tokio::time::sleep(slew_safe_wait(left)).await;
     }
 }
 
@@ -37,7 +37,7 @@ mod system {
     use tokio::io::AsyncReadExt;
     use tokio::net::unix::pipe;
 
-    use super::{Instant, clock, io, look_after};
+    use super::{Instant, clock, io, slew_safe_wait};
 
     const NEVER: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
 
@@ -62,16 +62,16 @@ mod system {
 
         /// Waits until `deadline`, or forever without one. After a cancellation, only the new deadline counts.
         pub async fn until(&mut self, deadline: Option<Instant>) {
-            if let Err(error) = self.ring(deadline).await {
+            if let Err(error) = self.wait(deadline).await {
                 log::error!("cannot set a timer of the system: {error}; going on with those of the runtime");
                 self.set = None;
                 super::sleep_until(deadline).await;
             }
         }
 
-        async fn ring(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+        async fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()> {
             if self.set != deadline {
-                self.wind(deadline)?;
+                self.arm(deadline)?;
             }
             loop {
                 // The buffer is larger than the data, so that the runtime sees that nothing is left.
@@ -80,13 +80,13 @@ mod system {
                 if deadline.is_none_or(|at| clock::now() >= at) {
                     return Ok(());
                 }
-                self.wind(deadline)?;
+                self.arm(deadline)?;
             }
         }
 
         /// Sets the timer for the next check of the clock.
-        fn wind(&mut self, deadline: Option<Instant>) -> io::Result<()> {
-            let value = deadline.map_or(NEVER, |at| timespec(look_after(at.since(clock::now()))));
+        fn arm(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+            let value = deadline.map_or(NEVER, |at| timespec(slew_safe_wait(at.since(clock::now()))));
             let times = Itimerspec { it_interval: NEVER, it_value: value };
             timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &times)?;
             self.set = deadline;
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn it_wakes_at_its_time_and_never_before() {
+    fn alarm_never_wakes_before_its_deadline() {
         run(async {
             let mut alarm = Alarm::new().unwrap();
             for ms in [0, 1, 20] {

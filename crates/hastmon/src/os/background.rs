@@ -67,7 +67,7 @@ fn start_and_wait(
     let (mut ours, theirs) = UnixStream::pair()?;
     // The greeting fits into the socket's buffer, so this does not block.
     ours.write_all(GREETING)?;
-    let mut child = super::heap::as_usual(&mut Command::new(program))
+    let mut child = super::heap::with_default_heap(&mut Command::new(program))
         .arg0(name)
         .args(args)
         .envs(deaths.map(|deaths| (DEATHS, deaths.to_string())))
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_was_killed_is_told_and_exits_with_70() {
+    fn killed_start_is_logged_and_exits_with_70() {
         let output = run_helper("killed");
         assert_eq!(output.status.code(), Some(70));
         assert!(

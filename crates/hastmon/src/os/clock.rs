@@ -37,7 +37,7 @@ mod system {
     static SLEPT: AtomicI64 = AtomicI64::new(i64::MIN);
     /// A smaller change of the suspended time is measurement noise, because the clocks cannot be read at once. Ignoring
     /// it keeps the value constant, so that the clock never goes back.
-    const LEAST_SLEEP_NS: i64 = 500_000;
+    const MIN_SLEEP_NS: i64 = 500_000;
     /// Two readings that are closer than this measure the suspended time precisely enough.
     const NEAR_NS: i64 = 2_000;
     /// The number of attempts to get such a pair. If all are interrupted, the closest pair is used.
@@ -46,7 +46,7 @@ mod system {
     pub(super) fn now(read: impl Fn(ClockId) -> u64) -> u64 {
         let found = slept(&read);
         let known = SLEPT.load(Ordering::Relaxed);
-        let slept = if known != i64::MIN && found.saturating_sub(known).abs() < LEAST_SLEEP_NS { known } else { found };
+        let slept = if known != i64::MIN && found.saturating_sub(known).abs() < MIN_SLEEP_NS { known } else { found };
         if slept != known {
             SLEPT.store(slept, Ordering::Relaxed);
         }
@@ -110,7 +110,7 @@ mod system {
 
         /// This must be a single test, because the suspended time is global to the process.
         #[test]
-        fn it_goes_at_the_hardwares_pace_counts_sleep_and_never_goes_back() {
+        fn clock_is_unslewed_counts_suspend_and_never_goes_back() {
             for slewed in [917, 1000, 1083] {
                 for sleeps_after in 2..9 {
                     SLEPT.store(i64::MIN, Ordering::Relaxed);

@@ -66,7 +66,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_file_system_in_memory_is_told_from_others() {
+    fn in_memory_file_system_is_detected() {
         let of = |path: &str| of(Path::new(path)).unwrap();
         assert!(of("/dev/shm").is_memory);
         assert!(!of("/proc").is_memory);

@@ -7,24 +7,28 @@ use std::process::Command;
 const VARIABLE: &str = "GLIBC_TUNABLES";
 /// The tunables that disable per-size caches, per-thread heaps, free pages at the top of the heap, and cached thread
 /// stacks.
-const SPARING: &str = "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.malloc.arena_max=1:\
+const LOW_MEMORY_TUNABLES: &str = "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.malloc.arena_max=1:\
     glibc.malloc.top_pad=0:glibc.malloc.trim_threshold=0:glibc.pthread.stack_cache_size=0";
 
 /// The environment variable for a process that should save memory; `None` if the administrator has already set it.
 #[must_use]
-pub fn sparing() -> Option<(&'static str, &'static str)> {
-    (cfg!(target_env = "gnu") && var_os(VARIABLE).is_none()).then_some((VARIABLE, SPARING))
+pub fn low_memory_env() -> Option<(&'static str, &'static str)> {
+    (cfg!(target_env = "gnu") && var_os(VARIABLE).is_none()).then_some((VARIABLE, LOW_MEMORY_TUNABLES))
 }
 
 /// glibc trims the heap only when a block of at least this size is freed.
 const LARGE_BLOCK: usize = 64 << 10;
 
 /// Returns the free pages at the top of the heap to the system. The block itself is never written to.
-pub fn give_back() {
+pub fn trim() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BLOCK)));
 }
 
 /// Removes that variable from a child's environment.
-pub fn as_usual(command: &mut Command) -> &mut Command {
-    if var_os(VARIABLE).is_some_and(|value| value == SPARING) { command.env_remove(VARIABLE) } else { command }
+pub fn with_default_heap(command: &mut Command) -> &mut Command {
+    if var_os(VARIABLE).is_some_and(|value| value == LOW_MEMORY_TUNABLES) {
+        command.env_remove(VARIABLE)
+    } else {
+        command
+    }
 }

@@ -16,7 +16,8 @@ use signal_hook::iterator::Signals;
 use crate::os::{log as log_sink, process, sysexits};
 
 /// The signals that are forwarded: those that people and container engines send to a service.
-const PASSED_ON: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+const FORWARDED_SIGNALS: [Signal; 6] =
+    [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The exit code of a program killed by a signal is this plus the signal number, as in a shell.
 const BY_SIGNAL: i32 = 128;
 
@@ -37,7 +38,7 @@ pub fn main(foreground: bool) -> ExitCode {
 
 fn serve(foreground: bool) -> io::Result<u8> {
     // Install the handlers before starting the child, because PID 1 loses unhandled signals.
-    let mut signals = Signals::new(PASSED_ON.into_iter().chain([Signal::CHILD]).map(Signal::as_raw))?;
+    let mut signals = Signals::new(FORWARDED_SIGNALS.into_iter().chain([Signal::CHILD]).map(Signal::as_raw))?;
     let daemon = start(foreground)?;
     let mut ended = None;
     for signal in signals.forever().filter_map(Signal::from_named_raw) {

@@ -5,15 +5,15 @@
 //! The timer also stores the end of the lease, as its repeat interval. Nothing waits for that repeat, and the worker
 //! can read the value without another process. On systems without such timers, the daemon sends messages instead.
 
-pub use self::system::{LeaseTimer, create, move_on};
+pub use self::system::{LeaseTimer, create, extend};
 
 #[cfg(target_os = "linux")]
 mod system {
     use std::io;
     use std::os::fd::{AsFd, OwnedFd};
 
-    use hastmon_core::lease::FOR_EVER;
-    use hastmon_core::time::{Duration, Instant, look_after};
+    use hastmon_core::lease::FOREVER;
+    use hastmon_core::time::{Duration, Instant, slew_safe_wait};
     use rustix::time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_gettime,
         timerfd_settime,
@@ -36,8 +36,8 @@ mod system {
     ///
     /// # Errors
     /// Fails if the system refuses. The timer is then unchanged.
-    pub fn move_on(timer: impl AsFd, end: Instant) -> io::Result<()> {
-        let value = timespec(look_after(end.since(clock::now())));
+    pub fn extend(timer: impl AsFd, end: Instant) -> io::Result<()> {
+        let value = timespec(slew_safe_wait(end.since(clock::now())));
         let end = Duration::from_nanos(end.as_nanos());
         timerfd_settime(
             timer,
@@ -68,7 +68,7 @@ mod system {
             match i64::try_from(span.as_nanos()).ok()? {
                 0 => None,
                 // The largest value that the kernel stores.
-                i64::MAX => Some(FOR_EVER),
+                i64::MAX => Some(FOREVER),
                 ns => Some(Instant::from_nanos(ns.unsigned_abs())),
             }
         }
@@ -77,7 +77,7 @@ mod system {
         ///
         /// # Errors
         /// Fails if the timer cannot be read.
-        pub async fn rings(&mut self) -> io::Result<()> {
+        pub async fn expired(&mut self) -> io::Result<()> {
             self.0.read(&mut [0; 2 * size_of::<u64>()]).await.map(drop)
         }
     }
@@ -100,7 +100,7 @@ mod system {
 
     /// # Errors
     /// Always.
-    pub fn move_on(_: impl AsFd, _: Instant) -> io::Result<()> {
+    pub fn extend(_: impl AsFd, _: Instant) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -122,7 +122,7 @@ mod system {
 
         /// # Errors
         /// None.
-        pub async fn rings(&mut self) -> io::Result<()> {
+        pub async fn expired(&mut self) -> io::Result<()> {
             match *self {}
         }
     }
@@ -132,25 +132,25 @@ mod system {
 mod tests {
     use std::time::Duration;
 
-    use hastmon_core::lease::FOR_EVER;
+    use hastmon_core::lease::FOREVER;
 
     use super::*;
     use crate::os::clock;
 
     #[test]
-    fn who_waits_sleeps_as_long_as_somebody_else_moves_it_on_and_knows_the_end_then() {
+    fn waiter_sleeps_while_the_timer_is_extended_and_then_knows_the_end() {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let theirs = create().unwrap();
             let mut ours = LeaseTimer::new(theirs.try_clone().unwrap()).unwrap();
             assert_eq!(ours.end(), None);
             let ms = Duration::from_millis;
             let began = clock::now();
-            move_on(&theirs, FOR_EVER).unwrap();
-            assert_eq!(ours.end(), Some(FOR_EVER));
-            move_on(&theirs, began + ms(30)).unwrap();
+            extend(&theirs, FOREVER).unwrap();
+            assert_eq!(ours.end(), Some(FOREVER));
+            extend(&theirs, began + ms(30)).unwrap();
             // The timer is extended without the waiting side doing anything.
-            move_on(&theirs, began + Duration::from_nanos(400_000_007)).unwrap();
-            ours.rings().await.unwrap();
+            extend(&theirs, began + Duration::from_nanos(400_000_007)).unwrap();
+            ours.expired().await.unwrap();
             assert!(clock::now().since(began) >= ms(200));
             assert_eq!(ours.end(), Some(began + Duration::from_nanos(400_000_007)));
         });

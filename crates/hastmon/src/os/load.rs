@@ -10,12 +10,12 @@ use crate::os::clock;
 /// The minimum measuring period. The system counts in hundredths of a second, which is too coarse for a shorter one.
 const SPAN: Duration = Duration::from_millis(100);
 /// The host is busy if its CPUs were idle for less than the period divided by this value.
-const SPARE_PARTS: u64 = 10;
+const IDLE_DIVISOR: u64 = 10;
 
 /// Samples the host's CPU usage, at most once in a tenth of a second.
 #[derive(Debug)]
 pub struct Load {
-    looked: Cell<(Instant, Ticks)>,
+    sample: Cell<(Instant, Ticks)>,
     is_busy: Cell<bool>,
 }
 
@@ -28,19 +28,19 @@ struct Ticks {
 
 impl Default for Load {
     fn default() -> Self {
-        Self { looked: Cell::new((clock::now(), ticks().unwrap_or_default())), is_busy: Cell::new(false) }
+        Self { sample: Cell::new((clock::now(), ticks().unwrap_or_default())), is_busy: Cell::new(false) }
     }
 }
 
 impl Load {
     /// Whether all CPUs were recently in use; `false` if the system does not report it.
     pub fn is_busy(&self) -> bool {
-        let (at, before) = self.looked.get();
+        let (at, before) = self.sample.get();
         let span = clock::now().since(at);
         if span >= SPAN
             && let Some(now) = ticks()
         {
-            self.looked.set((clock::now(), now));
+            self.sample.set((clock::now(), now));
             // An old sample says nothing about the current load.
             self.is_busy.set(span < 10 * SPAN && now.is_busy_since(before));
         }
@@ -51,7 +51,7 @@ impl Load {
 impl Ticks {
     const fn is_busy_since(self, before: Self) -> bool {
         let (all, idle) = (self.all.saturating_sub(before.all), self.idle.saturating_sub(before.idle));
-        idle * SPARE_PARTS < all
+        idle * IDLE_DIVISOR < all
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_busy_when_none_of_its_processors_had_time_to_spare() {
+    fn host_is_busy_when_its_cpus_are_almost_never_idle() {
         let at = |line: &str| parse(&format!("{line}\ncpu0 1 2 3 4\n")).unwrap();
         let before = at("cpu  100 5 50 1000 20 0 5 0 0 0");
         assert_eq!(before, Ticks { all: 1180, idle: 1020 });
@@ -94,7 +94,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_system_tells() {
+    fn ticks_are_read_from_the_system() {
         assert!(ticks().is_some_and(|ticks| ticks.all > ticks.idle));
         assert!(!Load::default().is_busy(), "nothing is known of a span that has just begun");
     }

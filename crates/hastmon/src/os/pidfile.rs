@@ -88,9 +88,9 @@ pub struct Pidfile {
     stays: bool,
 }
 
-/// What [`Pidfile::found`] sees.
+/// What [`Pidfile::owner`] sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct PidfileOwner {
     /// The pid in the file.
     pub pid: u32,
     /// The file is locked, so that process is alive.
@@ -151,10 +151,10 @@ impl Pidfile {
     }
 
     /// The process that left or still holds the file; `None` if there is no valid pidfile. Writes nothing.
-    pub fn found(path: &Path) -> Option<Found> {
+    pub fn owner(path: &Path) -> Option<PidfileOwner> {
         let file = open_own(path, OFlags::RDONLY).ok()?;
         let is_held = flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
-        Some(Found { pid: read_pid(&file)?, is_held })
+        Some(PidfileOwner { pid: read_pid(&file)?, is_held })
     }
 
     /// Blanks the pid and leaves the file for the next process, which could not create a new one on a full disk.
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_daemon_is_refused_and_told_the_pid_of_the_first() {
+    fn second_daemon_is_refused_with_the_pid_of_the_first() {
         let (_directory, path) = directory();
         let _first = Pidfile::acquire(&path).unwrap();
         // As if the first were another process.
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_directory_is_named_with_what_to_do() {
+    fn missing_directory_is_reported_with_advice() {
         let (directory, _path) = directory();
         let path = directory.path().join("missing/hastmon.pid");
         let error = Pidfile::acquire(&path).unwrap_err();
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_gone_is_made_again_with_its_directory_and_its_lock() {
+    fn missing_file_is_recreated_with_its_directory_and_lock() {
         let (directory, _path) = directory();
         let path = directory.path().join("run/hastmon.pid");
         fs::create_dir(directory.path().join("run")).unwrap();
@@ -389,7 +389,7 @@ mod tests {
         assert!(!pidfile.renew().unwrap());
         fs::remove_dir_all(directory.path().join("run")).unwrap();
         assert!(pidfile.renew().unwrap());
-        assert_eq!(Pidfile::found(&path), Some(Found { pid: std::process::id(), is_held: true }));
+        assert_eq!(Pidfile::owner(&path), Some(PidfileOwner { pid: std::process::id(), is_held: true }));
         fs::remove_file(&path).unwrap();
         fs::write(&path, "of somebody else").unwrap();
         assert!(pidfile.renew().is_err());
@@ -408,19 +408,19 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_a_file_or_has_left_it_can_be_seen() {
+    fn owner_of_a_held_or_stale_file_is_reported() {
         let (_directory, path) = directory();
-        assert_eq!(Pidfile::found(&path), None);
+        assert_eq!(Pidfile::owner(&path), None);
         let pidfile = Pidfile::acquire(&path).unwrap();
-        assert_eq!(Pidfile::found(&path), Some(Found { pid: std::process::id(), is_held: true }));
+        assert_eq!(Pidfile::owner(&path), Some(PidfileOwner { pid: std::process::id(), is_held: true }));
         drop(pidfile);
-        let left = Some(Found { pid: std::process::id(), is_held: false });
-        while Pidfile::found(&path) != left {
+        let left = Some(PidfileOwner { pid: std::process::id(), is_held: false });
+        while Pidfile::owner(&path) != left {
             // A child of another test may hold a copy until it runs its own program.
             std::thread::yield_now();
         }
         fs::write(&path, "resource web {}").unwrap();
-        assert_eq!(Pidfile::found(&path), None);
+        assert_eq!(Pidfile::owner(&path), None);
     }
 
     #[test]

@@ -76,7 +76,7 @@ pub fn set_descriptor_limit(soft: Option<u64>) -> io::Result<()> {
 /// Whether the runtime learns of a child's exit through a pidfd and needs no SIGCHLD. This works since Linux 5.10,
 /// unless a filter forbids it.
 #[must_use]
-pub fn ends_are_told_without_signal() -> bool {
+pub fn has_pidfd() -> bool {
     #[cfg(target_os = "linux")]
     return rustix::process::pidfd_open(rustix::process::getpid(), rustix::process::PidfdFlags::NONBLOCK).is_ok();
     #[cfg(not(target_os = "linux"))]
@@ -142,14 +142,14 @@ const NEEDED: [(u32, &str); 8] = [
 
 /// The capabilities that scripts need but that this process, and thus its children, lack.
 #[cfg(target_os = "linux")]
-pub fn lacks() -> Vec<&'static str> {
+pub fn missing_capabilities() -> Vec<&'static str> {
     let Some(mask) = proc::bits("CapEff") else { return Vec::new() };
     NEEDED.into_iter().filter(|(number, _)| mask >> number & 1 == 0).map(|(_, name)| name).collect()
 }
 
 /// FreeBSD has no capabilities: root may do everything, unless a jail forbids it.
 #[cfg(not(target_os = "linux"))]
-pub const fn lacks() -> Vec<&'static str> {
+pub const fn missing_capabilities() -> Vec<&'static str> {
     Vec::new()
 }
 
@@ -165,10 +165,10 @@ pub fn session() -> io::Result<i32> {
 /// Whether a process group has a member that is not a zombie. Zombies stay until their parent or init reaps them, which
 /// may be slow.
 #[cfg(target_os = "linux")]
-pub fn group_lives(group: Pid) -> bool {
+pub fn is_group_alive(group: Pid) -> bool {
     let is_alive = |process: Pid| {
         let stat = proc::stat(process).ok().flatten();
-        stat.is_some_and(|stat| stat.group == group.as_raw_pid() && !stat.has_ended)
+        stat.is_some_and(|stat| stat.group == group.as_raw_pid() && !stat.is_zombie)
     };
     // A group that may not be signalled counts as alive too.
     test_kill_process_group(group) != Err(Errno::SRCH)
@@ -198,7 +198,7 @@ pub fn has_children_of_this_program() -> bool {
 
 /// A process with one of our marks in its environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Marked {
+pub struct MarkedProcess {
     /// The process ID.
     pub process: Pid,
     /// The process group ID.
@@ -212,7 +212,7 @@ pub struct Marked {
 /// Fails if `/proc` cannot be read, including for lack of memory or descriptors. Such processes may then exist without
 /// being found.
 #[cfg(target_os = "linux")]
-pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<Marked>> {
+pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<MarkedProcess>> {
     let is_wanted = |have: &[u8]| entries.iter().any(|entry| have == entry.as_bytes());
     let mut found = Vec::new();
     for process in proc::all()? {
@@ -221,7 +221,7 @@ pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<Marked
         let Some(group) = stat.and_then(|stat| Pid::from_raw(stat.group)) else { continue };
         let environment = proc::read(process, "environ")?.unwrap_or_default();
         if environment.split(|byte| *byte == 0).any(is_wanted) {
-            found.push(Marked { process, group });
+            found.push(MarkedProcess { process, group });
         }
     }
     Ok(found)
@@ -229,7 +229,7 @@ pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<Marked
 
 /// Whether a process group has a member left.
 #[cfg(not(target_os = "linux"))]
-pub fn group_lives(group: Pid) -> bool {
+pub fn is_group_alive(group: Pid) -> bool {
     test_kill_process_group(group) != Err(Errno::SRCH)
 }
 
@@ -247,7 +247,7 @@ pub fn session() -> io::Result<i32> {
 /// # Errors
 /// [`io::ErrorKind::Unsupported`]: FreeBSD shows the environment of a process only through an interface that needs unsafe code.
 #[cfg(not(target_os = "linux"))]
-pub fn marked(_entries: &[String], _session: Option<i32>) -> io::Result<Vec<Marked>> {
+pub fn marked(_entries: &[String], _session: Option<i32>) -> io::Result<Vec<MarkedProcess>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -279,23 +279,23 @@ mod tests {
             assert!(child.try_wait().unwrap().is_none());
             std::thread::yield_now();
         }
-        assert_eq!(found(&mark, session), [Marked { process: pid, group: pid }]);
+        assert_eq!(found(&mark, session), [MarkedProcess { process: pid, group: pid }]);
         assert_eq!(marked(&["ANOTHER=1".to_string(), mark.clone()], None).unwrap().len(), 1);
         assert!(found("A_MARK_OF_OURS=1-", session).is_empty());
         assert!(found(&mark, session + 1).is_empty());
-        assert!(group_lives(pid));
+        assert!(is_group_alive(pid));
         child.kill().unwrap();
-        while proc::stat(pid).unwrap().is_some_and(|stat| !stat.has_ended) {
+        while proc::stat(pid).unwrap().is_some_and(|stat| !stat.is_zombie) {
             std::thread::yield_now();
         }
-        assert!(!group_lives(pid), "what has ended does nothing more, though nobody has taken note");
+        assert!(!is_group_alive(pid), "what has ended does nothing more, though nobody has taken note");
         child.wait().unwrap();
-        assert!(!group_lives(pid));
+        assert!(!is_group_alive(pid));
         assert!(found(&mark, session).is_empty(), "what has ended does not count");
     }
 
     #[test]
-    fn the_descriptor_limit_is_raised_and_given_back() {
+    fn descriptor_limit_is_raised_and_restored() {
         let hard = getrlimit(Resource::Nofile).maximum;
         let limit = raise_descriptor_limit().unwrap();
         assert_eq!(limit.now, hard);

@@ -78,10 +78,10 @@ fn lock_all() -> rustix::io::Result<()> {
 
 /// The raised nice value. It leaves a few higher levels for the administrator.
 #[cfg(target_os = "linux")]
-const FIRST: i32 = -15;
+const RAISED_NICE: i32 = -15;
 
 /// The nice value that this process started with.
-static USUAL: std::sync::OnceLock<i32> = std::sync::OnceLock::new();
+static NORMAL_NICE: std::sync::OnceLock<i32> = std::sync::OnceLock::new();
 
 /// Raises the priority of this thread and its future threads above normal processes. This has no effect on an idle
 /// host.
@@ -89,13 +89,13 @@ static USUAL: std::sync::OnceLock<i32> = std::sync::OnceLock::new();
 /// # Errors
 /// Fails if it is not permitted, or on systems where the priority applies to the whole process and would be inherited
 /// by its children.
-pub fn go_first() -> io::Result<()> {
+pub fn raise_priority() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         // On Linux this applies only to the calling thread.
         let usual = rustix::process::getpriority_process(None)?;
-        if *USUAL.get_or_init(|| usual) > FIRST {
-            rustix::process::setpriority_process(None, FIRST)?;
+        if *NORMAL_NICE.get_or_init(|| usual) > RAISED_NICE {
+            rustix::process::setpriority_process(None, RAISED_NICE)?;
         }
         Ok(())
     }
@@ -103,20 +103,20 @@ pub fn go_first() -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Restores the normal priority for this thread and everything that it starts, undoing [`go_first`].
-pub fn step_back() {
+/// Restores the normal priority for this thread and everything that it starts, undoing [`raise_priority`].
+pub fn restore_priority() {
     // Lowering the priority is always permitted.
-    let _ = USUAL.get().map(|usual| rustix::process::setpriority_process(None, *usual));
+    let _ = NORMAL_NICE.get().map(|usual| rustix::process::setpriority_process(None, *usual));
 }
 
 /// A thread with normal scheduling that starts processes.
 #[derive(Debug)]
 pub struct Starter {
-    jobs: Sender<Job>,
+    jobs: Sender<SpawnJob>,
 }
 
 #[derive(Debug)]
-struct Job {
+struct SpawnJob {
     command: Command,
     runtime: Handle,
     started: oneshot::Sender<io::Result<Child>>,
@@ -137,18 +137,18 @@ impl Starter {
     /// Starts a process without blocking the loop. Do not cancel this, because the process starts anyway.
     ///
     /// # Errors
-    /// As for [`Command::spawn`].
+    /// As for [`WatchCommand::spawn`].
     pub async fn start(&self, command: Command) -> io::Result<Child> {
-        let (started, hears) = oneshot::channel();
+        let (started, result) = oneshot::channel();
         let ended = || io::Error::other("the thread that starts processes has ended");
-        self.jobs.send(Job { command, runtime: Handle::current(), started }).map_err(|_| ended())?;
-        hears.await.map_err(|_| ended())?
+        self.jobs.send(SpawnJob { command, runtime: Handle::current(), started }).map_err(|_| ended())?;
+        result.await.map_err(|_| ended())?
     }
 }
 
-fn start_all(waiting: &Receiver<Job>) {
-    step_back();
-    for Job { mut command, runtime, started } in waiting {
+fn start_all(waiting: &Receiver<SpawnJob>) {
+    restore_priority();
+    for SpawnJob { mut command, runtime, started } in waiting {
         let _entered = runtime.enter();
         super::service::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
         let _ = started.send(command.env_remove(super::background::DEATHS).spawn());
@@ -167,9 +167,9 @@ mod tests {
 
     /// Runs an ignored test of this file in its own process, through `wrapper`.
     fn child(wrapper: &[&str], program: &Path, test: &str) -> (Output, String) {
-        let mut words = wrapper.iter().map(OsStr::new).chain([program.as_os_str()]);
-        let mut command = StdCommand::new(words.next().unwrap());
-        command.args(words).args(["--ignored", "--nocapture", "--exact", &format!("os::realtime::tests::{test}")]);
+        let mut args = wrapper.iter().map(OsStr::new).chain([program.as_os_str()]);
+        let mut command = StdCommand::new(args.next().unwrap());
+        command.args(args).args(["--ignored", "--nocapture", "--exact", &format!("os::realtime::tests::{test}")]);
         let output = command.output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
         let text = text.into_owned();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_permitted_is_had_and_no_process_inherits_it() {
+    fn realtime_is_applied_and_not_inherited_by_children() {
         let (output, text) = child(&[], &std::env::current_exe().unwrap(), "begins_and_starts_a_process");
         if text.contains("not permitted here") {
             println!("not tested: {text}");
@@ -233,10 +233,10 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_first_starts_processes_that_do_not() {
+    fn raised_priority_is_not_inherited_by_children() {
         let before = nice("/proc/thread-self/stat");
         let (after, child) = thread::spawn(|| {
-            let permitted = go_first();
+            let permitted = raise_priority();
             let starter = Starter::new().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
@@ -252,14 +252,14 @@ mod tests {
         .join()
         .unwrap();
         match after {
-            Ok(after) => assert_eq!(after, FIRST.min(before)),
+            Ok(after) => assert_eq!(after, RAISED_NICE.min(before)),
             Err(error) => assert!(!geteuid().is_root(), "{error}"),
         }
         assert_eq!((child, nice("/proc/thread-self/stat")), (before, before));
     }
 
     #[test]
-    fn what_is_not_permitted_is_told_with_what_would_permit_it() {
+    fn missing_permissions_are_reported_with_their_remedy() {
         if !geteuid().is_root() || StdCommand::new("setpriv").arg("--version").output().is_err() {
             println!("not tested: it takes root, and setpriv, to take the permission away");
             return;

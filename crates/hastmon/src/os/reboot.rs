@@ -15,12 +15,12 @@ const TRIGGER: &str = "/proc/sysrq-trigger";
 #[cfg(target_os = "linux")]
 pub fn now() -> io::Result<()> {
     use rustix::system::{RebootCommand, reboot};
-    by(|| std::fs::write(TRIGGER, "b"), || Ok(reboot(RebootCommand::Restart)?))
+    try_both(|| std::fs::write(TRIGGER, "b"), || Ok(reboot(RebootCommand::Restart)?))
 }
 
 /// Tries both methods, because a trigger that accepts the write may still do nothing, for example in a container.
 #[cfg(target_os = "linux")]
-fn by(trigger: impl FnOnce() -> io::Result<()>, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn try_both(trigger: impl FnOnce() -> io::Result<()>, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let first = trigger();
     call().map_err(|second| {
         let first = first.map_or_else(|error| error.to_string(), |()| "it did nothing".to_string());
@@ -44,25 +44,26 @@ mod tests {
     use std::cell::RefCell;
 
     #[test]
-    fn the_trigger_comes_first_and_the_call_follows_when_nothing_has_happened() {
+    fn trigger_is_tried_before_the_system_call() {
         let order = RefCell::new(Vec::new());
         let note = |what| {
             order.borrow_mut().push(what);
             Ok(())
         };
-        by(|| note("trigger"), || note("call")).unwrap();
+        try_both(|| note("trigger"), || note("call")).unwrap();
         assert_eq!(order.into_inner(), ["trigger", "call"]);
     }
 
     #[test]
-    fn without_a_trigger_the_call_is_made_and_when_both_fail_both_reasons_are_told() {
+    fn system_call_is_the_fallback_and_both_failures_are_reported() {
         let refused = |kind: io::ErrorKind| move || Err(io::Error::from(kind));
-        assert!(by(refused(io::ErrorKind::NotFound), || Ok(())).is_ok());
-        let told =
-            by(refused(io::ErrorKind::NotFound), refused(io::ErrorKind::PermissionDenied)).unwrap_err().to_string();
+        assert!(try_both(refused(io::ErrorKind::NotFound), || Ok(())).is_ok());
+        let text = try_both(refused(io::ErrorKind::NotFound), refused(io::ErrorKind::PermissionDenied))
+            .unwrap_err()
+            .to_string();
         assert!(
-            told.contains("sysrq-trigger: entity not found") && told.contains("reboot: permission denied"),
-            "{told}"
+            text.contains("sysrq-trigger: entity not found") && text.contains("reboot: permission denied"),
+            "{text}"
         );
     }
 }

@@ -18,16 +18,16 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 const WATCHDOG_US: &str = "WATCHDOG_USEC";
 
 /// The number of keepalives per watchdog period, so that two may be late.
-const SIGNS: u32 = 3;
+const KEEPALIVES_PER_PERIOD: u32 = 3;
 /// The interval at which the status is sent, if it has changed.
-const STATUS_EVERY: Duration = Duration::from_secs(5);
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// While the daemon stops, the manager is asked again and again to wait this much longer. A daemon that hangs stops asking.
 const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
 /// The connection to the service manager, if there is one.
 #[derive(Debug)]
-pub struct Manager {
+pub struct ServiceManager {
     socket: Option<UnixDatagram>,
     is_watched: bool,
     every: Duration,
@@ -35,7 +35,7 @@ pub struct Manager {
     status: String,
 }
 
-impl Manager {
+impl ServiceManager {
     /// Connects to the manager that started this process. A stale variable from a shell only causes a warning.
     pub fn find() -> Self {
         let address = std::env::var_os(SOCKET).filter(|address| !address.is_empty());
@@ -48,7 +48,7 @@ impl Manager {
         });
         let limit = std::env::var(WATCHDOG_US).ok().and_then(|us| us.parse().ok()).filter(|us| *us > 0);
         let limit = limit.map(Duration::from_micros);
-        let every = limit.map_or(STATUS_EVERY, |limit| STATUS_EVERY.min(limit / SIGNS));
+        let every = limit.map_or(STATUS_INTERVAL, |limit| STATUS_INTERVAL.min(limit / KEEPALIVES_PER_PERIOD));
         Self { socket, is_watched: limit.is_some(), every, due: clock::now(), status: String::new() }
     }
 
@@ -59,45 +59,45 @@ impl Manager {
 
     /// Reports that the daemon is ready, at startup or after a reload.
     pub fn ready(&self) {
-        self.tell("READY=1");
+        self.send("READY=1");
     }
 
     /// Reports that the daemon is reloading. [`ready`](Self::ready) must follow, whatever the result.
     pub fn reloading(&self) {
-        self.tell("RELOADING=1");
+        self.send("RELOADING=1");
     }
 
-    /// When [`live`](Self::live) must be called next; `None` if there is no manager.
+    /// When [`keepalive`](Self::keepalive) must be called next; `None` if there is no manager.
     pub fn due(&self) -> Option<Instant> {
         self.socket.as_ref().map(|_| self.due)
     }
 
     /// Sends the watchdog keepalive and the status, if they are due.
-    pub fn live(&mut self, now: Instant, status: impl FnOnce() -> String) {
+    pub fn keepalive(&mut self, now: Instant, status: impl FnOnce() -> String) {
         if self.due().is_none_or(|due| now < due) {
             return;
         }
         self.due = now + self.every;
         if self.is_watched {
-            self.tell("WATCHDOG=1");
+            self.send("WATCHDOG=1");
         }
         let status = status();
         if status != self.status {
             // Replace control characters, so that a name in the status cannot inject another message.
-            self.tell(&format!("STATUS={}", status.replace(char::is_control, "?")));
+            self.send(&format!("STATUS={}", status.replace(char::is_control, "?")));
             self.status = status;
         }
     }
 
-    /// Asks for more time to stop, if a call of [`live`](Self::live) is due; call this first. A clean stop of a database may outlast `TimeoutStopSec=`,
+    /// Asks for more time to stop, if a call of [`keepalive`](Self::keepalive) is due; call this first. A clean stop of a database may outlast `TimeoutStopSec=`,
     /// and the daemon must renew the lease until it is done.
     pub fn extend_stop(&self, now: Instant) {
         if self.due().is_some_and(|due| now >= due) {
-            self.tell(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));
+            self.send(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));
         }
     }
 
-    fn tell(&self, message: &str) {
+    fn send(&self, message: &str) {
         // Ignore a full or missing socket, because there will be another message later.
         let _ = self.socket.as_ref().map(|socket| socket.send(message.as_bytes()));
     }
@@ -125,9 +125,15 @@ fn connect(address: &std::ffi::OsStr) -> io::Result<UnixDatagram> {
 mod tests {
     use super::*;
 
-    fn manager(socket: UnixDatagram) -> Manager {
+    fn manager(socket: UnixDatagram) -> ServiceManager {
         let every = Duration::from_secs(1);
-        Manager { socket: Some(socket), is_watched: true, every, due: Instant::from_nanos(0), status: String::new() }
+        ServiceManager {
+            socket: Some(socket),
+            is_watched: true,
+            every,
+            due: Instant::from_nanos(0),
+            status: String::new(),
+        }
     }
 
     #[test]
@@ -136,34 +142,37 @@ mod tests {
         let (mut manager, now) = (manager(theirs), Instant::from_nanos(0));
         for _ in 0..2 {
             manager.extend_stop(now);
-            manager.live(now, String::new);
+            manager.keepalive(now, String::new);
         }
         manager.ready();
-        assert_eq!([(); 3].map(|()| heard(&ours)), ["EXTEND_TIMEOUT_USEC=60000000", "WATCHDOG=1", "READY=1"]);
+        assert_eq!([(); 3].map(|()| received(&ours)), ["EXTEND_TIMEOUT_USEC=60000000", "WATCHDOG=1", "READY=1"]);
     }
 
-    fn heard(socket: &UnixDatagram) -> String {
+    fn received(socket: &UnixDatagram) -> String {
         let mut buffer = [0; 200];
         let length = socket.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     }
 
     #[test]
-    fn a_sign_of_life_comes_in_time_and_a_status_when_it_has_changed() {
+    fn keepalive_is_sent_on_time_and_status_only_when_changed() {
         let (ours, theirs) = UnixDatagram::pair().unwrap();
         let mut manager = manager(theirs);
         let at = |s: u64| Instant::from_nanos(s * 1_000_000_000);
-        manager.live(at(1), || "runs: web\nREADY=1".to_string());
-        assert_eq!([heard(&ours), heard(&ours)], ["WATCHDOG=1", "STATUS=runs: web?READY=1"]);
-        manager.live(at(1), || panic!("it is not due"));
+        manager.keepalive(at(1), || "runs: web\nREADY=1".to_string());
+        assert_eq!([received(&ours), received(&ours)], ["WATCHDOG=1", "STATUS=runs: web?READY=1"]);
+        manager.keepalive(at(1), || panic!("it is not due"));
         assert_eq!(manager.due(), Some(at(2)));
-        manager.live(at(2), || "runs: web\nREADY=1".to_string());
-        manager.live(at(3), || "off: web".to_string());
-        assert_eq!([heard(&ours), heard(&ours), heard(&ours)], ["WATCHDOG=1", "WATCHDOG=1", "STATUS=off: web"]);
+        manager.keepalive(at(2), || "runs: web\nREADY=1".to_string());
+        manager.keepalive(at(3), || "off: web".to_string());
+        assert_eq!(
+            [received(&ours), received(&ours), received(&ours)],
+            ["WATCHDOG=1", "WATCHDOG=1", "STATUS=off: web"]
+        );
     }
 
     #[test]
-    fn a_manager_that_does_not_read_stops_nothing() {
+    fn stuck_manager_blocks_nothing() {
         let (_ours, theirs) = UnixDatagram::pair().unwrap();
         theirs.set_nonblocking(true).unwrap();
         let manager = manager(theirs);
@@ -173,18 +182,18 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn it_may_listen_at_a_path_or_at_a_name() {
+    fn manager_socket_may_be_a_path_or_an_abstract_name() {
         use std::os::linux::net::SocketAddrExt;
         use std::os::unix::net::SocketAddr;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let listener = UnixDatagram::bind(&path).unwrap();
         manager(connect(path.as_os_str()).unwrap()).ready();
-        assert_eq!(heard(&listener), "READY=1");
+        assert_eq!(received(&listener), "READY=1");
         let name = format!("hastmon-test-{}", std::process::id());
         let listener = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         manager(connect(format!("@{name}").as_ref()).unwrap()).reloading();
-        assert_eq!(heard(&listener), "RELOADING=1");
+        assert_eq!(received(&listener), "RELOADING=1");
         assert!(connect(directory.path().join("nobody").as_os_str()).is_err());
     }
 }

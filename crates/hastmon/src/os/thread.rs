@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_done_elsewhere_and_does_not_hold_up_who_waits_no_more() {
+    fn work_runs_in_another_thread_and_can_be_abandoned() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let here = std::thread::current().id();

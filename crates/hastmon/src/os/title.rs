@@ -33,7 +33,7 @@ const MAX_TITLE: usize = MAX_NAME_LEN + 32;
 /// The padding to pass as the last argument to a program that will call [`Title::set`]. Titles overwrite the command
 /// line and cannot be longer.
 #[must_use]
-pub fn room() -> String {
+pub fn padding() -> String {
     " ".repeat(MAX_TITLE)
 }
 
@@ -47,7 +47,7 @@ pub struct Title {
 
 #[cfg(target_os = "linux")]
 impl Title {
-    /// Locates the title of a program that was started with [`room`].
+    /// Locates the title of a program that was started with [`padding`].
     #[must_use]
     pub fn find() -> Self {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();

@@ -1,23 +1,23 @@
 //! Sanitizes the script output in what a worker reports. A worker of an earlier release, which the daemon may have adopted, passes it on as the
 //! script printed it.
 
-use hastmon_core::guardian::{Account, Deed};
-use hastmon_core::hooks::{Exit, Outcome};
+use hastmon_core::guardian::{WorkerEvent, WorkerReport};
+use hastmon_core::hooks::{Exit, HookOutcome};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::printable;
 
 /// The report with printable texts.
-pub(crate) fn account(mut account: Account) -> Account {
-    for deed in &mut account.deeds {
-        let Deed::Finished(finished, output) = deed else { continue };
+pub(crate) fn account(mut report: WorkerReport) -> WorkerReport {
+    for event in &mut report.events {
+        let WorkerEvent::Finished(finished, output) = event else { continue };
         output.iter_mut().for_each(|line| *line = printable::line(line));
-        if let Outcome::Ended(Exit::NotStarted(why)) = &mut finished.outcome {
+        if let HookOutcome::Ended(Exit::NotStarted(why)) = &mut finished.outcome {
             *why = printable::line(why);
         }
     }
-    account
+    report
 }
 
 /// Parses JSON, such as an event, and makes each string in it printable.
@@ -45,16 +45,19 @@ mod tests {
     use std::time::Duration;
 
     use hastmon_core::event::Event;
-    use hastmon_core::hooks::{Finished, Hook};
+    use hastmon_core::hooks::{FinishedHook, Hook};
 
     use super::*;
 
     #[test]
     fn raw_output_is_sanitized_in_reports_and_in_events() {
-        let (hook, outcome, took) = (Hook::Start, Outcome::Ended(Exit::Code(1)), Duration::ZERO);
+        let (hook, outcome, took) = (Hook::Start, HookOutcome::Ended(Exit::Code(1)), Duration::ZERO);
         let report = |line: &str| {
-            let finished = Finished { hook, outcome: outcome.clone(), took };
-            Account { deeds: vec![Deed::Finished(finished, vec![line.to_string()])], ..Account::default() }
+            let finished = FinishedHook { hook, outcome: outcome.clone(), took };
+            WorkerReport {
+                events: vec![WorkerEvent::Finished(finished, vec![line.to_string()])],
+                ..WorkerReport::default()
+            }
         };
         let event = |line: &str| Event::HookEnded {
             hook,

@@ -8,19 +8,19 @@ use rustix::process::{Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr};
 
-use super::{group_of, how_ended, printable};
+use super::{exit_of_wait, group_of, printable};
 
 /// The number of bytes of standard error that are reported with a failure.
-const MAX_SAID: usize = 1024;
+const MAX_STDERR: usize = 1024;
 
-/// Waits for the script, and returns its exit and its standard error output. The script is killed when `cut` completes.
-pub(crate) async fn end<Why>(mut child: Child, cut: impl Future<Output = Why>) -> (Result<Exit, Why>, Vec<String>) {
-    let (mut errors, mut said) = (child.stderr.take(), Vec::new());
+/// Waits for the script, and returns its exit and its standard error output. The script is killed when `abort` completes.
+pub(crate) async fn wait<Why>(mut child: Child, abort: impl Future<Output = Why>) -> (Result<Exit, Why>, Vec<String>) {
+    let (mut errors, mut output) = (child.stderr.take(), Vec::new());
     let ended = tokio::select! {
         biased;
-        ended = child.wait() => Ok(how_ended(ended)),
-        why = cut => Err(why),
-        never = read(errors.as_mut(), &mut said) => match never {},
+        ended = child.wait() => Ok(exit_of_wait(ended)),
+        why = abort => Err(why),
+        never = read(errors.as_mut(), &mut output) => match never {},
     };
     if let Some(group) = group_of(&child).filter(|_| ended.is_err()) {
         // Fails only if the group is already gone.
@@ -30,16 +30,16 @@ pub(crate) async fn end<Why>(mut child: Child, cut: impl Future<Output = Why>) -
         tokio::spawn(async move { child.wait().await });
     }
     // The last output may not have been read yet.
-    let mut last = [0; MAX_SAID];
+    let mut last = [0; MAX_STDERR];
     let read = errors.map_or(0, |errors| rustix::io::read(&errors, &mut last).unwrap_or(0));
-    said.extend(last.iter().take(read.min(MAX_SAID - said.len())));
-    (ended, printable::lines(&said))
+    output.extend(last.iter().take(read.min(MAX_STDERR - output.len())));
+    (ended, printable::lines(&output))
 }
 
 /// Reads all output, and keeps its beginning.
-async fn read(errors: Option<&mut ChildStderr>, said: &mut Vec<u8>) -> Infallible {
+async fn read(errors: Option<&mut ChildStderr>, output: &mut Vec<u8>) -> Infallible {
     if let Some(errors) = errors {
-        let _ = errors.take(MAX_SAID as u64).read_to_end(said).await;
+        let _ = errors.take(MAX_STDERR as u64).read_to_end(output).await;
         let _ = tokio::io::copy(errors, &mut tokio::io::sink()).await;
     }
     std::future::pending().await

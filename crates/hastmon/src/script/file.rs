@@ -14,12 +14,12 @@ use super::printable;
 /// The number of bytes examined. Editors save all lines in the same way.
 const MAX_READ: u64 = 64 << 10;
 /// The magic number of ELF programs, which the kernel runs without a `#!` line.
-const PROGRAM: &[u8] = b"\x7fELF";
-const INTERPRETED: &[u8] = b"#!";
+const ELF_MAGIC: &[u8] = b"\x7fELF";
+const SHEBANG: &[u8] = b"#!";
 
 /// A fault in a script file.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum ScriptFault {
     /// The kernel and the shell treat the CR as part of the line.
     #[error("it was saved with the line ends of Windows (CR LF): save it with LF alone, as dos2unix does")]
     WindowsLines,
@@ -58,17 +58,17 @@ impl ScriptFile {
     }
 
     /// The fault of the script, if any.
-    pub(crate) fn fault(&self) -> Option<Fault> {
+    pub(crate) fn fault(&self) -> Option<ScriptFault> {
         let can_run = |path: &str| Path::new(path).is_file() && access(path, Access::EXEC_OK).is_ok();
         fault_of(&self.0, can_run).map(|fault| match fault {
-            Fault::NoInterpreter(path) if Path::new(&path).exists() => Fault::BadInterpreter(path),
+            ScriptFault::NoInterpreter(path) if Path::new(&path).exists() => ScriptFault::BadInterpreter(path),
             fault => fault,
         })
     }
 
     /// The text of the script; empty for a binary program.
     pub(crate) fn text(&self) -> Cow<'_, str> {
-        if self.0.starts_with(PROGRAM) { Cow::Borrowed("") } else { String::from_utf8_lossy(&self.0) }
+        if self.0.starts_with(ELF_MAGIC) { Cow::Borrowed("") } else { String::from_utf8_lossy(&self.0) }
     }
 }
 
@@ -85,26 +85,26 @@ pub(crate) fn why_it_cannot_start(path: &Path) -> Option<String> {
     // Check only the first line, because a later CR LF may be data.
     let script = ScriptFile::read(path).ok()?;
     let first = ScriptFile(script.0.split_inclusive(|byte| *byte == b'\n').next()?.to_vec());
-    first.fault().filter(|fault| !matches!(fault, Fault::NoFirstLine)).map(|fault| fault.to_string())
+    first.fault().filter(|fault| !matches!(fault, ScriptFault::NoFirstLine)).map(|fault| fault.to_string())
 }
 
-fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<Fault> {
-    if text.starts_with(PROGRAM) {
+fn fault_of(text: &[u8], exists: impl Fn(&str) -> bool) -> Option<ScriptFault> {
+    if text.starts_with(ELF_MAGIC) {
         return None;
     }
     if text.starts_with(b"\xef\xbb\xbf") {
-        return Some(Fault::ByteOrderMark);
+        return Some(ScriptFault::ByteOrderMark);
     }
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Some(Fault::Utf16);
+        return Some(ScriptFault::Utf16);
     }
-    let Some(command) = text.strip_prefix(INTERPRETED) else { return Some(Fault::NoFirstLine) };
+    let Some(command) = text.strip_prefix(SHEBANG) else { return Some(ScriptFault::NoFirstLine) };
     if text.windows(2).any(|pair| pair == b"\r\n") || !text.contains(&b'\n') && text.contains(&b'\r') {
-        return Some(Fault::WindowsLines);
+        return Some(ScriptFault::WindowsLines);
     }
     let line = command.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let interpreter = String::from_utf8_lossy(line).split_ascii_whitespace().next().unwrap_or_default().to_string();
-    (!exists(&interpreter)).then(|| Fault::NoInterpreter(printable::line(&interpreter)))
+    (!exists(&interpreter)).then(|| ScriptFault::NoInterpreter(printable::line(&interpreter)))
 }
 
 /// Describes a failed start: the file, the system's error, and what to check.
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_keeps_a_script_from_working_is_named() {
+    fn script_faults_are_named() {
         let fault =
             |text: &[u8]| fault_of(text, |path| path == "/bin/sh").map_or(String::new(), |fault| fault.to_string());
         for (text, part) in [

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hastmon_core::config::Program;
-use hastmon_core::failures::{is_fault_of, names_of_parts};
+use hastmon_core::failures::{is_part_fault, part_names};
 use hastmon_core::hooks::Hook;
 use tokio::net::unix::pipe;
 
@@ -30,24 +30,28 @@ const READ_AFTER: Duration = Duration::from_millis(20);
 
 /// The output of a hook.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub(crate) struct HookOutput {
     reader: OwnedFd,
     /// All writers have closed the pipe, and all output is logged.
     is_over: Cell<bool>,
     lines: RefCell<Lines>,
 }
 
-impl Output {
+impl HookOutput {
     pub(crate) fn new(reader: OwnedFd, resource: &str, hook: Hook) -> Self {
-        let before = if hook == Hook::Status { SAID.with_borrow_mut(|said| said.remove(resource)) } else { None };
+        let before = if hook == Hook::Status {
+            LAST_STATUS_OUTPUT.with_borrow_mut(|outputs| outputs.remove(resource))
+        } else {
+            None
+        };
         let lines = Lines {
             resource: resource.to_string(),
             hook,
             before: before.unwrap_or_default(),
-            told_at_end: Vec::new(),
+            reported_at_end: Vec::new(),
             line: Vec::new(),
             cut: false,
-            told: 0,
+            logged: 0,
             left_out: 0,
             tail: VecDeque::new(),
         };
@@ -58,7 +62,7 @@ impl Output {
     pub(crate) fn of(mut self, exec: &Program) -> Self {
         let lines = self.lines.get_mut();
         if matches!(lines.hook, Hook::Start | Hook::Stop | Hook::Kill) {
-            lines.told_at_end = names_of_parts(exec);
+            lines.reported_at_end = part_names(exec);
         }
         self
     }
@@ -122,7 +126,7 @@ impl Output {
 thread_local! {
     /// The last output of `status` for each resource. It runs at each heartbeat, so repeated lines are not logged
     /// again.
-    static SAID: RefCell<HashMap<String, VecDeque<String>>> = RefCell::default();
+    static LAST_STATUS_OUTPUT: RefCell<HashMap<String, VecDeque<String>>> = RefCell::default();
 }
 
 #[derive(Debug)]
@@ -132,10 +136,10 @@ struct Lines {
     /// The last lines of the previous run, if they must not be logged again.
     before: VecDeque<String>,
     /// The names of the parts whose faults are reported when the run ends.
-    told_at_end: Vec<String>,
+    reported_at_end: Vec<String>,
     line: Vec<u8>,
     cut: bool,
-    told: u64,
+    logged: u64,
     left_out: u64,
     tail: VecDeque<String>,
 }
@@ -166,16 +170,16 @@ impl Lines {
         self.tail.push_back(line);
         self.line.clear();
         let cut = if std::mem::take(&mut self.cut) { " [...]" } else { "" };
-        if is_known || is_fault_of(&self.told_at_end, &text) {
+        if is_known || is_part_fault(&self.reported_at_end, &text) {
             return;
         }
-        if self.told == MAX_LINES {
+        if self.logged == MAX_LINES {
             self.left_out += 1;
             return;
         }
-        self.told += 1;
+        self.logged += 1;
         log::info!(target: &self.resource, "{}: {text}{cut}", self.hook);
-        if self.told == MAX_LINES {
+        if self.logged == MAX_LINES {
             log::warn!(target: &self.resource, "{}: has printed {MAX_LINES} lines; what follows is not logged", self.hook);
         }
     }
@@ -195,7 +199,7 @@ impl Lines {
             log::warn!(target: &self.resource, "{}: {} more lines were not logged", self.hook, self.left_out);
         }
         if self.hook == Hook::Status && !self.tail.is_empty() {
-            SAID.with_borrow_mut(|said| said.insert(self.resource.clone(), self.tail.clone()));
+            LAST_STATUS_OUTPUT.with_borrow_mut(|outputs| outputs.insert(self.resource.clone(), self.tail.clone()));
         }
     }
 }
@@ -210,27 +214,27 @@ mod tests {
     use std::io::Write as _;
 
     #[test]
-    fn what_status_says_again_is_not_told_again() {
+    fn repeated_status_output_is_not_logged_again() {
         let call = |text: &str| {
             let (reader, mut writer) = io::pipe().unwrap();
             rustix::io::ioctl_fionbio(&reader, true).unwrap();
-            let output = Output::new(reader.into(), "web", Hook::Status);
+            let output = HookOutput::new(reader.into(), "web", Hook::Status);
             write!(writer, "{text}").unwrap();
             drop(writer);
             assert_eq!(output.tail().join("\n"), text.trim_end(), "whoever asks why hears all");
-            output.lines.borrow().told
+            output.lines.borrow().logged
         };
         let found = ["slow\n", "slow\n", "slow\nworse\n", "slow\nworse\n", "", "slow\n"].map(call);
         assert_eq!(found, [1, 0, 1, 0, 0, 1]);
     }
 
     #[test]
-    fn what_a_part_says_that_does_not_start_is_left_to_the_end_of_the_call() {
+    fn error_of_a_part_is_left_to_the_result_of_the_run() {
         let (output, mut writer) = output();
         let output = output.of(&Program::Parts(vec![hastmon_core::config::Part::Unit("web".to_string())]));
         writeln!(writer, "unit web: does not start\nother words").unwrap();
         drop(writer);
-        assert_eq!((output.tail().len(), output.lines.borrow().told), (2, 1));
+        assert_eq!((output.tail().len(), output.lines.borrow().logged), (2, 1));
     }
 
     #[test]
@@ -243,14 +247,14 @@ mod tests {
         assert!(!tail[1].is_empty() && tail[1].len() <= TAIL_LINE);
     }
 
-    fn output() -> (Output, io::PipeWriter) {
+    fn output() -> (HookOutput, io::PipeWriter) {
         let (reader, writer) = io::pipe().unwrap();
         rustix::io::ioctl_fionbio(&reader, true).unwrap();
-        (Output::new(reader.into(), "web", Hook::Start), writer)
+        (HookOutput::new(reader.into(), "web", Hook::Start), writer)
     }
 
     #[test]
-    fn the_end_of_a_call_comes_with_its_last_lines_though_nobody_has_read_them_yet() {
+    fn result_includes_last_lines_that_were_not_read_yet() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (output, mut writer) = output();

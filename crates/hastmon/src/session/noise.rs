@@ -8,7 +8,7 @@
 //! sides contribute fresh random values, so a replay is useless.
 
 use hastmon_core::config::{Key, Secret};
-use hastmon_core::wire::Lacks;
+use hastmon_core::wire::MissingField;
 use hastmon_core::wire::frame::{self, NETWORK_LIMIT, PLAINTEXT_LIMIT, TooLarge, Version};
 use hastmon_core::wire::nv::List;
 pub(super) use hastmon_core::wire::tag::NOISE;
@@ -26,12 +26,12 @@ const PROTOCOL: &[u8] = b"hastmon protocol 1";
 const VERSION: u8 = 1;
 const PATTERN: &str = "Noise_NNpsk2_25519_ChaChaPoly_SHA256";
 /// The position of the pre-shared key, as given by the pattern's name.
-const PSK_PLACE: u8 = 2;
+const PSK_POSITION: u8 = 2;
 
 /// The field of a first message that names the resource, to which the key is bound.
 const RESOURCE: &str = "resource";
 /// The field with a second copy of the answer, sealed with the other of two secrets.
-const NOISE_TOO: &str = "noise2";
+const SECOND_NOISE: &str = "noise2";
 
 /// The overhead of a handshake message: a public key and a tag.
 const HANDSHAKE_OVERHEAD: usize = 32 + 16;
@@ -55,7 +55,7 @@ impl Handshake {
     #[inline(never)]
     pub(super) fn begin(key: &Key, hello: &List) -> Result<(Self, List), SessionError> {
         let hello = without_noise(hello);
-        fitting(&hello)?;
+        encode_checked(&hello)?;
         let psks = derive_all(key, &hello)?;
         // The key is not used before the answer.
         let psk = psks.first().ok_or(SessionError::Mismatch)?;
@@ -70,8 +70,8 @@ impl Handshake {
     pub(super) fn finish(self, sealed: &List) -> Result<(Cipher, List, bool), SessionError> {
         let Self { mut state, psks } = self;
         for (at, psk) in psks.iter().enumerate() {
-            state.set_psk(PSK_PLACE.into(), psk.as_slice()).map_err(SessionError::Noise)?;
-            for message in [NOISE, NOISE_TOO].into_iter().filter_map(|name| sealed.u8s(name)) {
+            state.set_psk(PSK_POSITION.into(), psk.as_slice()).map_err(SessionError::Noise)?;
+            for message in [NOISE, SECOND_NOISE].into_iter().filter_map(|name| sealed.u8s(name)) {
                 // A failed read leaves the state unchanged.
                 if let Ok(answer) = read(message, |message, out| state.read_message(message, out)) {
                     let state = state.into_transport_mode().map_err(SessionError::Noise)?;
@@ -103,7 +103,7 @@ pub(super) fn respond(
     if messages.len() > 1 && getrandom::u64().is_ok_and(|number| number % 2 == 0) {
         messages.reverse();
     }
-    let both = [NOISE, NOISE_TOO].into_iter().zip(&messages);
+    let both = [NOISE, SECOND_NOISE].into_iter().zip(&messages);
     let both = both.fold(List::new(), |list, (name, message)| list.with_u8s(name, message));
     // A long answer fits only once. A client that retries eventually gets the other copy.
     let sealed = match (frame::encode(Version::V1, &both, NETWORK_LIMIT), messages.first()) {
@@ -118,7 +118,7 @@ fn respond_by(psk: &Psk, hello: &List, message: &[u8], answer: &List) -> Result<
     if !read(message, |message, out| state.read_message(message, out))?.is_empty() {
         return Err(SessionError::Mismatch);
     }
-    let sealed = write(HANDSHAKE_OVERHEAD, &fitting(answer)?, |payload, out| state.write_message(payload, out))?;
+    let sealed = write(HANDSHAKE_OVERHEAD, &encode_checked(answer)?, |payload, out| state.write_message(payload, out))?;
     let state = state.into_transport_mode().map_err(SessionError::Noise)?;
     Ok((Cipher { state }, sealed))
 }
@@ -130,7 +130,7 @@ pub(super) struct Cipher {
 
 impl Cipher {
     pub(super) fn seal(&mut self, list: &List) -> Result<List, SessionError> {
-        let payload = fitting(list)?;
+        let payload = encode_checked(list)?;
         if self.state.sending_nonce() >= MAX_MESSAGES {
             return Err(SessionError::Exhausted);
         }
@@ -148,7 +148,7 @@ impl Cipher {
 }
 
 /// Encodes a list, or fails if it is too large to send.
-pub(super) fn fitting(list: &List) -> Result<Vec<u8>, SessionError> {
+pub(super) fn encode_checked(list: &List) -> Result<Vec<u8>, SessionError> {
     let bytes = list.encode();
     if bytes.len() > PLAINTEXT_LIMIT {
         return Err(NetError::from(TooLarge { size: bytes.len(), limit: PLAINTEXT_LIMIT }).into());
@@ -167,7 +167,7 @@ fn derive_all(key: &Key, hello: &List) -> Result<Vec<Psk>, SessionError> {
 /// HKDF-SHA256 of the secret, bound to the protocol and the resource. If resources share a secret, a session of one is
 /// useless for another. The key's algorithm setting is not used.
 fn derive(secret: &Secret, hello: &List) -> Result<Psk, SessionError> {
-    let resource = hello.str(RESOURCE).ok_or_else(|| NetError::from(Lacks(RESOURCE.into())))?;
+    let resource = hello.str(RESOURCE).ok_or_else(|| NetError::from(MissingField(RESOURCE.into())))?;
     let mut psk = Zeroizing::new([0; 32]);
     Hkdf::<Sha256>::new(Some(PROTOCOL), secret.as_bytes())
         .expand_multi_info(&[&[VERSION], resource.as_bytes()], psk.as_mut())
@@ -183,7 +183,7 @@ fn prologue(hello: &List) -> Vec<u8> {
 fn builder<'a>(psk: &'a [u8; 32], prologue: &'a [u8]) -> Result<Builder<'a>, SessionError> {
     let pattern = PATTERN.parse().map_err(SessionError::Noise)?;
     Builder::new(pattern)
-        .psk(PSK_PLACE, psk)
+        .psk(PSK_POSITION, psk)
         .and_then(|builder| builder.prologue(prologue))
         .map_err(SessionError::Noise)
 }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_differs_by_secret_and_resource_and_by_nothing_else() {
+    fn derived_key_depends_only_on_secret_and_resource() {
         let derived =
             |secret, resource| derive(&key(secret).secret, &List::new().with_str(RESOURCE, resource)).unwrap();
         assert_eq!(derived("one", "web"), derived("one", "web"));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn as_much_as_the_limit_allows_can_be_sealed_and_no_more() {
+    fn largest_allowed_list_can_be_sealed_but_no_larger_one() {
         // A pair has 14 bytes around a value that is a multiple of 8.
         let largest = (PLAINTEXT_LIMIT - 14) / 8 * 8;
         let list = |size| List::new().with_u8s("x", &vec![7; size]);

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hastmon_core::config::{Algorithm, Secret, Theirs};
+use hastmon_core::config::{Algorithm, Secret, SecretMatch};
 use proptest::collection::vec as many;
 use proptest::prelude::*;
 use tokio::io::{DuplexStream, ReadHalf, WriteHalf, duplex, split};
@@ -22,7 +22,7 @@ pub(super) fn hello() -> List {
     List::new().with_str("node", "a").with_str("resource", "web").with_i32("priority", 100)
 }
 
-fn said(number: u64) -> List {
+fn numbered(number: u64) -> List {
     List::new().with_u64("number", number)
 }
 
@@ -49,7 +49,7 @@ fn flip(number: usize) -> Change {
 }
 
 async fn pass_on(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, mut change: Change) {
-    let mut reader = MessageReader::taking(&[Version::V1], NETWORK_LIMIT);
+    let mut reader = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT);
     let mut number = 0;
     while let Ok(list) = reader.next(&mut from).await {
         for list in change(number, list) {
@@ -64,16 +64,16 @@ type Opened = Result<(Session<DuplexStream>, List), SessionError>;
 type Answered = Result<Session<DuplexStream>, SessionError>;
 
 async fn respond(mut stream: DuplexStream, key: Option<Key>) -> Answered {
-    let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await?;
-    Session::answer(stream, &first, said(7), key.as_ref()).await
+    let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await?;
+    Session::answer(stream, &first, numbered(7), key.as_ref()).await
 }
 
 /// Opens both sides of a new connection, with a man in the middle.
-async fn meet(keys: [Option<&str>; 2], up: Change, down: Change) -> (Opened, Answered) {
-    meet_by(keys.map(|secret| secret.map(key)), up, down).await
+async fn connect(keys: [Option<&str>; 2], up: Change, down: Change) -> (Opened, Answered) {
+    connect_with_keys(keys.map(|secret| secret.map(key)), up, down).await
 }
 
-async fn meet_by([our_key, their_key]: [Option<Key>; 2], up: Change, down: Change) -> (Opened, Answered) {
+async fn connect_with_keys([our_key, their_key]: [Option<Key>; 2], up: Change, down: Change) -> (Opened, Answered) {
     let (ours, left) = duplex(1 << 20);
     let (right, theirs) = duplex(1 << 20);
     let (left_read, left_write) = split(left);
@@ -83,73 +83,73 @@ async fn meet_by([our_key, their_key]: [Option<Key>; 2], up: Change, down: Chang
     tokio::join!(Session::open(ours, hello(), our_key.as_ref()), respond(theirs, their_key))
 }
 
-async fn meet_undisturbed(keys: [Option<&str>; 2]) -> (Session<DuplexStream>, Session<DuplexStream>) {
-    let (opened, answered) = meet(keys, nothing(), nothing()).await;
+async fn connect_undisturbed(keys: [Option<&str>; 2]) -> (Session<DuplexStream>, Session<DuplexStream>) {
+    let (opened, answered) = connect(keys, nothing(), nothing()).await;
     let (ours, answer) = opened.unwrap();
-    assert_eq!(answer, said(7));
+    assert_eq!(answer, numbered(7));
     (ours, answered.unwrap())
 }
 
 /// The server side ignores tags here, and reads the first message as earlier versions do.
 #[test]
-fn a_first_message_with_a_tag_is_answered_by_who_knows_none() {
+fn tagged_first_message_is_answered_by_a_server_that_ignores_tags() {
     run(async {
         let ((ours, theirs), key) = (duplex(1 << 20), key("one"));
         let (opened, answered) =
             tokio::join!(Session::open_tagged(ours, hello(), &key), respond(theirs, Some(key.clone())));
-        assert_eq!((opened.unwrap().1, answered.unwrap().theirs()), (said(7), Theirs::Same));
+        assert_eq!((opened.unwrap().1, answered.unwrap().theirs()), (numbered(7), SecretMatch::Same));
     });
 }
 
 #[test]
-fn both_sides_say_what_they_like_with_a_key_and_without() {
+fn both_sides_can_send_at_any_time_with_and_without_a_key() {
     run(async {
         for key in [None, Some("one")] {
-            let (mut ours, mut theirs) = meet_undisturbed([key, key]).await;
+            let (mut ours, mut theirs) = connect_undisturbed([key, key]).await;
             for number in 0..50 {
-                ours.send(&said(number)).await.unwrap();
-                ours.send(&said(number + 1000)).await.unwrap();
-                theirs.send(&said(number + 2000)).await.unwrap();
-                assert_eq!(theirs.recv().await.unwrap(), said(number));
-                assert_eq!(theirs.recv().await.unwrap(), said(number + 1000));
-                assert_eq!(ours.recv().await.unwrap(), said(number + 2000));
+                ours.send(&numbered(number)).await.unwrap();
+                ours.send(&numbered(number + 1000)).await.unwrap();
+                theirs.send(&numbered(number + 2000)).await.unwrap();
+                assert_eq!(theirs.recv().await.unwrap(), numbered(number));
+                assert_eq!(theirs.recv().await.unwrap(), numbered(number + 1000));
+                assert_eq!(ours.recv().await.unwrap(), numbered(number + 2000));
             }
             drop(ours);
             assert!(matches!(theirs.recv().await, Err(SessionError::Net(NetError::Closed))));
-            assert!(matches!(theirs.recv().await, Err(SessionError::Over)));
-            assert!(matches!(theirs.send(&said(0)).await, Err(SessionError::Over)));
+            assert!(matches!(theirs.recv().await, Err(SessionError::Ended)));
+            assert!(matches!(theirs.send(&numbered(0)).await, Err(SessionError::Ended)));
         }
     });
 }
 
 /// A key with its previous secret.
-fn after(secret: &str, former: &str) -> Key {
+fn key_with_former(secret: &str, former: &str) -> Key {
     Key { former: Some(key(former).secret), ..key(secret) }
 }
 
 #[test]
-fn nodes_understand_each_other_in_whatever_order_they_get_a_new_secret() {
+fn sessions_work_in_any_order_of_key_rotation() {
     run(async {
-        let (old, both, new) = (|| key("old"), || after("new", "old"), || key("new"));
+        let (old, both, new) = (|| key("old"), || key_with_former("new", "old"), || key("new"));
         let cases = [
-            (old(), both(), Theirs::Former),
-            (both(), old(), Theirs::Unknown),
-            (both(), both(), Theirs::Same),
-            (new(), both(), Theirs::Same),
-            (both(), new(), Theirs::Same),
-            (after("third", "old"), both(), Theirs::Unknown),
+            (old(), both(), SecretMatch::Former),
+            (both(), old(), SecretMatch::Unknown),
+            (both(), both(), SecretMatch::Same),
+            (new(), both(), SecretMatch::Same),
+            (both(), new(), SecretMatch::Same),
+            (key_with_former("third", "old"), both(), SecretMatch::Unknown),
         ];
-        for (caller, called, expected) in cases {
+        for (client, server, expected) in cases {
             // Repeat, because the order of the two secrets in an answer is random.
             for _ in 0..8 {
                 let (ours, theirs) = duplex(1 << 20);
                 let (opened, answered) =
-                    tokio::join!(Session::open(ours, hello(), Some(&caller)), respond(theirs, Some(called.clone())));
+                    tokio::join!(Session::open(ours, hello(), Some(&client)), respond(theirs, Some(server.clone())));
                 let ((mut ours, answer), mut theirs) = (opened.unwrap(), answered.unwrap());
-                assert_eq!((answer, theirs.theirs()), (said(7), expected));
-                ours.send(&said(1)).await.unwrap();
-                theirs.send(&said(2)).await.unwrap();
-                assert_eq!((theirs.recv().await.unwrap(), ours.recv().await.unwrap()), (said(1), said(2)));
+                assert_eq!((answer, theirs.theirs()), (numbered(7), expected));
+                ours.send(&numbered(1)).await.unwrap();
+                theirs.send(&numbered(2)).await.unwrap();
+                assert_eq!((theirs.recv().await.unwrap(), ours.recv().await.unwrap()), (numbered(1), numbered(2)));
             }
         }
         let (ours, theirs) = duplex(1 << 20);
@@ -162,7 +162,7 @@ fn nodes_understand_each_other_in_whatever_order_they_get_a_new_secret() {
 
 /// An earlier version reads only `noise`, and sends an empty proof.
 #[test]
-fn an_earlier_version_is_understood_with_either_secret_when_it_calls_again() {
+fn earlier_version_connects_with_either_secret_after_retries() {
     run(async {
         for secret in ["old", "new"] {
             let mut tries = 0;
@@ -171,7 +171,8 @@ fn an_earlier_version_is_understood_with_either_secret_when_it_calls_again() {
                     let first = list.u8s(NOISE).map(|message| List::new().with_u8s(NOISE, message));
                     vec![first.unwrap_or(list)]
                 });
-                let (opened, _) = meet_by([Some(key(secret)), Some(after("new", "old"))], nothing(), down).await;
+                let (opened, _) =
+                    connect_with_keys([Some(key(secret)), Some(key_with_former("new", "old"))], nothing(), down).await;
                 tries += 1;
                 if opened.is_ok() {
                     break;
@@ -183,13 +184,13 @@ fn an_earlier_version_is_understood_with_either_secret_when_it_calls_again() {
 }
 
 #[test]
-fn an_answer_that_has_no_room_for_two_secrets_has_one() {
+fn answer_too_long_for_two_secrets_is_sealed_with_one() {
     run(async {
-        let both = after("new", "old");
+        let both = key_with_former("new", "old");
         let long = List::new().with_u8s("x", &vec![7; 40_000]);
         let (ours, mut theirs) = duplex(1 << 20);
         let answer = async {
-            let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut theirs).await?;
+            let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut theirs).await?;
             Session::answer(theirs, &first, long.clone(), Some(&both)).await
         };
         let (opened, answered) = tokio::join!(Session::open(ours, hello(), Some(&both)), answer);
@@ -199,17 +200,17 @@ fn an_answer_that_has_no_room_for_two_secrets_has_one() {
 }
 
 #[test]
-fn nothing_that_is_said_with_a_key_can_be_read_on_the_way() {
+fn messages_of_a_keyed_session_are_not_readable_in_transit() {
     run(async {
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let ears = [Arc::clone(&seen), Arc::clone(&seen)];
-        let [up, down] = ears.map(|seen| -> Change {
+        let taps = [Arc::clone(&seen), Arc::clone(&seen)];
+        let [up, down] = taps.map(|seen| -> Change {
             Box::new(move |_, list| {
                 seen.lock().unwrap().extend(list.encode());
                 vec![list]
             })
         });
-        let (opened, answered) = meet([Some("one"), Some("one")], up, down).await;
+        let (opened, answered) = connect([Some("one"), Some("one")], up, down).await;
         opened.unwrap().0.send(&List::new().with_str("x", "tell-tale")).await.unwrap();
         answered.unwrap().recv().await.unwrap();
         let seen = seen.lock().unwrap();
@@ -219,27 +220,27 @@ fn nothing_that_is_said_with_a_key_can_be_read_on_the_way() {
 }
 
 #[test]
-fn different_keys_are_an_error_on_both_sides_that_shows_neither() {
+fn different_keys_fail_on_both_sides_without_revealing_either() {
     run(async {
-        let (opened, answered) = meet([Some("hunter2"), Some("hunter3")], nothing(), nothing()).await;
+        let (opened, answered) = connect([Some("hunter2"), Some("hunter3")], nothing(), nothing()).await;
         for error in [opened.unwrap_err(), answered.unwrap_err()] {
             assert!(matches!(error, SessionError::Mismatch), "{error}");
-            let said = "the keys differ, or somebody has changed the message: give both nodes the same `secret`";
-            assert_eq!(error.to_string(), said);
+            let text = "the keys differ, or somebody has changed the message: give both nodes the same `secret`";
+            assert_eq!(error.to_string(), text);
             assert!(!format!("{error:?} {error}").contains("hunter"));
         }
     });
 }
 
 #[test]
-fn a_key_on_one_side_only_is_an_error_on_both_that_says_on_which() {
+fn key_on_one_side_only_fails_on_both_and_names_the_side() {
     run(async {
-        let (opened, answered) = meet([Some("one"), None], nothing(), nothing()).await;
+        let (opened, answered) = connect([Some("one"), None], nothing(), nothing()).await;
         assert!(matches!(answered, Err(SessionError::NotKeyedHere)), "{answered:?}");
         let error = opened.unwrap_err().to_string();
         assert!(error.starts_with("refused: no key is configured here for this resource, and you use one"), "{error}");
 
-        let (opened, answered) = meet([None, Some("one")], nothing(), nothing()).await;
+        let (opened, answered) = connect([None, Some("one")], nothing(), nothing()).await;
         assert!(matches!(answered, Err(SessionError::PeerNotKeyed)), "{answered:?}");
         let error = opened.unwrap_err().to_string();
         assert!(error.starts_with("refused: a key is configured here for this resource, and you use none"), "{error}");
@@ -247,14 +248,14 @@ fn a_key_on_one_side_only_is_an_error_on_both_that_says_on_which() {
 }
 
 #[test]
-fn taking_the_key_out_of_the_conversation_opens_nothing() {
+fn stripping_the_encryption_opens_no_session() {
     run(async {
         let strip = || -> Change { Box::new(|_, list| vec![noise::without_noise(&list)]) };
-        let (opened, answered) = meet([Some("one"), Some("one")], strip(), nothing()).await;
+        let (opened, answered) = connect([Some("one"), Some("one")], strip(), nothing()).await;
         assert!(matches!(opened, Err(SessionError::Refused(_))), "{opened:?}");
         assert!(matches!(answered, Err(SessionError::PeerNotKeyed)), "{answered:?}");
-        let plain: Change = Box::new(|_, _| vec![said(7)]);
-        let (opened, _) = meet([Some("one"), Some("one")], nothing(), plain).await;
+        let plain: Change = Box::new(|_, _| vec![numbered(7)]);
+        let (opened, _) = connect([Some("one"), Some("one")], nothing(), plain).await;
         assert!(matches!(opened, Err(SessionError::PeerNotKeyed)), "{opened:?}");
     });
 }
@@ -272,7 +273,7 @@ fn a_first_message_with_a_changed_added_or_missing_field_is_refused() {
         ];
         for change in fields {
             let up: Change = Box::new(move |at, list| vec![if at == 0 { change(list) } else { list }]);
-            let (opened, answered) = meet([Some("one"), Some("one")], up, nothing()).await;
+            let (opened, answered) = connect([Some("one"), Some("one")], up, nothing()).await;
             assert!(matches!(answered, Err(SessionError::Mismatch)), "{answered:?}");
             let error = opened.unwrap_err().to_string();
             assert!(error.starts_with("refused: the keys differ, or somebody has changed the message"), "{error}");
@@ -282,7 +283,7 @@ fn a_first_message_with_a_changed_added_or_missing_field_is_refused() {
 
 /// Anyone can make a Noise message 1 for any fields, but cannot read the answer without the key.
 #[test]
-fn a_first_message_by_somebody_without_the_key_opens_no_session() {
+fn first_message_from_a_client_without_the_key_opens_no_session() {
     run(async {
         let (_, forged) = Handshake::begin(&key("guess"), &hello().with_i32("priority", 1)).unwrap();
         let (mut ours, theirs) = duplex(1 << 20);
@@ -296,7 +297,7 @@ fn a_first_message_by_somebody_without_the_key_opens_no_session() {
 }
 
 #[test]
-fn a_recording_of_a_whole_session_is_refused_by_either_side() {
+fn replay_of_a_whole_session_is_refused_by_either_side() {
     run(async {
         let recordings: [Arc<Mutex<Vec<u8>>>; 2] = Default::default();
         let [up, down] = recordings.clone().map(|recording| -> Change {
@@ -305,9 +306,9 @@ fn a_recording_of_a_whole_session_is_refused_by_either_side() {
                 vec![list]
             })
         });
-        let (opened, answered) = meet([Some("one"), Some("one")], up, down).await;
+        let (opened, answered) = connect([Some("one"), Some("one")], up, down).await;
         let (mut ours, mut theirs) = (opened.unwrap().0, answered.unwrap());
-        ours.send(&said(1)).await.unwrap();
+        ours.send(&numbered(1)).await.unwrap();
         theirs.recv().await.unwrap();
         let [up, down] = recordings.map(|recording| recording.lock().unwrap().clone());
 
@@ -326,20 +327,20 @@ fn a_recording_of_a_whole_session_is_refused_by_either_side() {
 #[test]
 fn a_changed_answer_or_proof_is_refused() {
     run(async {
-        let (opened, answered) = meet([Some("one"), Some("one")], nothing(), flip(0)).await;
+        let (opened, answered) = connect([Some("one"), Some("one")], nothing(), flip(0)).await;
         assert!(matches!(opened, Err(SessionError::Mismatch)), "{opened:?}");
         assert!(matches!(answered, Err(SessionError::Mismatch)), "{answered:?}");
-        let (_, answered) = meet([Some("one"), Some("one")], flip(1), nothing()).await;
+        let (_, answered) = connect([Some("one"), Some("one")], flip(1), nothing()).await;
         assert!(matches!(answered, Err(SessionError::Mismatch)), "{answered:?}");
     });
 }
 
 /// Sends three messages through the change; gives what is received until the session ends.
 async fn received_through(change: Change) -> Vec<u64> {
-    let (opened, answered) = meet([Some("one"), Some("one")], change, nothing()).await;
+    let (opened, answered) = connect([Some("one"), Some("one")], change, nothing()).await;
     let (mut ours, mut theirs) = (opened.unwrap().0, answered.unwrap());
     for number in 1..=3 {
-        ours.send(&said(number)).await.unwrap();
+        ours.send(&numbered(number)).await.unwrap();
     }
     let mut received = Vec::new();
     loop {
@@ -347,7 +348,7 @@ async fn received_through(change: Change) -> Vec<u64> {
             Ok(list) => received.push(list.u64("number").unwrap()),
             Err(error) => {
                 assert!(matches!(error, SessionError::Mismatch), "{error}");
-                assert!(matches!(theirs.recv().await, Err(SessionError::Over)));
+                assert!(matches!(theirs.recv().await, Err(SessionError::Ended)));
                 // The connection is closed, too.
                 assert!(matches!(ours.recv().await, Err(SessionError::Net(NetError::Closed))));
                 return received;
@@ -371,7 +372,7 @@ fn a_repeated_message_ends_the_session() {
 }
 
 #[test]
-fn messages_in_another_order_end_the_session_and_so_does_a_missing_one() {
+fn reordered_or_missing_messages_end_the_session() {
     run(async {
         let mut kept = Vec::new();
         let swapped: Change = Box::new(move |at, list| {
@@ -390,9 +391,9 @@ fn messages_in_another_order_end_the_session_and_so_does_a_missing_one() {
 }
 
 #[test]
-fn a_message_in_plain_ends_a_session_with_a_key() {
+fn plain_text_message_ends_a_keyed_session() {
     run(async {
-        let plain: Change = Box::new(|at, list| vec![if at == 3 { said(2) } else { list }]);
+        let plain: Change = Box::new(|at, list| vec![if at == 3 { numbered(2) } else { list }]);
         assert_eq!(received_through(plain).await, [1]);
     });
 }
@@ -405,7 +406,7 @@ fn a_session_gets_through_a_stream_that_carries_single_bytes() {
             let (ours, theirs) = duplex(1);
             let talk = async {
                 let (mut ours, _) = Session::open(ours, hello(), key.as_ref()).await.unwrap();
-                ours.send(&said(1)).await.unwrap();
+                ours.send(&numbered(1)).await.unwrap();
                 ours.recv().await.unwrap()
             };
             let reply = async {
@@ -414,7 +415,7 @@ fn a_session_gets_through_a_stream_that_carries_single_bytes() {
                 theirs.send(&list).await.unwrap();
                 theirs
             };
-            assert_eq!(tokio::join!(talk, reply).0, said(1));
+            assert_eq!(tokio::join!(talk, reply).0, numbered(1));
         }
     });
 }
@@ -423,12 +424,12 @@ fn a_session_gets_through_a_stream_that_carries_single_bytes() {
 fn a_list_that_is_too_large_is_not_sent_and_the_session_goes_on() {
     run(async {
         for key in [None, Some("one")] {
-            let (mut ours, mut theirs) = meet_undisturbed([key, key]).await;
+            let (mut ours, mut theirs) = connect_undisturbed([key, key]).await;
             let large = List::new().with_u8s("x", &vec![1; frame::PLAINTEXT_LIMIT]);
             let error = ours.send(&large).await.unwrap_err();
             assert!(matches!(error, SessionError::Net(NetError::TooLarge(_))), "{error}");
-            ours.send(&said(1)).await.unwrap();
-            assert_eq!(theirs.recv().await.unwrap(), said(1));
+            ours.send(&numbered(1)).await.unwrap();
+            assert_eq!(theirs.recv().await.unwrap(), numbered(1));
             let (stream, _other) = duplex(64);
             let key = key.map(self::key);
             let opened = Session::open(stream, large.with_str("resource", "web"), key.as_ref()).await;
@@ -438,7 +439,7 @@ fn a_list_that_is_too_large_is_not_sent_and_the_session_goes_on() {
 }
 
 #[test]
-fn an_announced_size_above_the_limit_ends_it_before_it_is_read() {
+fn announced_size_above_the_limit_ends_the_session_before_reading() {
     run(async {
         let (mut ours, theirs) = duplex(1 << 16);
         ours.write_all(&[1, 1, 0, 1, 0]).await.unwrap();
@@ -459,7 +460,7 @@ fn cancelling_a_receive_or_a_send_at_any_point_loses_nothing() {
         let mut received = Vec::new();
         for number in 1..=5 {
             // Start a send and cancel it at once. The rest goes out with the next flush.
-            let list = said(number);
+            let list = numbered(number);
             tokio::select! {
                 biased;
                 _ = ours.send(&list) => panic!("there is no room"),
@@ -488,13 +489,13 @@ fn cancelling_a_receive_or_a_send_at_any_point_loses_nothing() {
 }
 
 #[test]
-fn a_refusal_reaches_the_caller_with_all_that_it_says() {
+fn refusal_reaches_the_client_with_all_its_fields() {
     run(async {
         for key in [None, Some(key("one"))] {
             let (ours, mut theirs) = duplex(1 << 16);
             let refusal = List::new().with_str("errmsg", "no such resource").with_i32("priority", 3);
             let reply = async {
-                MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut theirs).await.unwrap();
+                MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut theirs).await.unwrap();
                 refuse(theirs, refusal.clone()).await.unwrap();
             };
             let (opened, ()) = tokio::join!(Session::open(ours, hello(), key.as_ref()), reply);
@@ -509,8 +510,8 @@ fn a_refusal_reaches_the_caller_with_all_that_it_says() {
 fn a_first_message_without_a_resource_is_an_error() {
     run(async {
         let (stream, _other) = duplex(64);
-        let opened = Session::open(stream, said(1), Some(&key("one"))).await;
-        assert!(matches!(opened, Err(SessionError::Net(NetError::Lacks(_)))), "{opened:?}");
+        let opened = Session::open(stream, numbered(1), Some(&key("one"))).await;
+        assert!(matches!(opened, Err(SessionError::Net(NetError::MissingField(_)))), "{opened:?}");
     });
 }
 
@@ -518,7 +519,7 @@ fn a_first_message_without_a_resource_is_an_error() {
 fn any_stream() -> impl Strategy<Value = Vec<u8>> {
     let noise = many(any::<u8>(), 0..200);
     let list = (noise, any::<bool>(), any::<bool>()).prop_map(|(noise, resource, refusal)| {
-        let list = if resource { hello() } else { said(1) };
+        let list = if resource { hello() } else { numbered(1) };
         let list = if refusal { list.with_str("errmsg", "no") } else { list };
         frame::encode(Version::V1, &list.with_u8s(NOISE, &noise), NETWORK_LIMIT).unwrap()
     });
@@ -589,8 +590,8 @@ async fn open_over_loopback(key: Option<Key>) -> Duration {
     let accept = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.set_nodelay(true).unwrap();
-        let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
-        Session::answer(stream, &first, said(7), key.as_ref()).await.unwrap()
+        let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
+        Session::answer(stream, &first, numbered(7), key.as_ref()).await.unwrap()
     };
     let _both = tokio::join!(connect, accept);
     clock::now().since(start)

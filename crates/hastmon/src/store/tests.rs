@@ -18,9 +18,16 @@ pub(super) fn directory() -> (TempDir, PathBuf) {
     (directory, path)
 }
 
-pub(super) fn record(epoch: u64) -> Record {
+pub(super) fn record(epoch: u64) -> VoteRecord {
     let voters = Voters::new(["node-a", "node-b"].map(String::from));
-    Record { holder: "node-a".into(), epoch, hold: Duration::from_millis(40_000), voters, kept: false, kept_for: None }
+    VoteRecord {
+        holder: "node-a".into(),
+        epoch,
+        hold: Duration::from_millis(40_000),
+        voters,
+        pinned: false,
+        pinned_for: None,
+    }
 }
 
 /// Other tests of this process start children, which hold a copy of a lock for the moment between fork and exec.
@@ -72,7 +79,7 @@ fn a_directory_that_others_may_write_to_is_refused() {
 }
 
 #[test]
-fn what_is_no_directory_or_lock_is_refused_and_left_alone() {
+fn invalid_directory_or_lock_is_refused_and_left_alone() {
     let (_directory, path) = directory();
     fs::write(&path, "x").unwrap();
     let error = Store::open(&path).unwrap_err();
@@ -89,7 +96,7 @@ fn what_is_no_directory_or_lock_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_missing_directory_above_is_named_with_what_to_do() {
+fn missing_parent_directory_is_reported_with_advice() {
     let (_directory, path) = directory();
     let path = path.join("deeper");
     let error = Store::open(&path).unwrap_err().to_string();
@@ -98,14 +105,14 @@ fn a_missing_directory_above_is_named_with_what_to_do() {
 }
 
 #[test]
-fn a_second_daemon_is_refused_and_told_the_pid_of_the_first() {
+fn second_daemon_is_refused_with_the_pid_of_the_first() {
     let (_directory, path) = directory();
     let _first = Store::open(&path).unwrap();
     fs::write(path.join(LOCK), "4711").unwrap();
     let error = Store::open(&path).unwrap_err();
-    let told = error.to_string();
-    assert!(told.starts_with("hastmon runs here already, pid: 4711: "), "{told}");
-    assert!(told.contains(&path.display().to_string()), "{told}");
+    let text = error.to_string();
+    assert!(text.starts_with("hastmon runs here already, pid: 4711: "), "{text}");
+    assert!(text.contains(&path.display().to_string()), "{text}");
     assert_eq!(error.exit_code(), 75);
 }
 
@@ -154,7 +161,7 @@ fn garbage_at_any_byte_is_an_error_that_names_the_file() {
 }
 
 #[test]
-fn what_is_no_file_is_an_error_and_not_followed() {
+fn record_that_is_not_a_regular_file_is_an_error_and_not_followed() {
     let (directory, path) = directory();
     let store = Store::open(&path).unwrap();
     let target = directory.path().join("target");
@@ -173,7 +180,7 @@ fn what_is_no_file_is_an_error_and_not_followed() {
 fn a_holder_with_too_long_a_name_is_not_recorded() {
     let (_directory, path) = directory();
     let store = Store::open(&path).unwrap();
-    let long = Record { holder: "x".repeat(MAX_TEXT_LEN), ..record(1) };
+    let long = VoteRecord { holder: "x".repeat(MAX_TEXT_LEN), ..record(1) };
     assert!(matches!(store.write("web", &long), Err(StoreError::TooLong)));
     assert_eq!(store.read("web").unwrap(), None);
 }
@@ -181,9 +188,9 @@ fn a_holder_with_too_long_a_name_is_not_recorded() {
 /// Runs an ignored test of this file in its own process, through `wrapper`.
 fn child(wrapper: &[&str], test: &str, directory: &Path) -> Command {
     let program = std::env::current_exe().unwrap();
-    let mut words = wrapper.iter().map(std::ffi::OsStr::new).chain([program.as_os_str()]);
-    let mut command = Command::new(words.next().unwrap());
-    command.args(words).args(["--ignored", "--nocapture", "--exact", &format!("store::tests::{test}")]);
+    let mut args = wrapper.iter().map(std::ffi::OsStr::new).chain([program.as_os_str()]);
+    let mut command = Command::new(args.next().unwrap());
+    command.args(args).args(["--ignored", "--nocapture", "--exact", &format!("store::tests::{test}")]);
     command.env("STATE_DIRECTORY", directory);
     command
 }
@@ -200,7 +207,7 @@ fn a_daemon_killed_at_any_moment_leaves_a_record_that_can_be_read() {
         let mut child = child(&[], "writes_until_it_is_killed", &path).stdout(Stdio::null()).spawn().unwrap();
         let start = clock::now();
         let is_under_way = || match fs::read_to_string(path.join("vote.web")) {
-            Ok(text) => Record::from_text(&text).unwrap().epoch > last,
+            Ok(text) => VoteRecord::from_text(&text).unwrap().epoch > last,
             Err(_) => false,
         };
         while !is_under_way() {
@@ -229,7 +236,7 @@ fn writes_until_it_is_killed() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_full_or_read_only_disk_is_an_error_that_says_what_to_do_and_keeps_the_old_record() {
+fn full_or_read_only_disk_fails_with_advice_and_keeps_the_old_record() {
     if !rustix::process::geteuid().is_root() {
         println!("not tested: only root can mount a small disk");
         return;
@@ -292,19 +299,19 @@ fn how_long_a_vote_takes_to_write() {
 }
 
 #[test]
-fn the_addresses_of_names_are_found_by_the_next_daemon_and_whatever_else_is_there_is_no_error() {
+fn cached_names_are_read_back_and_a_damaged_file_is_ignored() {
     let (_directory, path) = directory();
     let store = Store::open(&path).unwrap();
-    assert_eq!(store.read_names(), Names::default());
-    let mut names = Names::default();
+    assert_eq!(store.read_names(), DnsCache::default());
+    let mut names = DnsCache::default();
     names.insert("b.example".to_string(), vec!["192.0.2.2".parse().unwrap()]);
     store.write_names(&names.to_text()).unwrap();
     assert_eq!(store.read_names(), names);
     for damaged in ["", "b.example 192.0.2.2\n", "\0", &"x".repeat(2 * names::MAX_TEXT_LEN)] {
         fs::write(path.join(NAMES), damaged).unwrap();
-        assert_eq!(store.read_names(), Names::default());
+        assert_eq!(store.read_names(), DnsCache::default());
     }
     fs::remove_file(path.join(NAMES)).unwrap();
     fs::create_dir(path.join(NAMES)).unwrap();
-    assert_eq!(store.read_names(), Names::default());
+    assert_eq!(store.read_names(), DnsCache::default());
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use tokio::sync::mpsc;
 
 use super::{Store, StoreError};
@@ -23,23 +23,23 @@ const MAX_WRITTEN: usize = 64;
 /// The handle to the writer threads. When it is dropped, they finish their queues and exit.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    threads: Vec<SyncSender<Job>>,
+    threads: Vec<SyncSender<WriteJob>>,
 }
 
 /// A requested write.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct WriteJob {
     /// Identifies the write.
     pub(crate) id: u64,
     /// The resource that the record belongs to.
     pub(crate) resource: String,
-    pub(crate) what: What,
+    pub(crate) content: WriteContent,
 }
 
 /// The contents of a write.
 #[derive(Debug)]
-pub(crate) enum What {
-    Vote(Record),
+pub(crate) enum WriteContent {
+    Vote(VoteRecord),
     /// The text of a pause record.
     Pause(String),
     /// The text of the cached host names, which belong to no resource.
@@ -47,7 +47,7 @@ pub(crate) enum What {
 }
 
 /// A finished write, with a result as from [`Store::write`].
-pub(crate) type Written = (Job, Result<(), StoreError>);
+pub(crate) type Written = (WriteJob, Result<(), StoreError>);
 
 impl Writer {
     /// Starts the threads. The results arrive at the returned receiver, which must be read.
@@ -55,11 +55,11 @@ impl Writer {
     /// # Errors
     /// Fails if no thread can be started.
     pub(crate) fn start(store: &Arc<Store>) -> io::Result<(Self, mpsc::Receiver<Written>)> {
-        let (news, written) = mpsc::channel(MAX_WRITTEN);
+        let (results, written) = mpsc::channel(MAX_WRITTEN);
         let start = || {
             let (jobs, waiting) = sync_channel(MAX_WAITING);
-            let (store, news) = (Arc::clone(store), news.clone());
-            thread::Builder::new().name("votes".to_string()).spawn(move || work(&store, &waiting, &news))?;
+            let (store, results) = (Arc::clone(store), results.clone());
+            thread::Builder::new().name("votes".to_string()).spawn(move || work(&store, &waiting, &results))?;
             Ok(jobs)
         };
         let threads = (0..THREADS).map(|_| start()).collect::<io::Result<_>>()?;
@@ -68,24 +68,24 @@ impl Writer {
 
     /// Queues a write, whose result arrives at the receiver. Writes of one resource are done in order. If the queue is
     /// full, the job is returned at once and not written.
-    pub(crate) fn write(&self, job: Job) -> Option<Job> {
+    pub(crate) fn write(&self, job: WriteJob) -> Option<WriteJob> {
         let mut hasher = DefaultHasher::new();
         job.resource.hash(&mut hasher);
-        let turn = usize::try_from(hasher.finish() % THREADS as u64).unwrap_or(0);
-        let Some(thread) = self.threads.get(turn) else { return Some(job) };
+        let index = usize::try_from(hasher.finish() % THREADS as u64).unwrap_or(0);
+        let Some(thread) = self.threads.get(index) else { return Some(job) };
         thread.try_send(job).err().map(|(TrySendError::Full(job) | TrySendError::Disconnected(job))| job)
     }
 }
 
-fn work(store: &Store, waiting: &Receiver<Job>, news: &mpsc::Sender<Written>) {
+fn work(store: &Store, waiting: &Receiver<WriteJob>, results: &mpsc::Sender<Written>) {
     for job in waiting {
-        let result = match &job.what {
-            What::Vote(record) => store.write(&job.resource, record),
-            What::Pause(text) => store.write_pause(&job.resource, text),
-            What::Names(text) => store.write_names(text),
+        let result = match &job.content {
+            WriteContent::Vote(record) => store.write(&job.resource, record),
+            WriteContent::Pause(text) => store.write_pause(&job.resource, text),
+            WriteContent::Names(text) => store.write_names(text),
         };
         // Nothing receives the result during shutdown, but queued records are still written.
-        let _ = news.blocking_send((job, result));
+        let _ = results.blocking_send((job, result));
     }
 }
 
@@ -101,38 +101,38 @@ mod tests {
         let store = Arc::new(Store::open(&path).unwrap());
         let (writer, mut written) = Writer::start(&store).unwrap();
         let mut last = HashMap::new();
-        let mut heard = Vec::new();
+        let mut finished = Vec::new();
         for id in 0..200 {
             let resource = format!("web{}", id % 7);
             last.insert(resource.clone(), record(id));
-            assert!(writer.write(Job { id, resource, what: What::Vote(record(id)) }).is_none());
-            while let Ok((Job { id, .. }, result)) = written.try_recv() {
+            assert!(writer.write(WriteJob { id, resource, content: WriteContent::Vote(record(id)) }).is_none());
+            while let Ok((WriteJob { id, .. }, result)) = written.try_recv() {
                 result.unwrap();
-                heard.push(id);
+                finished.push(id);
             }
         }
         drop(writer);
-        while let Some((Job { id, .. }, result)) = written.blocking_recv() {
+        while let Some((WriteJob { id, .. }, result)) = written.blocking_recv() {
             result.unwrap();
-            heard.push(id);
+            finished.push(id);
         }
         for (resource, record) in last {
             assert_eq!(store.read(&resource).unwrap(), Some(record));
         }
         for resource in 0..7 {
-            let ids: Vec<_> = heard.iter().filter(|id| *id % 7 == resource).collect();
+            let ids: Vec<_> = finished.iter().filter(|id| *id % 7 == resource).collect();
             assert!(ids.is_sorted());
         }
-        heard.sort_unstable();
-        assert!(heard.into_iter().eq(0..200));
+        finished.sort_unstable();
+        assert!(finished.into_iter().eq(0..200));
     }
 
     #[test]
-    fn more_than_may_wait_is_refused_and_nothing_blocks() {
+    fn write_beyond_the_queue_limit_is_refused_without_blocking() {
         let (_directory, path) = directory();
         let store = Arc::new(Store::open(&path).unwrap());
         let (writer, mut written) = Writer::start(&store).unwrap();
-        let job = |id| Job { id, resource: "web".to_string(), what: What::Pause(String::new()) };
+        let job = |id| WriteJob { id, resource: "web".to_string(), content: WriteContent::Pause(String::new()) };
         let taken = (0..10_000).filter(|id| writer.write(job(*id)).is_none()).count();
         assert!((MAX_WAITING..10_000).contains(&taken), "{taken}");
         drop(writer);

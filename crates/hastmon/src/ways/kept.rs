@@ -9,42 +9,42 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::outbox::Outbox;
 
 /// How long the last messages may take to be sent.
-const CLOSE_TIME: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct Kept {
-    task: Task,
+pub(crate) struct LinkTask {
+    task: AbortOnDrop,
     pub(crate) outbox: Outbox<List>,
 }
 
 #[derive(Debug)]
-struct Task(JoinHandle<()>);
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl Kept {
+impl LinkTask {
     /// `task` must end once its outbox is dropped and all messages are sent.
     pub(crate) const fn new(task: JoinHandle<()>, outbox: Outbox<List>) -> Self {
-        Self { task: Task(task), outbox }
+        Self { task: AbortOnDrop(task), outbox }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.task.0.is_finished()
     }
 }
 
 /// Links that close as soon as their last messages have been sent.
 #[derive(Debug, Default)]
-pub(crate) struct Closing(JoinSet<()>);
+pub(crate) struct ClosingLinks(JoinSet<()>);
 
-impl Closing {
-    pub(crate) fn add(&mut self, Kept { mut task, .. }: Kept) {
+impl ClosingLinks {
+    pub(crate) fn add(&mut self, LinkTask { mut task, .. }: LinkTask) {
         while self.0.try_join_next().is_some() {}
-        self.0.spawn_local(async move { _ = tokio::time::timeout(CLOSE_TIME, &mut task.0).await });
+        self.0.spawn_local(async move { _ = tokio::time::timeout(CLOSE_TIMEOUT, &mut task.0).await });
     }
 
     /// Waits until all of them are closed.

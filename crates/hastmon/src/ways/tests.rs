@@ -3,7 +3,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use hastmon_core::config::{Address, Key};
 use hastmon_core::daemon::ConnId;
-use hastmon_core::link::LATE;
+use hastmon_core::link::PATH_LAG_TIMEOUT;
 use hastmon_core::wire::frame::{NETWORK_LIMIT, Version};
 use hastmon_core::wire::way;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,7 +17,7 @@ use crate::resolver::Resolver;
 use crate::session::tests::key;
 
 /// The test timeout, long enough for a busy host. A passing test never waits for it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Messages with this number or a higher one are not echoed.
 const UNANSWERED: u64 = 1000;
@@ -36,7 +36,7 @@ enum Net {
 struct Node {
     address: Address,
     cables: [watch::Sender<Net>; 2],
-    heard: Rc<RefCell<Vec<u64>>>,
+    received: Rc<RefCell<Vec<u64>>>,
 }
 
 impl Node {
@@ -44,17 +44,17 @@ impl Node {
     async fn new(key: Option<Key>, is_old: bool) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let place = listener.local_addr().unwrap();
-        let heard = Rc::<RefCell<Vec<u64>>>::default();
-        tokio::task::spawn_local(serve(listener, key, is_old, Rc::clone(&heard)));
+        let received = Rc::<RefCell<Vec<u64>>>::default();
+        tokio::task::spawn_local(serve(listener, key, is_old, Rc::clone(&received)));
         let (first, one) = cable(place).await;
         let (second, other) = cable(place).await;
-        Self { address: format!("{first}+{second}").parse().unwrap(), cables: [one, other], heard }
+        Self { address: format!("{first}+{second}").parse().unwrap(), cables: [one, other], received }
     }
 
-    fn call(&self, key: Option<Key>) -> Box<Call> {
+    fn call(&self, key: Option<Key>) -> Box<DialRequest> {
         let hello = List::new().with_str("node", "a").with_str("resource", "web");
         let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
-        Box::new(Call {
+        Box::new(DialRequest {
             dialer,
             address: self.address.clone(),
             not_there: Vec::new(),
@@ -70,26 +70,26 @@ impl Node {
 }
 
 /// Accepts links as the daemon does.
-async fn serve(listener: TcpListener, key: Option<Key>, is_old: bool, heard: Rc<RefCell<Vec<u64>>>) {
-    let mut joined = Joined::new(PATIENCE);
+async fn serve(listener: TcpListener, key: Option<Key>, is_old: bool, received: Rc<RefCell<Vec<u64>>>) {
+    let mut joined = MultipathAcceptor::new(TEST_TIMEOUT);
     for conn in 0.. {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await;
+        let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await;
         let Ok(hello) = first else { continue };
         let answer = List::new().with_str("node", "b");
-        let heard = Rc::clone(&heard);
-        match way::Way::of(&hello).filter(|_| !is_old) {
-            Some(way) if joined.is_for(way) => joined.take_in(way, stream, hello, Box::new(())),
-            Some(way) => {
-                let bundle = joined.begin(ConnId(conn), way, hello.clone(), answer, key.clone());
-                joined.take_in(way, stream, hello, Box::new(()));
-                tokio::task::spawn_local(async move { echo(bundle.first().await.unwrap(), heard).await });
+        let received = Rc::clone(&received);
+        match way::PathHeader::decode(&hello).filter(|_| !is_old) {
+            Some(path) if joined.is_for(path) => joined.accept_path(path, stream, hello, Box::new(())),
+            Some(path) => {
+                let bundle = joined.begin(ConnId(conn), path, hello.clone(), answer, key.clone());
+                joined.accept_path(path, stream, hello, Box::new(()));
+                tokio::task::spawn_local(async move { echo(bundle.first().await.unwrap(), received).await });
             }
             None => {
                 let key = key.clone();
                 tokio::task::spawn_local(async move {
                     if let Ok(session) = Session::answer(stream, &hello, answer, key.as_ref()).await {
-                        echo(Line::One(session), heard).await;
+                        echo(PeerLink::Single(session), received).await;
                     }
                 });
             }
@@ -97,11 +97,11 @@ async fn serve(listener: TcpListener, key: Option<Key>, is_old: bool, heard: Rc<
     }
 }
 
-async fn echo(mut line: Line, heard: Rc<RefCell<Vec<u64>>>) {
-    while let Ok(Heard::Message(message)) = line.recv().await {
+async fn echo(mut link: PeerLink, received: Rc<RefCell<Vec<u64>>>) {
+    while let Ok(LinkEvent::Message(message)) = link.recv().await {
         let number = message.u64("x").unwrap();
-        heard.borrow_mut().push(number);
-        if number < UNANSWERED && line.send(&List::new().with_u64("x", number)).await.is_err() {
+        received.borrow_mut().push(number);
+        if number < UNANSWERED && link.send(&List::new().with_u64("x", number)).await.is_err() {
             return;
         }
     }
@@ -146,25 +146,25 @@ async fn pass(mut one: TcpStream, to: SocketAddr, mut state: watch::Receiver<Net
 }
 
 /// Sends a number and waits for its echo. Returns the path reports received meanwhile.
-async fn ask(line: &mut Line, number: u64) -> Vec<Report> {
+async fn ask(link: &mut PeerLink, number: u64) -> Vec<PathReport> {
     let mut reports = Vec::new();
-    line.send(&List::new().with_u64("x", number)).await.unwrap();
+    link.send(&List::new().with_u64("x", number)).await.unwrap();
     loop {
-        match line.recv().await.unwrap() {
-            Heard::Message(message) => {
+        match link.recv().await.unwrap() {
+            LinkEvent::Message(message) => {
                 assert_eq!(message.u64("x"), Some(number), "once, and in order");
                 return reports;
             }
-            Heard::Way(report) => reports.push(report),
+            LinkEvent::NetPath(report) => reports.push(report),
         }
     }
 }
 
 /// Keeps sending until a path is reported as lost, or as back.
-async fn ask_until(line: &mut Line, next: &mut u64, address: &Address, is_lost: bool) {
+async fn ask_until(link: &mut PeerLink, next: &mut u64, address: &Address, is_lost: bool) {
     loop {
         *next += 1;
-        let reports = ask(line, *next).await;
+        let reports = ask(link, *next).await;
         if reports.iter().any(|report| report.address == address.text && report.lost.is_some() == is_lost) {
             return;
         }
@@ -174,56 +174,56 @@ async fn ask_until(line: &mut Line, next: &mut u64, address: &Address, is_lost: 
 
 fn run(work: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let work = async { tokio::time::timeout(PATIENCE, work).await.expect("it does not end") };
+    let work = async { tokio::time::timeout(TEST_TIMEOUT, work).await.expect("it does not end") };
     LocalSet::new().block_on(&runtime, work);
 }
 
 #[test]
-fn whatever_fails_of_two_networks_one_after_the_other_nothing_is_lost() {
+fn no_message_is_lost_when_two_networks_fail_one_after_the_other() {
     run(async {
         for key in [None, Some(key("one"))] {
             let node = Node::new(key.clone(), false).await;
-            let ways: Vec<Address> = node.address.ways().cloned().collect();
-            let (mut line, answer) = node.call(key).open().await.unwrap();
+            let paths: Vec<Address> = node.address.paths().cloned().collect();
+            let (mut link, answer) = node.call(key).open().await.unwrap();
             assert_eq!(answer.str("node"), Some("b"));
             let mut next = 0;
-            for (cable, way) in ways.iter().enumerate() {
+            for (cable, path) in paths.iter().enumerate() {
                 for net in [Net::Swallows, Net::Refuses] {
                     node.set(cable, net);
-                    ask_until(&mut line, &mut next, way, true).await;
+                    ask_until(&mut link, &mut next, path, true).await;
                     node.set(cable, Net::Works);
-                    ask_until(&mut line, &mut next, way, false).await;
+                    ask_until(&mut link, &mut next, path, false).await;
                 }
             }
-            assert_eq!(*node.heard.borrow(), (1..=next).collect::<Vec<_>>());
+            assert_eq!(*node.received.borrow(), (1..=next).collect::<Vec<_>>());
         }
     });
 }
 
 #[test]
-fn while_one_network_swallows_everything_no_answer_is_late() {
+fn no_reply_is_late_while_one_network_drops_everything() {
     run(async {
         let node = Node::new(None, false).await;
-        let (mut line, _) = node.call(None).open().await.unwrap();
-        ask(&mut line, 1).await;
+        let (mut link, _) = node.call(None).open().await.unwrap();
+        ask(&mut link, 1).await;
         node.set(0, Net::Swallows);
         for number in 2..20 {
             let asked = clock::now();
-            ask(&mut line, number).await;
-            assert!(clock::now().since(asked) < LATE, "it has waited for the other network");
+            ask(&mut link, number).await;
+            assert!(clock::now().since(asked) < PATH_LAG_TIMEOUT, "it has waited for the other network");
         }
     });
 }
 
 #[test]
-fn a_link_is_lost_with_its_last_way_and_a_node_is_reached_as_long_as_one_works() {
+fn link_is_lost_only_with_its_last_path() {
     run(async {
         let node = Node::new(None, false).await;
         node.set(0, Net::Refuses);
-        let (mut line, _) = node.call(None).open().await.unwrap();
-        ask(&mut line, 1).await;
+        let (mut link, _) = node.call(None).open().await.unwrap();
+        ask(&mut link, 1).await;
         node.set(1, Net::Refuses);
-        while line.recv().await.is_ok() {}
+        while link.recv().await.is_ok() {}
         let why = node.call(None).open().await.map(|_| ()).unwrap_err().to_string();
         assert!(!why.is_empty());
         node.set(0, Net::Works);
@@ -232,45 +232,45 @@ fn a_link_is_lost_with_its_last_way_and_a_node_is_reached_as_long_as_one_works()
 }
 
 #[test]
-fn a_node_of_an_earlier_version_is_served_over_one_way() {
+fn earlier_version_is_served_over_a_single_path() {
     run(async {
         for key in [None, Some(key("one"))] {
             let node = Node::new(key.clone(), true).await;
-            let (mut line, _) = node.call(key).open().await.unwrap();
-            assert!(matches!(line, Line::One(_)));
-            ask(&mut line, 1).await;
-            ask(&mut line, 2).await;
-            assert_eq!(*node.heard.borrow(), [1, 2]);
+            let (mut link, _) = node.call(key).open().await.unwrap();
+            assert!(matches!(link, PeerLink::Single(_)));
+            ask(&mut link, 1).await;
+            ask(&mut link, 2).await;
+            assert_eq!(*node.received.borrow(), [1, 2]);
         }
     });
 }
 
 #[test]
-fn what_was_said_last_leaves_before_a_link_is_closed() {
+fn last_messages_are_sent_before_a_link_is_closed() {
     run(async {
         let node = Node::new(None, false).await;
-        let (mut line, _) = node.call(None).open().await.unwrap();
+        let (mut link, _) = node.call(None).open().await.unwrap();
         for number in 1..=20 {
-            line.send(&List::new().with_u64("x", UNANSWERED + number)).await.unwrap();
+            link.send(&List::new().with_u64("x", UNANSWERED + number)).await.unwrap();
         }
-        line.close().await;
-        while node.heard.borrow().len() < 20 {
+        link.close().await;
+        while node.received.borrow().len() < 20 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
 }
 
 #[test]
-fn a_stranger_to_the_key_joins_no_link() {
+fn client_with_a_wrong_key_joins_no_link() {
     run(async {
         let node = Node::new(Some(key("one")), false).await;
         let refused = node.call(Some(key("two"))).open().await.map(|_| ()).unwrap_err();
-        assert!(matches!(refused, CallError::Session(SessionError::Mismatch | SessionError::Refused(_))), "{refused}");
+        assert!(matches!(refused, DialError::Session(SessionError::Mismatch | SessionError::Refused(_))), "{refused}");
     });
 }
 
 #[test]
-fn who_listens_at_no_address_does_not_run_and_at_one_of_two_listens_elsewhere() {
+fn refusal_on_all_addresses_and_on_one_of_two_are_explained_differently() {
     run(async {
         let mut node = Node::new(None, false).await;
         // Bind the ports without listening, so that no other process gets them.
@@ -280,14 +280,14 @@ fn who_listens_at_no_address_does_not_run_and_at_one_of_two_listens_elsewhere() 
             socket
         });
         let [one, other] = deaf.each_ref().map(|socket| socket.local_addr().unwrap());
-        let works = node.address.ways().next().unwrap().to_string();
+        let works = node.address.paths().next().unwrap().to_string();
         node.address = format!("{one}+{other}").parse().unwrap();
         let why = node.call(None).open().await.map(|_| ()).unwrap_err().to_string();
         assert_eq!(why, "hastmon does not run there (connection refused): start it");
         node.address = format!("{works}+{other}").parse().unwrap();
-        let (mut line, _) = node.call(None).open().await.unwrap();
+        let (mut link, _) = node.call(None).open().await.unwrap();
         let reports = loop {
-            let reports = ask(&mut line, 1).await;
+            let reports = ask(&mut link, 1).await;
             if reports.iter().any(|report| report.lost.is_some()) {
                 break reports;
             }
@@ -303,19 +303,19 @@ async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string().parse().unwrap();
     let dialer = Dialer { source: None, own: Rc::default(), resolver: Resolver::new() };
-    let call = Call {
+    let call = DialRequest {
         dialer,
         address,
         not_there: Vec::new(),
         key,
         hello: List::new().with_str("resource", "web"),
-        timeout: PATIENCE,
+        timeout: TEST_TIMEOUT,
     };
     let mut counts = Vec::new();
     let serve = async {
         for _ in 0..5 {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let first = MessageReader::taking(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
+            let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
             counts.push(first.pairs().filter(|(name, _)| *name == "noise").count());
             if let Some(refusal) = refusal.clone() {
                 let _ = crate::session::refuse(stream, refusal).await;
@@ -330,7 +330,7 @@ async fn attempts(key: Option<Key>, refusal: Option<List>) -> Vec<usize> {
 }
 
 #[test]
-fn a_tag_is_sent_once_and_only_after_the_other_side_has_hung_up_or_asked_for_it() {
+fn tag_is_sent_once_and_only_after_a_disconnect_or_a_request_for_it() {
     run(async {
         let refusal = List::new().with_str("errmsg", "no");
         assert_eq!(attempts(Some(key("one")), None).await, [1, 2]);

@@ -18,7 +18,7 @@ use crate::support::time::{now_ns, seconds, wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 
-const FRIENDS_PAUSE: Duration = Duration::from_secs(10);
+const RECONNECT_WAIT: Duration = Duration::from_secs(10);
 
 const SCRIPT: &str = include_str!("res.sh");
 
@@ -32,8 +32,8 @@ pub(crate) struct Cluster {
     spared: &'static str,
     counts: BTreeMap<&'static str, usize>,
     start_ns: u64,
-    at_the_start: BTreeMap<&'static str, Footprint>,
-    files_at_the_start: BTreeSet<PathBuf>,
+    initial_footprints: BTreeMap<&'static str, Footprint>,
+    initial_files: BTreeSet<PathBuf>,
 }
 
 impl Cluster {
@@ -65,13 +65,13 @@ impl Cluster {
             spared,
             counts: BTreeMap::new(),
             start_ns: now_ns(),
-            at_the_start: BTreeMap::new(),
-            files_at_the_start: BTreeSet::new(),
+            initial_footprints: BTreeMap::new(),
+            initial_files: BTreeSet::new(),
         };
         println!("the daemon of {spared} is never killed, in {}", cluster.lab.dir().display());
         cluster.restore_standard();
-        cluster.at_the_start = NODES.map(|node| (node, cluster.footprint(node))).into();
-        cluster.files_at_the_start = files(&cluster.lab);
+        cluster.initial_footprints = NODES.map(|node| (node, cluster.footprint(node))).into();
+        cluster.initial_files = files(&cluster.lab);
         cluster
     }
 
@@ -82,12 +82,12 @@ impl Cluster {
     // Reporting.
 
     /// Counts a fault that is about to begin.
-    pub(crate) fn begin(&mut self, name: &'static str) {
+    pub(crate) fn count_fault(&mut self, name: &'static str) {
         *self.counts.entry(name).or_insert(0) += 1;
     }
 
     /// Prints what a fault does, with the elapsed time.
-    pub(crate) fn say(&self, what: &str) {
+    pub(crate) fn log(&self, what: &str) {
         println!("{:7.1} s  {what}", seconds(now_ns() - self.start_ns));
     }
 
@@ -140,7 +140,7 @@ impl Cluster {
 
     /// Runs this shell text once, before the next run of a hook on a node.
     pub(crate) fn once(&self, node: &str, event: &str, shell: &str) {
-        self.lab.before(node, event, &format!("rm -f $dir/before/{event}\n{shell}"));
+        self.lab.before_hook(node, event, &format!("rm -f $dir/before/{event}\n{shell}"));
     }
 
     /// Removes all shell text that was set to run before the hooks of a node.
@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     /// Whether exactly one node runs the resource and all other nodes know it.
-    fn is_at_rest(&self) -> bool {
+    fn is_settled(&self) -> bool {
         let running = |node: &str| self.lab.running(node) == 1;
         if !NODES.iter().all(|node| self.is_up(node)) || running("a") == running("b") {
             return false;
@@ -182,8 +182,8 @@ impl Cluster {
                 self.lab.start(node);
             }
         }
-        wait_for("one node runs the resource, seen by all", || self.is_at_rest());
-        self.check_never_two();
+        wait_for("one node runs the resource, seen by all", || self.is_settled());
+        self.check_no_overlap();
         for node in NODES {
             wait_for(&format!("{node} has waited for its children"), || {
                 self.lab.tree(node).into_iter().all(|pid| process::zombies(pid).is_empty())
@@ -191,7 +191,7 @@ impl Cluster {
         }
     }
 
-    fn check_never_two(&self) {
+    fn check_no_overlap(&self) {
         let found: Vec<String> = overlaps(&self.lab.events()).iter().map(ToString::to_string).collect();
         assert!(found.is_empty(), "two at once: {}", found.join("; "));
     }
@@ -206,9 +206,9 @@ impl Cluster {
             self.lab.role(node, if node == "w" { "watchdog" } else { "secondary" });
         }
         self.lab.role("a", "primary");
-        wait_for("a runs the resource, seen by all", || self.is_at_rest() && self.primary() == "a");
+        wait_for("a runs the resource, seen by all", || self.is_settled() && self.primary() == "a");
         // A friend that was down is retried only at every eighth heartbeat. Until then a connection is missing.
-        crate::support::time::pause(FRIENDS_PAUSE);
+        crate::support::time::pause(RECONNECT_WAIT);
     }
 
     /// Measures a node at a moment when no hook runs and no client is connected.
@@ -222,10 +222,10 @@ impl Cluster {
     }
 
     /// Checks that descriptors, memory, processes and files are the same as at the start.
-    pub(crate) fn check_as_at_the_start(&mut self) {
+    pub(crate) fn check_no_leaks(&mut self) {
         self.restore_standard();
         println!("\nnode  descriptors  own memory, kB (start, end)");
-        for (node, start) in &self.at_the_start {
+        for (node, start) in &self.initial_footprints {
             let begins = now_ns();
             let mut now = self.footprint(node);
             // A garbage connection may stay open for a few more seconds, and polls open connections from time to time.
@@ -237,28 +237,28 @@ impl Cluster {
             let most = start.memory_kb + TOLERANCE_KB;
             assert!(now.memory_kb <= most, "{node} had {} kB and has {} kB", start.memory_kb, now.memory_kb);
         }
-        assert_eq!(files(&self.lab), self.files_at_the_start, "files");
-        let known: BTreeSet<i32> = NODES.into_iter().flat_map(|node| self.lab.everything(node)).collect();
+        assert_eq!(files(&self.lab), self.initial_files, "files");
+        let known: BTreeSet<i32> = NODES.into_iter().flat_map(|node| self.lab.all_processes(node)).collect();
         let mark = self.lab.dir().display().to_string();
-        let strange = || {
+        let leftovers = || {
             process::marked(&mark).into_iter().filter(|pid| !known.contains(pid)).filter(|pid| {
                 // Ignore short-lived hook processes.
                 !NODES.into_iter().any(|node| self.lab.tree(node).contains(pid))
             })
         };
-        wait_for("no process is left over", || strange().count() == 0);
+        wait_for("no process is left over", || leftovers().count() == 0);
         assert_eq!(["a", "b", "w"].map(|node| self.lab.running(node)), [1, 0, 0], "exactly one runs it");
     }
 
     /// Checks that all daemons exit on request and leave nothing behind.
-    pub(crate) fn check_end(&self) {
+    pub(crate) fn check_clean_shutdown(&self) {
         for node in ["w", "a", "b"] {
             assert_eq!(self.lab.stop(node), 0, "exit code of {node}");
         }
-        wait_for("nothing is left", || NODES.iter().all(|node| self.lab.everything(node).is_empty()));
-        let left: Vec<PathBuf> = files(&self.lab).into_iter().filter(|path| is_of_the_daemon(path)).collect();
+        wait_for("nothing is left", || NODES.iter().all(|node| self.lab.all_processes(node).is_empty()));
+        let left: Vec<PathBuf> = files(&self.lab).into_iter().filter(|path| is_daemon_file(path)).collect();
         assert!(left.is_empty(), "files are left: {left:?}");
-        self.check_never_two();
+        self.check_no_overlap();
     }
 
     // Daemons.
@@ -274,7 +274,7 @@ impl Cluster {
         if twice && self.is_up(node) {
             self.lab.signal(node, Signal::TERM);
         }
-        assert_eq!(self.lab.ended(node), 0, "exit code of {node}");
+        assert_eq!(self.lab.wait_exit(node), 0, "exit code of {node}");
     }
 
     /// Suspends a process for a while.
@@ -292,7 +292,7 @@ fn files(lab: &Lab) -> BTreeSet<PathBuf> {
 }
 
 /// Whether a file is a pidfile, a worker lock or the control socket.
-fn is_of_the_daemon(path: &std::path::Path) -> bool {
+fn is_daemon_file(path: &std::path::Path) -> bool {
     let name = path.file_name().unwrap().to_string_lossy();
     name == "control" || name == "pid" || name.starts_with("pid.")
 }

@@ -28,13 +28,13 @@ pub(crate) const FAULTS: [Fault; 20] = [
     ("a role set on the other node", move_role),
     ("a role taken away", take_role_away),
     ("a daemon told to end and started again", restart_daemon),
-    ("a daemon told to end twice and started again", hurry_daemon),
+    ("a daemon told to end twice and started again", terminate_daemon_twice),
     ("reloads, good and faulty", reloads),
 ];
 
 fn kill_daemon(cluster: &mut Cluster) {
     let node = cluster.any_victim();
-    cluster.say(&format!("kill -9 of the daemon of {node}"));
+    cluster.log(&format!("kill -9 of the daemon of {node}"));
     cluster.lab().kill(node);
     pause(cluster.random.ms(0, 7000));
 }
@@ -42,7 +42,7 @@ fn kill_daemon(cluster: &mut Cluster) {
 fn kill_worker(cluster: &mut Cluster) {
     let node = cluster.any_node();
     let worker = cluster.worker(node);
-    cluster.say(&format!("kill -9 of the worker of {node}"));
+    cluster.log(&format!("kill -9 of the worker of {node}"));
     process::signal(worker, Signal::KILL);
     wait_for("it is gone", || !process::alive(worker));
 }
@@ -51,7 +51,7 @@ fn kill_both(cluster: &mut Cluster) {
     let all: Vec<&str> = [cluster.secondary(), "w"].into_iter().filter(|node| cluster.may_die(node)).collect();
     let node = cluster.random.pick(&all);
     let worker = cluster.worker(node);
-    cluster.say(&format!("kill -9 of the daemon of {node} and its worker"));
+    cluster.log(&format!("kill -9 of the daemon of {node} and its worker"));
     // Suspend the worker first, so that it cannot react to its daemon's death.
     process::signal(worker, Signal::STOP);
     cluster.lab().kill(node);
@@ -72,20 +72,20 @@ fn kill_hook(cluster: &mut Cluster, event: &str) {
     cluster.lab().wait_call(node, "hung", hung + 1);
     let file = cluster.lab().node_dir(node).join("run/hung");
     let hook = wait_some("the hook's number", || std::fs::read_to_string(&file).ok()?.trim().parse().ok());
-    cluster.say(&format!("kill -9 of a {event} on {node}"));
+    cluster.log(&format!("kill -9 of a {event} on {node}"));
     process::signal(hook, Signal::KILL);
     std::fs::remove_file(file).unwrap();
 }
 
 fn kill_resource(cluster: &mut Cluster) {
     let node = cluster.primary();
-    cluster.say(&format!("kill -9 of the resource on {node}"));
+    cluster.log(&format!("kill -9 of the resource on {node}"));
     cluster.lab().kill_service(node, "res");
 }
 
 fn power_loss(cluster: &mut Cluster) {
     let node = cluster.any_victim();
-    cluster.say(&format!("power loss of {node}"));
+    cluster.log(&format!("power loss of {node}"));
     cluster.power_off(node);
     pause(cluster.random.ms(0, 7000));
 }
@@ -93,23 +93,23 @@ fn power_loss(cluster: &mut Cluster) {
 fn freeze_daemon(cluster: &mut Cluster) {
     let node = cluster.any_node();
     let span = cluster.random.ms(500, 8000);
-    cluster.say(&format!("the daemon of {node} frozen for {span:?}"));
+    cluster.log(&format!("the daemon of {node} frozen for {span:?}"));
     Cluster::freeze(cluster.lab().pid(node), span);
 }
 
 fn freeze_worker(cluster: &mut Cluster) {
     let node = cluster.any_node();
     let span = cluster.random.ms(500, 8000);
-    cluster.say(&format!("the worker of {node} frozen for {span:?}"));
+    cluster.log(&format!("the worker of {node} frozen for {span:?}"));
     Cluster::freeze(cluster.worker(node), span);
 }
 
 fn slow_scripts(cluster: &mut Cluster) {
     let node = cluster.random.pick(&["a", "b"]);
     let span = cluster.random.ms(100, 1500);
-    cluster.say(&format!("scripts of {node} take {span:?} longer"));
+    cluster.log(&format!("scripts of {node} take {span:?} longer"));
     for event in ["status", "start", "stop", "role", "connect", "disconnect"] {
-        cluster.lab().before(node, event, &format!("sleep {}", span.as_secs_f64()));
+        cluster.lab().before_hook(node, event, &format!("sleep {}", span.as_secs_f64()));
     }
     match cluster.random.below(3) {
         0 => cluster.lab().kill_service(cluster.primary(), "res"),
@@ -121,7 +121,7 @@ fn slow_scripts(cluster: &mut Cluster) {
 
 fn bad_start(cluster: &mut Cluster, shell: &str) {
     let node = cluster.primary();
-    cluster.say(&format!("a start on {node}: {shell}"));
+    cluster.log(&format!("a start on {node}: {shell}"));
     cluster.once(node, "start", shell);
     cluster.lab().kill_service(node, "res");
     wait_for("it was tried", || !cluster.lab().node_dir(node).join("before/start").exists());
@@ -129,15 +129,15 @@ fn bad_start(cluster: &mut Cluster, shell: &str) {
 
 fn starts_fail(cluster: &mut Cluster) {
     let node = cluster.primary();
-    cluster.say(&format!("all starts on {node} fail"));
-    cluster.lab().before(node, "start", "exit 1");
+    cluster.log(&format!("all starts on {node} fail"));
+    cluster.lab().before_hook(node, "start", "exit 1");
     cluster.lab().kill_service(node, "res");
     wait_for("the role is given up", || cluster.lab().res(node).role == "secondary");
 }
 
 fn bad_stop(cluster: &mut Cluster, shell: &str) {
     let node = cluster.primary();
-    cluster.say(&format!("a stop on {node}: {shell}"));
+    cluster.log(&format!("a stop on {node}: {shell}"));
     cluster.once(node, "stop", shell);
     cluster.lab().role(node, "secondary");
     wait_for("it was tried", || !cluster.lab().node_dir(node).join("before/stop").exists());
@@ -145,7 +145,7 @@ fn bad_stop(cluster: &mut Cluster, shell: &str) {
 
 fn move_role(cluster: &mut Cluster) {
     let node = cluster.secondary();
-    cluster.say(&format!("{node} is told to be primary"));
+    cluster.log(&format!("{node} is told to be primary"));
     cluster.lab().role(node, "primary");
     pause(cluster.random.ms(0, 3000));
 }
@@ -153,7 +153,7 @@ fn move_role(cluster: &mut Cluster) {
 fn take_role_away(cluster: &mut Cluster) {
     let node = cluster.random.pick(&["a", "b"]);
     let role = cluster.random.pick(&["init", "secondary", "watchdog"]);
-    cluster.say(&format!("{node} is told to be {role}"));
+    cluster.log(&format!("{node} is told to be {role}"));
     cluster.lab().role(node, role);
     pause(cluster.random.ms(0, 7000));
     cluster.lab().role(node, "secondary");
@@ -164,15 +164,15 @@ fn restart_daemon(cluster: &mut Cluster) {
     if cluster.random.below(2) == 0 {
         cluster.once(node, "stop", "sleep 2");
     }
-    cluster.say(&format!("the daemon of {node} is told to end"));
+    cluster.log(&format!("the daemon of {node} is told to end"));
     cluster.stop(node, false);
     pause(cluster.random.ms(0, 7000));
 }
 
-fn hurry_daemon(cluster: &mut Cluster) {
+fn terminate_daemon_twice(cluster: &mut Cluster) {
     let node = cluster.any_victim();
     cluster.once(node, "stop", "sleep 2");
-    cluster.say(&format!("the daemon of {node} is told to end, twice"));
+    cluster.log(&format!("the daemon of {node} is told to end, twice"));
     cluster.stop(node, true);
     pause(cluster.random.ms(0, 3000));
 }
@@ -190,10 +190,13 @@ fn reloads(cluster: &mut Cluster) {
                 (good.replace(&script, &script.replace("res.sh", "res.too.sh")), true)
             }
             3 => (good.replacen('{', "", 1), false),
-            _ => (good.replace(&format!("listen tcp4://{}", cluster.lab().listens(node)), "listen 192.0.2.77"), false),
+            _ => (
+                good.replace(&format!("listen tcp4://{}", cluster.lab().listen_address(node)), "listen 192.0.2.77"),
+                false,
+            ),
         };
         cluster.lab().write_config(&text);
-        cluster.say(&format!("{node} reads {} file again", if is_good { "a good" } else { "a faulty" }));
+        cluster.log(&format!("{node} reads {} file again", if is_good { "a good" } else { "a faulty" }));
         let socket = cluster.lab().control_socket(node).display().to_string();
         let output = cluster.lab().ctl(node, &["reload", "--control", &socket]);
         assert_eq!(output.code == 0, is_good, "{output:?}");

@@ -14,11 +14,11 @@ use crate::support::peer::{PORT, Wire, encode, poll_of};
 use crate::support::time::pause;
 
 /// The number of connections held open at once. It is below the daemon's limit for one address.
-const HELD: usize = 12;
+const MAX_HELD: usize = 12;
 
 /// The background sender. It stops when this value is dropped.
-pub(crate) struct Garbage {
-    over: Arc<AtomicBool>,
+pub(crate) struct GarbageSender {
+    stopped: Arc<AtomicBool>,
     sent: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
 }
@@ -31,51 +31,51 @@ struct Targets {
 
 /// A connection that is held open.
 #[expect(dead_code, reason = "held, never read")]
-enum Held {
+enum HeldConnection {
     Network(Wire),
     Control(UnixStream),
 }
 
-impl Garbage {
+impl GarbageSender {
     pub(crate) fn start(lab: &Lab, mut random: Random) -> Self {
         let targets = Targets {
             daemons: ["a", "b", "w"].map(|node| (lab.ip(node), lab.control_socket(node))).into(),
             // x is not in any node's configuration.
             sources: ["a", "b", "w", "x"].map(|node| lab.ip(node)).into(),
         };
-        let (over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (is_over, count) = (Arc::clone(&over), Arc::clone(&sent));
+        let (stopped, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (is_over, count) = (Arc::clone(&stopped), Arc::clone(&sent));
         let thread = std::thread::spawn(move || {
             let mut held = Vec::new();
             while !is_over.load(Ordering::Relaxed) {
                 held.extend(send(&targets, &mut random));
                 count.fetch_add(1, Ordering::Relaxed);
-                if held.len() > HELD {
-                    drop(held.swap_remove(random.below(HELD)));
+                if held.len() > MAX_HELD {
+                    drop(held.swap_remove(random.below(MAX_HELD)));
                 }
                 pause(random.ms(20, 200));
             }
         });
-        Self { over, sent, thread: Some(thread) }
+        Self { stopped, sent, thread: Some(thread) }
     }
 
     /// Stops the sender and returns the number of connection attempts.
-    pub(crate) fn end(mut self) -> usize {
-        self.over.store(true, Ordering::Relaxed);
+    pub(crate) fn stop(mut self) -> usize {
+        self.stopped.store(true, Ordering::Relaxed);
         self.thread.take().into_iter().for_each(|thread| thread.join().expect("nothing to fail in it"));
         self.sent.load(Ordering::Relaxed)
     }
 }
 
-impl Drop for Garbage {
+impl Drop for GarbageSender {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
+        self.stopped.store(true, Ordering::Relaxed);
     }
 }
 
 /// Sends garbage over one new connection, and returns the connection if it should stay open. A daemon that is down or
 /// closes the connection is not an error.
-fn send(targets: &Targets, random: &mut Random) -> Option<Held> {
+fn send(targets: &Targets, random: &mut Random) -> Option<HeldConnection> {
     let (ip, control) = random.pick(&targets.daemons);
     let message = match random.below(6) {
         0 => Vec::new(),
@@ -99,11 +99,11 @@ fn send(targets: &Targets, random: &mut Random) -> Option<Held> {
     let held = if random.below(4) == 0 {
         let mut stream = UnixStream::connect(control).ok()?;
         let _ = stream.write_all(&message);
-        Held::Control(stream)
+        HeldConnection::Control(stream)
     } else {
         let mut wire = Wire::connect(random.pick(&targets.sources), std::net::SocketAddrV4::new(ip, PORT)).ok()?;
         wire.send(&message);
-        Held::Network(wire)
+        HeldConnection::Network(wire)
     };
     (random.below(2) == 0).then_some(held)
 }

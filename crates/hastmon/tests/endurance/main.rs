@@ -53,12 +53,12 @@ mod run {
 
     use crate::cluster::Cluster;
     use crate::faults::FAULTS;
-    use crate::garbage::Garbage;
+    use crate::garbage::GarbageSender;
     use crate::random::Random;
     use crate::support::time::{now_ns, seconds};
 
     /// The default duration, used in CI.
-    const STANDARD: Duration = Duration::from_secs(60);
+    const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 
     struct Arguments {
         span: Duration,
@@ -67,21 +67,21 @@ mod run {
 
     /// Parses the command line. Returns `None` if the test runner only lists the tests or selects a different one.
     fn arguments() -> Option<Arguments> {
-        let words: Vec<String> = std::env::args().skip(1).collect();
-        if words.iter().any(|word| word == "--list") {
+        let args: Vec<String> = std::env::args().skip(1).collect();
+        if args.iter().any(|arg| arg == "--list") {
             println!("endurance: test");
             return None;
         }
-        let is_filter = |word: &&String| !word.starts_with('-');
-        if words.first().filter(is_filter).is_some_and(|filter| !"endurance".contains(filter.as_str())) {
+        let is_filter = |arg: &&String| !arg.starts_with('-');
+        if args.first().filter(is_filter).is_some_and(|filter| !"endurance".contains(filter.as_str())) {
             return None;
         }
         let value = |name: &str| -> Option<f64> {
-            let at = words.iter().position(|word| word == name)?;
-            Some(words.get(at + 1)?.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
+            let at = args.iter().position(|arg| arg == name)?;
+            Some(args.get(at + 1)?.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
         };
-        let span = value("--minutes").map_or(STANDARD, |minutes| Duration::from_secs_f64(minutes * 60.0));
-        let seed = words.iter().position(|word| word == "--seed").and_then(|at| words.get(at + 1));
+        let span = value("--minutes").map_or(DEFAULT_DURATION, |minutes| Duration::from_secs_f64(minutes * 60.0));
+        let seed = args.iter().position(|arg| arg == "--seed").and_then(|at| args.get(at + 1));
         let seed = seed.map_or_else(|| now_ns() % 1_000_000, |seed| seed.parse().expect("--seed needs a whole number"));
         Some(Arguments { span, seed })
     }
@@ -90,21 +90,21 @@ mod run {
         let Some(Arguments { span, seed }) = arguments() else { return };
         println!("endurance: {span:?}, seed {seed}");
         let mut cluster = Cluster::start(Random::new(seed));
-        let garbage = Garbage::start(cluster.lab(), Random::new(seed ^ 1));
+        let garbage = GarbageSender::start(cluster.lab(), Random::new(seed ^ 1));
         let start = now_ns();
         // Run each kind of fault once in random order, then choose at random.
         let mut due = cluster.random.shuffled(FAULTS.len());
         while u128::from(now_ns() - start) < span.as_nanos() {
             let next = due.pop().unwrap_or_else(|| cluster.random.below(FAULTS.len()));
             let (name, fault) = FAULTS[next];
-            cluster.begin(name);
+            cluster.count_fault(name);
             fault(&mut cluster);
             cluster.settle();
         }
-        let sent = garbage.end();
+        let sent = garbage.stop();
         let took = seconds(now_ns() - start);
-        cluster.check_as_at_the_start();
-        cluster.check_end();
+        cluster.check_no_leaks();
+        cluster.check_clean_shutdown();
         println!("\n{took:.0} s, seed {seed}: {} faults, {sent} connections with garbage", cluster.total());
         for (name, count) in cluster.counts() {
             println!("{count:>6}  {name}");

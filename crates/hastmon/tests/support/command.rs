@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use super::time::{PATIENCE, wait_some};
+use super::time::{WAIT_TIMEOUT, wait_some};
 
 /// The exit code and output of a command.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(crate) fn run(command: &mut Command) -> Output {
     });
     let stdout = read_all(child.stdout.take().unwrap());
     let stderr = read_all(child.stderr.take().unwrap());
-    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(PATIENCE), stderr.recv_timeout(PATIENCE)) else {
+    let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(WAIT_TIMEOUT), stderr.recv_timeout(WAIT_TIMEOUT)) else {
         let _ = child.kill();
         panic!("{command:?} has not ended, or something that it has left behind holds its output open");
     };
@@ -49,7 +49,7 @@ pub(super) fn exit_code(status: ExitStatus) -> i32 {
 }
 
 /// Wraps a command in another one, keeping its environment.
-pub(super) fn under(wrapper: &[&str], command: Command) -> Command {
+pub(super) fn wrap_command(wrapper: &[&str], command: Command) -> Command {
     let Some((first, rest)) = wrapper.split_first() else { return command };
     let mut whole = Command::new(first);
     whole.args(rest).arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());

@@ -16,7 +16,7 @@ use super::command::run;
 use super::process;
 
 /// If this variable is 1, all tests that need separate hosts are skipped.
-const SKIP: &str = "HASTMON_SKIP_NETNS";
+const SKIP_VAR: &str = "HASTMON_SKIP_NETNS";
 
 /// The prefix of all test namespaces. The process id of the test follows it.
 const PREFIX: &str = "hmlab";
@@ -38,7 +38,7 @@ impl Hosts {
         check_usable();
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         if number == 0 {
-            remove_left_behind();
+            remove_stale_namespaces();
         }
         let hosts = Hosts { prefix: format!("{PREFIX}{}-{number}-", std::process::id()), addresses };
         let bridge = hosts.namespace("bridge");
@@ -114,12 +114,12 @@ impl Hosts {
     pub(crate) fn cut_network(&self, number: usize) {
         let card = format!("eth{number}");
         for (node, _) in &self.addresses {
-            self.restore(node, &format!("-I INPUT -i {card} -j DROP\n-I OUTPUT -o {card} -j DROP\n"));
+            self.add_rules(node, &format!("-I INPUT -i {card} -j DROP\n-I OUTPUT -o {card} -j DROP\n"));
         }
     }
 
     /// Drops a host's incoming traffic on a network. Its outgoing traffic still arrives.
-    pub(crate) fn deafen(&self, node: &str, number: usize) {
+    pub(crate) fn drop_incoming(&self, node: &str, number: usize) {
         self.iptables(node, &["-I", "INPUT", "-i", &format!("eth{number}"), "-j", "DROP"]);
     }
 
@@ -152,11 +152,11 @@ impl Hosts {
             rules.entry(to).or_default().push_str(&rule);
         }
         for (node, rules) in rules {
-            self.restore(node, &rules);
+            self.add_rules(node, &rules);
         }
     }
 
-    fn restore(&self, node: &str, rules: &str) {
+    fn add_rules(&self, node: &str, rules: &str) {
         let script = "printf '%s' \"$0\" | iptables-restore -w -n";
         let output = run(self.command(node, "sh").args(["-c", script, &format!("*filter\n{rules}COMMIT\n")]));
         assert_eq!(output.code, 0, "iptables-restore on {node}: {}", output.stderr);
@@ -165,7 +165,7 @@ impl Hosts {
     /// Drops all traffic from and to a host. Its link stays up, so the fault is detected only by timeouts, which is the
     /// slowest case.
     pub(crate) fn isolate(&self, node: &str) {
-        self.restore(node, "-I INPUT ! -i lo -j DROP\n-I OUTPUT ! -o lo -j DROP\n");
+        self.add_rules(node, "-I INPUT ! -i lo -j DROP\n-I OUTPUT ! -o lo -j DROP\n");
     }
 
     /// Takes a host's link down, which the host itself can detect.
@@ -174,7 +174,7 @@ impl Hosts {
     }
 
     /// Silently drops packets larger than `bytes`. Each segment is sent as a separate packet, as on a physical network.
-    pub(crate) fn lose_larger_than(&self, bytes: u16) {
+    pub(crate) fn drop_larger_than(&self, bytes: u16) {
         for (node, _) in &self.addresses {
             ip(&["-n", &self.namespace(node), "link", "set", "eth0", "gso_max_segs", "1"]);
             self.iptables(node, &["-I", "INPUT", "-m", "length", "--length", &format!("{}:", bytes + 1), "-j", "DROP"]);
@@ -218,7 +218,7 @@ fn ip(arguments: &[&str]) {
 
 /// Removes the namespaces of tests that were killed before they could clean up. The process id in their name no longer
 /// exists.
-fn remove_left_behind() {
+fn remove_stale_namespaces() {
     for namespace in run(Command::new("ip").args(["netns", "list"])).stdout.lines() {
         let name = namespace.split_whitespace().next().unwrap_or("");
         let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
@@ -245,22 +245,22 @@ fn check_usable() {
             "this test needs hosts of its own (network namespaces), and cannot make them: {error}\n\
              Run the tests as root, with iproute2, iptables, util-linux and hostname installed\n\
              (Debian: apt-get install iproute2 iptables util-linux hostname), for example: sudo -E cargo test\n\
-             Or leave these tests out: {SKIP}=1 cargo test"
+             Or leave these tests out: {SKIP_VAR}=1 cargo test"
         );
     }
 }
 
 /// Whether tests that need root are skipped. If so, prints a notice.
 pub(crate) fn are_skipped() -> bool {
-    let skip = std::env::var_os(SKIP).is_some_and(|value| value == "1");
+    let skip = std::env::var_os(SKIP_VAR).is_some_and(|value| value == "1");
     if skip {
-        say_skipped();
+        report_skipped();
     }
     skip
 }
 
 /// Prints that a test was skipped. Writes directly to stderr, because the test runner would capture normal output.
-fn say_skipped() {
+fn report_skipped() {
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
-    let _ = writeln!(std::io::stderr(), "SKIPPED {name}: {SKIP}=1");
+    let _ = writeln!(std::io::stderr(), "SKIPPED {name}: {SKIP_VAR}=1");
 }

@@ -14,26 +14,26 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::process::Signal;
 
-use super::command::{Output, exit_code, run, under};
+use super::command::{Output, exit_code, run, wrap_command};
 use super::events::{Event, overlaps, parse};
 use super::hosts::Hosts;
 use super::peer::PORT;
-use super::plan::{Plan, is_watchdog};
+use super::plan::{Plan, is_witness};
 use super::process;
-use super::status::Block;
+use super::status::StatusBlock;
 use super::time::{now_ns, wait_for, wait_some};
 
 /// Names a directory whose programs are tested instead of those just built, such as a package or another
 /// implementation.
-const INSTEAD: &str = "HASTMON_TEST_PROGRAMS";
+const PROGRAMS_VAR: &str = "HASTMON_TEST_PROGRAMS";
 
 /// Names a directory for the daemons' vote records, to test a different disk than the lab's.
-const STATE_IN: &str = "HASTMON_TEST_STATE_IN";
+const STATE_DIR_VAR: &str = "HASTMON_TEST_STATE_IN";
 
 const SCRIPT: &str = include_str!("res.sh");
 
 /// The process title of the fork server.
-pub(crate) const FORKER: &str = "hastmon workers";
+pub(crate) const FORK_SERVER_TITLE: &str = "hastmon workers";
 
 /// Exit code of hastmonctl when it cannot reach the daemon.
 const UNREACHABLE: i32 = 71;
@@ -56,18 +56,18 @@ pub(crate) fn hastmonctl() -> PathBuf {
 }
 
 fn program(name: &str, built: &str) -> PathBuf {
-    std::env::var_os(INSTEAD).map_or_else(|| built.into(), |dir| Path::new(&dir).join(name))
+    std::env::var_os(PROGRAMS_VAR).map_or_else(|| built.into(), |dir| Path::new(&dir).join(name))
 }
 
 /// Shell text that mounts the lab's name resolution files. The shell needs a private mount namespace and the lab's
 /// directory as `$0`.
-const OWN_NAMES: &str = "for name in hosts resolv.conf; do mount --bind \"$0/$name\" /etc/$name || exit; done";
+const MOUNT_NAME_FILES: &str = "for name in hosts resolv.conf; do mount --bind \"$0/$name\" /etc/$name || exit; done";
 
 impl Plan {
     /// Creates a lab whose nodes have separate loopback addresses. Needs no privileges.
     pub(crate) fn loopback(self) -> Lab {
         let (reserved, net) = reserve_loopback();
-        Lab::new(self, Place::Loopback(reserved), net)
+        Lab::new(self, LabNetwork::Loopback(reserved), net)
     }
 
     /// Creates a lab whose nodes are separate hosts. Needs root. Returns `None` if such tests are skipped.
@@ -75,7 +75,7 @@ impl Plan {
         let net = [10, 77, 0];
         let addresses = self.nodes.iter().map(|node| (node.clone(), Ipv4Addr::new(10, 77, 0, host_number(node))));
         let hosts = Hosts::new(addresses.collect())?;
-        Some(Lab::new(self, Place::Hosts(hosts), net))
+        Some(Lab::new(self, LabNetwork::Hosts(hosts), net))
     }
 }
 
@@ -100,7 +100,7 @@ fn reserve_loopback() -> (TcpListener, [u8; 3]) {
 }
 
 /// The kind of network on which the nodes run.
-enum Place {
+enum LabNetwork {
     /// Addresses in 127.x.y.0/24 on this host. The listener reserves the network for this lab.
     Loopback(#[expect(dead_code, reason = "held, never read")] TcpListener),
     Hosts(Hosts),
@@ -110,21 +110,22 @@ enum Place {
 pub(crate) struct Lab {
     dir: tempfile::TempDir,
     plan: Plan,
-    place: Place,
+    network: LabNetwork,
     net: [u8; 3],
     daemons: RefCell<BTreeMap<String, Child>>,
     /// The nodes whose daemons are started with the lease.
     with_lease: RefCell<BTreeSet<String>>,
-    may_overlap: Cell<bool>,
+    allow_overlap: Cell<bool>,
 }
 
 impl Lab {
-    fn new(plan: Plan, place: Place, net: [u8; 3]) -> Lab {
+    fn new(plan: Plan, network: LabNetwork, net: [u8; 3]) -> Lab {
         // Use a short name in /tmp rather than TMPDIR, because the length of a socket path is limited.
         let dir = tempfile::Builder::new().prefix("hm").tempdir_in("/tmp").unwrap();
         let with_lease = if plan.lease { plan.nodes.iter().cloned().collect() } else { BTreeSet::new() };
         let with_lease = RefCell::new(with_lease);
-        let lab = Lab { dir, plan, place, net, daemons: RefCell::default(), with_lease, may_overlap: Cell::new(false) };
+        let lab =
+            Lab { dir, plan, network, net, daemons: RefCell::default(), with_lease, allow_overlap: Cell::new(false) };
         fs::write(lab.dir().join("events"), "").unwrap();
         for node in &lab.plan.nodes {
             let dir = lab.node_dir(node);
@@ -172,7 +173,7 @@ impl Lab {
     /// The directory in which a node's daemon stores its vote records.
     pub(crate) fn state_dir(&self, node: &str) -> PathBuf {
         let name = format!("state-{node}");
-        match (std::env::var_os(STATE_IN), self.dir().file_name()) {
+        match (std::env::var_os(STATE_DIR_VAR), self.dir().file_name()) {
             (Some(dir), Some(lab)) => Path::new(&dir).join(lab).join(name),
             _ => self.dir().join(name),
         }
@@ -190,7 +191,7 @@ impl Lab {
     }
 
     /// Where a node's daemon listens.
-    pub(crate) fn listens(&self, node: &str) -> SocketAddrV4 {
+    pub(crate) fn listen_address(&self, node: &str) -> SocketAddrV4 {
         SocketAddrV4::new(self.ip(node), PORT)
     }
 
@@ -209,12 +210,12 @@ impl Lab {
         }
         for node in &self.plan.nodes {
             let more = self.plan.on.get(node).map_or("", String::as_str);
-            let (control, listen) = (self.control_socket(node), self.listens(node));
+            let (control, listen) = (self.control_socket(node), self.listen_address(node));
             let control = control.display();
             writeln!(text, "on {node} {{\n\tcontrol uds://{control}\n\tlisten tcp4://{listen}\n{more}\n}}").unwrap();
         }
         for resource in &self.plan.resources {
-            writeln!(text, "resource {resource} {{\n{}", self.plan.of_resource).unwrap();
+            writeln!(text, "resource {resource} {{\n{}", self.plan.resource_lines).unwrap();
             for node in &self.plan.nodes {
                 text += &self.resource_on(node);
             }
@@ -228,11 +229,11 @@ impl Lab {
             let all: Vec<String> = self.nodes().filter(|other| which(other)).map(|other| self.address(other)).collect();
             all.join(" ")
         };
-        let remotes = match addresses(&|other| other != node && !is_watchdog(other)) {
+        let remotes = match addresses(&|other| other != node && !is_witness(other)) {
             none if none.is_empty() => "none".to_owned(),
             remotes => remotes,
         };
-        let friends = addresses(&|other| is_watchdog(other) && !is_watchdog(node));
+        let friends = addresses(&|other| is_witness(other) && !is_witness(node));
         let mut text = format!("\ton {node} {{\n\t\texec {}\n\t\tremote {remotes}\n", self.script(node).display());
         if !friends.is_empty() {
             writeln!(text, "\t\tfriends {friends}").unwrap();
@@ -258,25 +259,25 @@ impl Lab {
 
     /// The command line of a node's daemon; the arguments follow `-c`, `-P`, `-s` and the node's name.
     pub(crate) fn daemon_command(&self, node: &str, arguments: &[&str]) -> Command {
-        let mut command = match &self.place {
-            Place::Loopback(_) if self.plan.own_names => {
+        let mut command = match &self.network {
+            LabNetwork::Loopback(_) if self.plan.private_dns => {
                 let mut command = Command::new("unshare");
                 command
-                    .args(["--mount", "sh", "-c", &format!("{OWN_NAMES}; exec \"$@\"")])
+                    .args(["--mount", "sh", "-c", &format!("{MOUNT_NAME_FILES}; exec \"$@\"")])
                     .arg(self.dir())
                     .arg(hastmon())
                     .args(["-n", node]);
                 command
             }
-            Place::Loopback(_) => {
+            LabNetwork::Loopback(_) => {
                 let mut command = Command::new(hastmon());
                 command.args(["-n", node]);
                 command
             }
             // The daemon takes its node name from the host name, which includes a domain.
-            Place::Hosts(hosts) => {
+            LabNetwork::Hosts(hosts) => {
                 let mut command = hosts.command(node, "unshare");
-                let names = if self.plan.own_names { OWN_NAMES } else { ":" };
+                let names = if self.plan.private_dns { MOUNT_NAME_FILES } else { ":" };
                 let script = format!("{names}; hostname \"$1\" && shift && exec \"$@\"");
                 command.args(["--uts", "sh", "-c", &script]).arg(self.dir());
                 command.arg(format!("{node}.lab.example")).arg(hastmon());
@@ -301,7 +302,7 @@ impl Lab {
     /// (`env`, `setpriv`, `sh -c '...; exec "$@"' sh`).
     pub(crate) fn spawn_under(&self, node: &str, wrapper: &[&str], more: &[&str]) {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(node)).unwrap();
-        let mut command = under(wrapper, self.daemon_command(node, &[&["-F"], more].concat()));
+        let mut command = wrap_command(wrapper, self.daemon_command(node, &[&["-F"], more].concat()));
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let old = self.daemons.borrow_mut().insert(node.to_owned(), child);
@@ -356,8 +357,8 @@ impl Lab {
     /// included.
     pub(crate) fn started(&self, node: &str) -> Vec<i32> {
         let mut all = process::children(self.pid(node));
-        let forkers = all.iter().copied().filter(|pid| process::title(*pid).as_deref() == Some(FORKER));
-        let workers: Vec<i32> = forkers.flat_map(process::children).collect();
+        let fork_servers = all.iter().copied().filter(|pid| process::title(*pid).as_deref() == Some(FORK_SERVER_TITLE));
+        let workers: Vec<i32> = fork_servers.flat_map(process::children).collect();
         all.extend(workers);
         all
     }
@@ -376,8 +377,8 @@ impl Lab {
     }
 
     /// All processes of a node that this laboratory has started: daemon, workers, hooks, resource.
-    pub(crate) fn everything(&self, node: &str) -> Vec<i32> {
-        if let Place::Hosts(hosts) = &self.place {
+    pub(crate) fn all_processes(&self, node: &str) -> Vec<i32> {
+        if let LabNetwork::Hosts(hosts) = &self.network {
             return hosts.pids(node);
         }
         let mut all = process::marked(&self.node_dir(node).display().to_string());
@@ -398,7 +399,7 @@ impl Lab {
     }
 
     /// Waits until a node's daemon has exited. Returns its exit code, or 128 plus the signal number.
-    pub(crate) fn ended(&self, node: &str) -> i32 {
+    pub(crate) fn wait_exit(&self, node: &str) -> i32 {
         wait_for(&format!("the daemon of {node} has ended"), || !self.is_up(node));
         let mut daemons = self.daemons.borrow_mut();
         exit_code(daemons.get_mut(node).expect("it had one").wait().unwrap())
@@ -407,13 +408,13 @@ impl Lab {
     /// Stops a node's daemon with SIGTERM and returns its exit code.
     pub(crate) fn stop(&self, node: &str) -> i32 {
         self.signal(node, Signal::TERM);
-        self.ended(node)
+        self.wait_exit(node)
     }
 
     /// Kills only a node's main daemon, with SIGKILL.
     pub(crate) fn kill(&self, node: &str) {
         self.signal(node, Signal::KILL);
-        self.ended(node);
+        self.wait_exit(node);
     }
 
     // Commands
@@ -440,17 +441,17 @@ impl Lab {
     /// Sets the standard roles: `primary` on the first node, `watchdog` on the witnesses, and `secondary` on the
     /// others.
     pub(crate) fn standard_roles(&self) {
-        let (watchdogs, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_watchdog(node));
+        let (witnesses, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_witness(node));
         runners.iter().skip(1).for_each(|node| self.role(node, "secondary"));
         runners.iter().take(1).for_each(|node| self.role(node, "primary"));
-        watchdogs.iter().for_each(|node| self.role(node, "watchdog"));
+        witnesses.iter().for_each(|node| self.role(node, "watchdog"));
     }
 
     /// Starts all daemons, sets the standard roles, and waits until all nodes see the resource running on the first
     /// node. No complaint has been sent by then.
     pub(crate) fn run_standard(&self) {
         self.start_all();
-        let (watchdogs, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_watchdog(node));
+        let (witnesses, runners): (Vec<&str>, Vec<&str>) = self.nodes().partition(|node| is_witness(node));
         let (first, others) = runners.split_first().expect("a node that runs the resource");
         others.iter().for_each(|node| self.role(node, "secondary"));
         self.role(first, "primary");
@@ -458,19 +459,19 @@ impl Lab {
         wait_for("the primary is connected to all its remotes", || {
             self.res(first).remotes.iter().all(|(_, state)| state.as_deref() == Some("connected"))
         });
-        for node in watchdogs {
+        for node in witnesses {
             self.role(node, "watchdog");
             self.wait_status(node, "watchdog", "run");
         }
     }
 
     /// All blocks of `status`.
-    pub(crate) fn status(&self, node: &str) -> Vec<Block> {
-        Block::parse(&self.ctl(node, &["status"]).stdout)
+    pub(crate) fn status(&self, node: &str) -> Vec<StatusBlock> {
+        StatusBlock::parse(&self.ctl(node, &["status"]).stdout)
     }
 
     /// The status block of the first resource; empty if the daemon does not answer.
-    pub(crate) fn res(&self, node: &str) -> Block {
+    pub(crate) fn res(&self, node: &str) -> StatusBlock {
         self.status(node).into_iter().next().unwrap_or_default()
     }
 
@@ -526,7 +527,7 @@ impl Lab {
     }
 
     /// Sets shell text that a node's exec script runs before it handles `event`.
-    pub(crate) fn before(&self, node: &str, event: &str, shell: &str) {
+    pub(crate) fn before_hook(&self, node: &str, event: &str, shell: &str) {
         let path = self.node_dir(node).join("before").join(event);
         let new = path.with_extension("new");
         fs::write(&new, format!("{shell}\n")).unwrap();
@@ -538,7 +539,7 @@ impl Lab {
     ///
     /// Each run appears in the event log as `fence RESOURCE NODE` of the fencing node. The script must log its effect
     /// itself, with `log NODE died [RESOURCE]`.
-    pub(crate) fn fence_by(&self, shell: &str, lines: &str) {
+    pub(crate) fn set_fence_script(&self, shell: &str, lines: &str) {
         let path = self.dir().join("fence.sh");
         let script = format!(
             "#!/bin/sh\nlab={}\nlog() {{\n\tread -r now _ </proc/uptime\n\techo \"${{now%.*}}${{now#*.}}0000000 $* pid=$$\" >>\"$lab/events\"\n}}\n\
@@ -552,8 +553,8 @@ impl Lab {
         self.write_config(&config.replacen("resource res {", &head, 1));
     }
 
-    /// Removes the shell text that `before` has set.
-    pub(crate) fn as_usual(&self, node: &str, event: &str) {
+    /// Removes the shell text that `before_hook` has set.
+    pub(crate) fn clear_before(&self, node: &str, event: &str) {
         fs::remove_file(self.node_dir(node).join("before").join(event)).unwrap();
     }
 
@@ -608,7 +609,7 @@ impl Lab {
 
     /// Simulates a power loss: all processes of the node die. On separate hosts no connection is reset either.
     pub(crate) fn power_off(&self, node: &str) {
-        if let Place::Hosts(hosts) = &self.place {
+        if let LabNetwork::Hosts(hosts) = &self.network {
             hosts.isolate(node);
         }
         // Suspend the daemon first, or it would replace the killed processes. Kill it last, or its workers would notice
@@ -618,15 +619,15 @@ impl Lab {
         if let Some(main) = main {
             process::freeze(main);
         }
-        let others = || self.everything(node).into_iter().filter(|pid| Some(*pid) != main).collect();
+        let others = || self.all_processes(node).into_iter().filter(|pid| Some(*pid) != main).collect();
         process::signal_all(others, Signal::KILL);
         if let Some(main) = main {
             process::signal(main, Signal::KILL);
         }
         self.log(&format!("{node} died"));
-        process::kill_all(|| self.everything(node));
+        process::kill_all(|| self.all_processes(node));
         if self.daemons.borrow().contains_key(node) {
-            self.ended(node);
+            self.wait_exit(node);
         }
         // A real reboot would invalidate the saved roles, but this machine's clock does not show one.
         let _ = fs::remove_file(self.node_dir(node).join("pid~roles"));
@@ -634,36 +635,36 @@ impl Lab {
 
     /// The hosts, for tests that cut their links.
     pub(crate) fn hosts(&self) -> &Hosts {
-        match &self.place {
-            Place::Hosts(hosts) => hosts,
-            Place::Loopback(_) => panic!("only hosts have links that can be cut"),
+        match &self.network {
+            LabNetwork::Hosts(hosts) => hosts,
+            LabNetwork::Loopback(_) => panic!("only hosts have links that can be cut"),
         }
     }
 
     /// Suspends all processes of a node with SIGSTOP, including the resource.
     pub(crate) fn freeze(&self, node: &str) {
-        process::signal_all(|| self.everything(node), Signal::STOP);
+        process::signal_all(|| self.all_processes(node), Signal::STOP);
         self.log(&format!("{node} frozen"));
     }
 
     /// Continues all processes of a node with SIGCONT, including the resource.
     pub(crate) fn thaw(&self, node: &str) {
         self.log(&format!("{node} thawed"));
-        self.everything(node).into_iter().for_each(|pid| process::signal(pid, Signal::CONT));
+        self.all_processes(node).into_iter().for_each(|pid| process::signal(pid, Signal::CONT));
     }
 
     /// Disables the overlap check, for a test that causes an overlap on purpose.
-    pub(crate) fn may_overlap(&self) {
-        self.may_overlap.set(true);
+    pub(crate) fn allow_overlap(&self) {
+        self.allow_overlap.set(true);
     }
 
     /// Panics if the resource has run on two nodes at once.
-    pub(crate) fn assert_never_two(&self) {
-        let found = self.two_at_once();
+    pub(crate) fn assert_no_overlap(&self) {
+        let found = self.describe_overlaps();
         assert!(found.is_empty(), "two at once: {found}");
     }
 
-    fn two_at_once(&self) -> String {
+    fn describe_overlaps(&self) -> String {
         overlaps(&self.events()).iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
@@ -682,13 +683,13 @@ impl Lab {
 impl Drop for Lab {
     fn drop(&mut self) {
         // Check before killing anything, because the event log does not track what runs during the teardown.
-        let found = self.two_at_once();
-        if std::thread::panicking() || !(found.is_empty() || self.may_overlap.get()) {
+        let found = self.describe_overlaps();
+        if std::thread::panicking() || !(found.is_empty() || self.allow_overlap.get()) {
             self.report();
         }
         // Kill in reverse order, so that the standbys die before the primary and cannot take over.
         for node in self.plan.nodes.iter().rev() {
-            process::kill_all(|| self.everything(node));
+            process::kill_all(|| self.all_processes(node));
         }
         for child in self.daemons.borrow_mut().values_mut() {
             let _ = child.kill();
@@ -697,7 +698,7 @@ impl Drop for Lab {
         if let Some(parent) = self.state_dir("a").parent().filter(|parent| *parent != self.dir()) {
             let _ = fs::remove_dir_all(parent);
         }
-        if !std::thread::panicking() && !self.may_overlap.get() {
+        if !std::thread::panicking() && !self.allow_overlap.get() {
             assert!(found.is_empty(), "two at once: {found}");
         }
     }

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 
-use super::time::{PATIENCE, now_ns};
+use super::time::{WAIT_TIMEOUT, now_ns};
 
 /// The port of protocol 0.
 pub(crate) const PORT: u16 = 8458;
@@ -187,8 +187,8 @@ impl Wire {
     }
 
     fn over(stream: TcpStream) -> Wire {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(WAIT_TIMEOUT)).unwrap();
         Wire { stream }
     }
 
@@ -225,7 +225,7 @@ impl Wire {
         match self.stream.read_exact(bytes) {
             Ok(()) => Some(()),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
-                panic!("neither answer nor end of the connection after {PATIENCE:?}")
+                panic!("neither answer nor end of the connection after {WAIT_TIMEOUT:?}")
             }
             Err(_) => None,
         }
@@ -332,7 +332,7 @@ impl Session {
     }
 
     /// Waits and returns whether the secondary has closed both connections.
-    pub(crate) fn ends(mut self) -> bool {
+    pub(crate) fn is_closed_by_peer(mut self) -> bool {
         self.first.receive().is_none() && self.second.receive().is_none()
     }
 }
@@ -347,7 +347,7 @@ pub(crate) fn heartbeat_answer(state: u8, seq: u64) -> Vec<u8> {
     encode(&fields([("seq", Value::U64(seq)), ("state", Value::U8(state))]))
 }
 
-/// A message that an `Original` has received.
+/// A message that an `LegacyNode` has received.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
     pub(crate) at_ns: u64,
@@ -390,7 +390,7 @@ pub(crate) fn is_complaint(message: &Fields) -> bool {
 
 /// A fake legacy node that accepts connections. Its replies depend on its role and state, which a test may change at
 /// any time.
-pub(crate) struct Original {
+pub(crate) struct LegacyNode {
     shared: Arc<Shared>,
 }
 
@@ -406,9 +406,9 @@ struct Shared {
     tokens: Mutex<BTreeMap<Vec<u8>, TcpStream>>,
 }
 
-impl Original {
+impl LegacyNode {
     /// Listens on `address` and reports this role and state.
-    pub(crate) fn listen(address: Ipv4Addr, role: u8, state: u8, priority: i32, key: Option<Key>) -> Original {
+    pub(crate) fn listen(address: Ipv4Addr, role: u8, state: u8, priority: i32, key: Option<Key>) -> LegacyNode {
         let address = SocketAddrV4::new(address, PORT);
         let listener = TcpListener::bind(address).expect("the address of a stand-in is free");
         let shared = Arc::new(Shared {
@@ -424,7 +424,7 @@ impl Original {
         });
         let of_listener = Arc::clone(&shared);
         std::thread::spawn(move || of_listener.accept(&listener));
-        Original { shared }
+        LegacyNode { shared }
     }
 
     /// Changes the role and state that this node reports.
@@ -439,12 +439,12 @@ impl Original {
     }
 
     /// The messages received so far that match a predicate.
-    pub(crate) fn those(&self, so: impl Fn(&Received) -> bool) -> Vec<Received> {
-        self.received().into_iter().filter(|message| so(message)).collect()
+    pub(crate) fn received_matching(&self, predicate: impl Fn(&Received) -> bool) -> Vec<Received> {
+        self.received().into_iter().filter(|message| predicate(message)).collect()
     }
 }
 
-impl Drop for Original {
+impl Drop for LegacyNode {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::SeqCst);
         // Wake the listener thread so that it exits.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// The style of a character.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct Style {
     /// One of the sixteen standard terminal colours.
     colour: Option<u8>,
     is_bold: bool,
@@ -14,22 +14,22 @@ pub(crate) struct Look {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
     pub(crate) letter: char,
-    pub(crate) look: Look,
+    pub(crate) style: Style,
 }
 
 impl Default for Cell {
     fn default() -> Cell {
-        Cell { letter: ' ', look: Look::default() }
+        Cell { letter: ' ', style: Style::default() }
     }
 }
 
-impl Look {
+impl Style {
     /// Applies the parameters of an SGR sequence (ECMA-48).
-    pub(crate) fn obey(&mut self, parameters: &str) {
+    pub(crate) fn apply_sgr(&mut self, parameters: &str) {
         let mut numbers = parameters.split(';').map(|number| number.parse().unwrap_or(0_u8));
         while let Some(number) = numbers.next() {
             match number {
-                0 => *self = Look::default(),
+                0 => *self = Style::default(),
                 1 => self.is_bold = true,
                 22 => self.is_bold = false,
                 7 => self.is_reversed = true,
@@ -57,7 +57,7 @@ const COLOURS: [&str; 16] = [
 ];
 
 /// Renders a screen as SVG.
-pub(crate) fn of(rows: &[Vec<Cell>]) -> String {
+pub(crate) fn render(rows: &[Vec<Cell>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let (width, height) = (columns * WIDTH + 2 * EDGE, rows.len() * HEIGHT + 2 * EDGE);
     let mut text = format!(
@@ -67,7 +67,7 @@ pub(crate) fn of(rows: &[Vec<Cell>]) -> String {
     );
     for (row, cells) in rows.iter().enumerate() {
         let mut at = 0;
-        for run in cells.chunk_by(|one, other| one.look == other.look) {
+        for run in cells.chunk_by(|one, other| one.style == other.style) {
             draw(&mut text, run, EDGE + at * WIDTH, EDGE + row * HEIGHT);
             at += run.len();
         }
@@ -76,15 +76,15 @@ pub(crate) fn of(rows: &[Vec<Cell>]) -> String {
 }
 
 fn draw(text: &mut String, run: &[Cell], x: usize, y: usize) {
-    let Some(Cell { look, .. }) = run.first() else { return };
+    let Some(Cell { style, .. }) = run.first() else { return };
     let letters: String = run.iter().map(|cell| cell.letter).collect();
-    let colour = look.colour.and_then(|colour| COLOURS.get(usize::from(colour))).copied().unwrap_or(FOREGROUND);
+    let colour = style.colour.and_then(|colour| COLOURS.get(usize::from(colour))).copied().unwrap_or(FOREGROUND);
     let width = run.len() * WIDTH;
-    if look.is_reversed {
+    if style.is_reversed {
         writeln!(text, "<rect x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{HEIGHT}\" fill=\"{colour}\"/>").unwrap();
     }
-    let colour = if look.is_reversed { BACKGROUND } else { colour };
-    let weight = if look.is_bold { " font-weight=\"bold\"" } else { "" };
+    let colour = if style.is_reversed { BACKGROUND } else { colour };
+    let weight = if style.is_bold { " font-weight=\"bold\"" } else { "" };
     // Position each word at its column, so that the font's character width does not matter.
     let mut x = x;
     for word in letters.split(' ') {

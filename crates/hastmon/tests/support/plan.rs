@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Whether the standard configuration makes this node a witness.
-pub(super) fn is_watchdog(node: &str) -> bool {
+pub(super) fn is_witness(node: &str) -> bool {
     matches!(node, "w" | "v")
 }
 
@@ -13,12 +13,12 @@ pub(super) fn is_watchdog(node: &str) -> bool {
 pub(crate) struct Plan {
     pub(super) nodes: Vec<String>,
     pub(super) globals: BTreeMap<String, String>,
-    pub(super) of_resource: String,
+    pub(super) resource_lines: String,
     pub(super) on: BTreeMap<String, String>,
     pub(super) priorities: BTreeMap<String, i32>,
     pub(super) resources: Vec<String>,
     pub(super) files: bool,
-    pub(super) own_names: bool,
+    pub(super) private_dns: bool,
     pub(super) lease: bool,
 }
 
@@ -32,16 +32,16 @@ impl Plan {
             // Protocol 0 ignores the lease.
             ("lease", "1h"),
         ];
-        let runners = nodes.iter().filter(|node| !is_watchdog(node));
+        let runners = nodes.iter().filter(|node| !is_witness(node));
         Plan {
             nodes: nodes.iter().map(ToString::to_string).collect(),
             globals: standard.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-            of_resource: String::new(),
+            resource_lines: String::new(),
             on: BTreeMap::new(),
             priorities: runners.zip(0..).map(|(node, at)| ((*node).to_owned(), at)).collect(),
             resources: vec!["res".to_owned()],
             files: false,
-            own_names: false,
+            private_dns: false,
             lease: false,
         }
     }
@@ -62,8 +62,8 @@ impl Plan {
 
     /// Adds lines to every resource.
     pub(crate) fn in_resource(mut self, lines: &str) -> Plan {
-        self.of_resource += lines;
-        self.of_resource += "\n";
+        self.resource_lines += lines;
+        self.resource_lines += "\n";
         self
     }
 
@@ -94,8 +94,8 @@ impl Plan {
 
     /// Makes the daemons resolve names only through the lab's `hosts` and `resolv.conf` (`Lab::write_names`). Needs
     /// root. Returns `None` if such tests are skipped.
-    pub(crate) fn own_names(mut self) -> Option<Plan> {
-        self.own_names = true;
+    pub(crate) fn private_dns(mut self) -> Option<Plan> {
+        self.private_dns = true;
         (!super::hosts::are_skipped()).then_some(self)
     }
 }

@@ -148,9 +148,9 @@ pub(crate) fn freeze(pid: i32) {
 /// Signals every process that `list` returns, repeating until it returns no new one. A process may be created between
 /// listing and signalling.
 pub(crate) fn signal_all(mut list: impl FnMut() -> Vec<i32>, what: Signal) {
-    let mut told = BTreeSet::new();
+    let mut signalled = BTreeSet::new();
     loop {
-        let new: Vec<i32> = list().into_iter().filter(|pid| told.insert(*pid)).collect();
+        let new: Vec<i32> = list().into_iter().filter(|pid| signalled.insert(*pid)).collect();
         if new.is_empty() {
             return;
         }

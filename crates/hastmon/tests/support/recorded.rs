@@ -21,7 +21,7 @@ pub(crate) fn bytes(message: &Json) -> Vec<u8> {
 
 /// Normalizes a message: zeroes the padding, in which legacy nodes send uninitialized memory, and replaces the given
 /// texts.
-pub(crate) fn normal(message: &[u8], replace: &[(&str, &str)]) -> Vec<u8> {
+pub(crate) fn normalize(message: &[u8], replace: &[(&str, &str)]) -> Vec<u8> {
     let mut all: Fields = decode(message);
     for (_, value) in &mut all {
         if let Value::Text(text) = value {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// One block of `hastmonctl status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Block {
+pub(crate) struct StatusBlock {
     pub(crate) name: String,
     pub(crate) role: String,
     pub(crate) worker: Option<i32>,
@@ -17,9 +17,9 @@ pub(crate) struct Block {
     pub(crate) lease: BTreeMap<String, String>,
 }
 
-impl Block {
+impl StatusBlock {
     /// The value of a lease line; empty if there is no such line.
-    pub(crate) fn says(&self, name: &str) -> &str {
+    pub(crate) fn field(&self, name: &str) -> &str {
         self.lease.get(name).map_or("", String::as_str)
     }
 
@@ -29,19 +29,19 @@ impl Block {
     }
 
     /// The blocks of the output of `status`.
-    pub(super) fn parse(text: &str) -> Vec<Block> {
-        let mut blocks: Vec<Block> = Vec::new();
+    pub(super) fn parse(text: &str) -> Vec<StatusBlock> {
+        let mut blocks: Vec<StatusBlock> = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             if let Some(name) = line.strip_suffix(':').filter(|name| !name.starts_with(' ')) {
-                blocks.push(Block { name: name.to_owned(), ..Block::default() });
+                blocks.push(StatusBlock { name: name.to_owned(), ..StatusBlock::default() });
             } else if let Some(block) = blocks.last_mut() {
-                block.take(line);
+                block.parse_line(line);
             }
         }
         blocks
     }
 
-    fn take(&mut self, line: &str) {
+    fn parse_line(&mut self, line: &str) {
         if let Some(remote) = line.strip_prefix("    ") {
             let (address, state) = remote.split_once(' ').unwrap_or((remote, ""));
             let state = state.strip_prefix('(').and_then(|state| state.strip_suffix(')'));
@@ -62,8 +62,8 @@ impl Block {
             }
             // This key occurs once for each node.
             "lacks" => {
-                let told = self.lease.entry(key.to_owned()).or_default();
-                *told += &(if told.is_empty() { "" } else { "; " }.to_owned() + value);
+                let joined = self.lease.entry(key.to_owned()).or_default();
+                *joined += &(if joined.is_empty() { "" } else { "; " }.to_owned() + value);
             }
             _ => {}
         }

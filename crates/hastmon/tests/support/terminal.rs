@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcgetattr, tcsetwinsize};
 
-use super::picture::{self, Cell, Look};
+use super::picture::{self, Cell, Style};
 use super::process;
 use super::time::{wait_for, wait_some};
 
@@ -55,7 +55,7 @@ impl Terminal {
             while let Ok(count @ 1..) = reader.read(&mut buffer) {
                 let mut written = written.lock().unwrap();
                 written.bytes.extend_from_slice(&buffer[..count]);
-                written.screen.take(&buffer[..count]);
+                written.screen.feed(&buffer[..count]);
             }
         });
         terminal
@@ -78,7 +78,7 @@ impl Terminal {
 
     /// The screen as a picture (SVG), with its colours.
     pub(crate) fn picture(&self) -> String {
-        picture::of(&self.written.lock().unwrap().screen.rows)
+        picture::render(&self.written.lock().unwrap().screen.rows)
     }
 
     /// All output written to the terminal so far.
@@ -88,12 +88,12 @@ impl Terminal {
 
     /// Waits until the screen satisfies a predicate, and returns its text.
     #[track_caller]
-    pub(crate) fn wait_until(&self, what: &str, so: impl Fn(&str) -> bool) -> String {
+    pub(crate) fn wait_until(&self, what: &str, predicate: impl Fn(&str) -> bool) -> String {
         let mut last = String::new();
         let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             wait_some(what, || {
                 last = self.text();
-                so(&last).then(|| last.clone())
+                predicate(&last).then(|| last.clone())
             })
         }));
         found.unwrap_or_else(|_| panic!("waited in vain until {what}; the screen:\n{last}"))
@@ -111,14 +111,14 @@ impl Terminal {
 
     /// Waits until the program exits and returns its exit code. Its last output may not be on the screen yet.
     #[track_caller]
-    pub(crate) fn ended(&mut self) -> Option<i32> {
+    pub(crate) fn wait_exit(&mut self) -> Option<i32> {
         wait_for("the program has ended", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().code()
     }
 
     /// Whether the terminal is restored: the alternate screen is off, the cursor is visible and the settings are the
     /// original ones.
-    pub(crate) fn is_as_before(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         let written = self.written.lock().unwrap();
         !written.screen.is_alternate && written.screen.has_cursor && settings(&self.user) == self.settings_before
     }
@@ -157,7 +157,7 @@ struct Screen {
     rows: Vec<Vec<Cell>>,
     columns: usize,
     /// The style of the next character.
-    look: Look,
+    style: Style,
     x: usize,
     y: usize,
     is_alternate: bool,
@@ -179,7 +179,7 @@ impl Screen {
         self.rows.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    fn take(&mut self, bytes: &[u8]) {
+    fn feed(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.pending.push(*byte);
             let is_sequence = self.pending[0] == 0x1b;
@@ -191,7 +191,7 @@ impl Screen {
             };
             if is_whole {
                 let pending = String::from_utf8(std::mem::take(&mut self.pending)).unwrap();
-                if is_sequence { self.obey(&pending) } else { self.write(&pending) }
+                if is_sequence { self.apply_sequence(&pending) } else { self.write(&pending) }
             }
         }
     }
@@ -207,7 +207,7 @@ impl Screen {
                 }
                 letter => {
                     if let Some(cell) = self.rows.get_mut(self.y).and_then(|row| row.get_mut(self.x)) {
-                        *cell = Cell { letter, look: self.look };
+                        *cell = Cell { letter, style: self.style };
                     }
                     self.x += 1;
                 }
@@ -215,7 +215,7 @@ impl Screen {
         }
     }
 
-    fn obey(&mut self, sequence: &str) {
+    fn apply_sequence(&mut self, sequence: &str) {
         let Some(rest) = sequence.strip_prefix("\u{1b}[") else { return };
         let (parameters, last) = rest.split_at(rest.len() - 1);
         let number = |at: usize| parameters.split(';').nth(at).and_then(|text| text.parse().ok()).unwrap_or(1_usize);
@@ -232,7 +232,7 @@ impl Screen {
             }
             ("h", "?25") => self.has_cursor = true,
             ("l", "?25") => self.has_cursor = false,
-            ("m", _) => self.look.obey(parameters),
+            ("m", _) => self.style.apply_sgr(parameters),
             _ => panic!("the program writes {sequence:?}, which this terminal does not know"),
         }
     }

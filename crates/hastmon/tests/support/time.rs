@@ -6,10 +6,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// How long a test waits for an expected condition. It is generous, so that a broken daemon fails a test but a busy
 /// machine does not.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a waiting test checks its condition.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Nanoseconds since boot, on the clock that `/proc/uptime` shows as well.
 pub(crate) fn now_ns() -> u64 {
@@ -29,10 +29,10 @@ pub(crate) fn pause(span: Duration) {
     std::thread::sleep(span);
 }
 
-/// Waits until `found` returns a value. Panics with `what` after `PATIENCE`.
+/// Waits until `found` returns a value. Panics with `what` after `WAIT_TIMEOUT`.
 #[track_caller]
 pub(crate) fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
-    wait_some_within(PATIENCE, what, found)
+    wait_some_within(WAIT_TIMEOUT, what, found)
 }
 
 /// Like `wait_some`, with a custom timeout.
@@ -46,22 +46,22 @@ pub(crate) fn wait_some_within<T>(span: Duration, what: &str, mut found: impl Fn
             return found;
         }
         assert!(!late, "waited {span:?} in vain until {what}");
-        pause(POLL);
+        pause(POLL_INTERVAL);
     }
 }
 
-/// Waits until the condition holds. Panics with `what` after `PATIENCE`.
+/// Waits until the condition holds. Panics with `what` after `WAIT_TIMEOUT`.
 #[track_caller]
-pub(crate) fn wait_for(what: &str, mut so: impl FnMut() -> bool) {
-    wait_some(what, || so().then_some(()));
+pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_some(what, || condition().then_some(()));
 }
 
 /// Checks that the condition keeps holding for `span`. Panics with `what` if it does not.
 #[track_caller]
-pub(crate) fn stays(span: Duration, what: &str, mut so: impl FnMut() -> bool) {
+pub(crate) fn assert_stays(span: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let start = now_ns();
     while u128::from(now_ns() - start) < span.as_nanos() {
-        assert!(so(), "after {:.1} s it is no longer so that {what}", seconds(now_ns() - start));
-        pause(POLL);
+        assert!(condition(), "after {:.1} s it is no longer so that {what}", seconds(now_ns() - start));
+        pause(POLL_INTERVAL);
     }
 }

@@ -9,10 +9,10 @@ use rustix::process::Signal;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::support::command::run;
-use crate::support::lab::{FORKER, Lab};
+use crate::support::lab::{FORK_SERVER_TITLE, Lab};
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{PATIENCE, now_ns, pause, stays, wait_for, wait_some};
+use crate::support::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, wait_for, wait_some};
 
 /// Longer than the lease of the plan.
 const BEYOND_LEASE: Duration = Duration::from_secs(4);
@@ -22,25 +22,25 @@ fn plan() -> Plan {
 }
 
 /// The process on `a` whose title contains this text.
-fn titled(lab: &Lab, words: &str) -> i32 {
-    let is_it = |pid: &i32| process::title(*pid).is_some_and(|title| title.contains(words));
-    wait_some(words, || lab.everything("a").into_iter().find(is_it))
+fn find_by_title(lab: &Lab, text: &str) -> i32 {
+    let is_it = |pid: &i32| process::title(*pid).is_some_and(|title| title.contains(text));
+    wait_some(text, || lab.all_processes("a").into_iter().find(is_it))
 }
 
 fn worker(lab: &Lab) -> i32 {
-    titled(lab, "(primary)")
+    find_by_title(lab, "(primary)")
 }
 
 /// The adoption socket of a worker that waits for a daemon.
-fn door(directory: &Path) -> Option<PathBuf> {
+fn adoption_socket(directory: &Path) -> Option<PathBuf> {
     let is_it = |file: &fs::DirEntry| file.file_type().unwrap().is_socket() && file.file_name() != "control";
     fs::read_dir(directory).unwrap().flatten().find(is_it).map(|file| file.path())
 }
 
 /// Asserts that this worker keeps running the resource beyond one lease, and that it was started only once.
-fn assert_goes_on(lab: &Lab, worker: i32) {
+fn assert_keeps_running(lab: &Lab, worker: i32) {
     lab.wait_status("a", "primary", "run");
-    stays(BEYOND_LEASE, "the same worker runs it", || process::alive(worker) && lab.running("a") == 1);
+    assert_stays(BEYOND_LEASE, "the same worker runs it", || process::alive(worker) && lab.running("a") == 1);
     assert_eq!(lab.events().iter().filter(|event| event.call().starts_with("start ")).count(), 1);
 }
 
@@ -60,26 +60,26 @@ fn daemon_after(lab: &Lab, before: Option<i32>) -> i32 {
 }
 
 #[test]
-fn the_same_worker_goes_on_after_a_caller_that_said_nothing_and_ends_in_order() {
+fn worker_is_adopted_after_a_silent_client_and_exits_cleanly() {
     let lab = plan().loopback();
     lab.run_standard();
     let worker = worker(&lab);
     lab.kill("a");
-    let address = SockAddr::unix(wait_some("it waits", || door(&lab.node_dir("a")))).unwrap();
-    let caller = Socket::new(Domain::UNIX, Type::SEQPACKET, None).unwrap();
-    wait_for("it listens", || caller.connect(&address).is_ok());
-    caller.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert!(rustix::io::read(&caller, &mut [0; 16]).unwrap() > 0);
-    drop(caller);
+    let address = SockAddr::unix(wait_some("it waits", || adoption_socket(&lab.node_dir("a")))).unwrap();
+    let client = Socket::new(Domain::UNIX, Type::SEQPACKET, None).unwrap();
+    wait_for("it listens", || client.connect(&address).is_ok());
+    client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    assert!(rustix::io::read(&client, &mut [0; 16]).unwrap() > 0);
+    drop(client);
     lab.start("a");
-    assert_goes_on(&lab, worker);
+    assert_keeps_running(&lab, worker);
     assert!(!lab.ctl("a", &["explain", "res"]).stdout.contains("became primary"));
-    assert_eq!((door(&lab.node_dir("a")), lab.stop("a"), lab.running("a")), (None, 0, 0));
-    wait_for("all of it has ended", || lab.everything("a").is_empty());
+    assert_eq!((adoption_socket(&lab.node_dir("a")), lab.stop("a"), lab.running("a")), (None, 0, 0));
+    wait_for("all of it has ended", || lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_worker_is_found_under_a_path_that_no_socket_address_holds() {
+fn worker_is_found_under_a_path_too_long_for_a_socket_address() {
     let lab = plan().resources(["r".repeat(66)]).loopback();
     let directory = lab.node_dir("a").join("d".repeat(150));
     fs::create_dir(&directory).unwrap();
@@ -93,26 +93,26 @@ fn a_worker_is_found_under_a_path_that_no_socket_address_holds() {
     lab.wait_status("a", "primary", "run");
     let worker = worker(&lab);
     lab.kill("a");
-    wait_some("it waits", || door(&directory));
+    wait_some("it waits", || adoption_socket(&directory));
     start();
-    assert_goes_on(&lab, worker);
-    assert_eq!(door(&directory), None);
+    assert_keeps_running(&lab, worker);
+    assert_eq!(adoption_socket(&directory), None);
 }
 
 #[test]
-fn a_worker_without_a_daemon_that_gets_sigterm_stops_its_resource() {
+fn worker_without_a_daemon_stops_its_resource_on_sigterm() {
     let lab = plan().loopback();
     lab.run_standard();
     let waits = worker(&lab);
     lab.ctl("a", &["leave"]);
-    wait_for("it waits", || door(lab.pidfile("a").parent().unwrap()).is_some());
+    wait_for("it waits", || adoption_socket(lab.pidfile("a").parent().unwrap()).is_some());
     process::signal(waits, Signal::TERM);
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("a"), 0);
 }
 
 #[test]
-fn a_worker_holds_no_tcp_socket() {
+fn worker_holds_no_tcp_socket() {
     let lab = plan().loopback();
     lab.run_standard();
     let has_tcp = |pid: i32| {
@@ -131,31 +131,31 @@ fn a_worker_holds_no_tcp_socket() {
 }
 
 #[test]
-fn an_adopted_worker_that_dies_or_freezes_is_replaced() {
+fn adopted_worker_that_dies_or_freezes_is_replaced() {
     for signal in [Signal::KILL, Signal::STOP] {
         let lab = plan().loopback();
         lab.run_standard();
         let old = worker(&lab);
         lab.kill("a");
         lab.start("a");
-        assert_goes_on(&lab, old);
+        assert_keeps_running(&lab, old);
         process::signal(old, signal);
         wait_for("it is gone", || !process::alive(old));
-        assert_goes_on(&lab, worker(&lab));
+        assert_keeps_running(&lab, worker(&lab));
         assert!(!lab.log_text("a").contains("temporary failure"));
     }
 }
 
 #[test]
-fn a_worker_that_answers_too_late_is_dismissed() {
+fn worker_that_replies_too_late_is_dismissed() {
     let lab = plan().set("lease", "600s").loopback();
     lab.run_standard();
     let old = worker(&lab);
     lab.kill("a");
-    wait_some("it waits", || door(&lab.node_dir("a")));
+    wait_some("it waits", || adoption_socket(&lab.node_dir("a")));
     // The exit of its parent would wake the frozen worker.
     wait_for("the forker is gone", || {
-        lab.everything("a").into_iter().filter_map(process::title).all(|title| title != FORKER)
+        lab.all_processes("a").into_iter().filter_map(process::title).all(|title| title != FORK_SERVER_TITLE)
     });
     process::freeze(old);
     lab.start("a");
@@ -165,24 +165,24 @@ fn a_worker_that_answers_too_late_is_dismissed() {
 }
 
 #[test]
-fn a_daemon_that_hangs_is_replaced_before_its_lease_ends() {
+fn hung_daemon_is_replaced_before_its_lease_expires() {
     let lab = in_background(plan());
     let (first, worker) = (daemon_after(&lab, None), worker(&lab));
-    assert_goes_on(&lab, worker);
+    assert_keeps_running(&lab, worker);
     process::freeze(first);
     daemon_after(&lab, Some(first));
-    assert_goes_on(&lab, worker);
+    assert_keeps_running(&lab, worker);
     assert_eq!(lab.ctl_history("a", &[]).matches("hastmon has hung").count(), 1);
 }
 
 #[test]
-fn a_standby_that_hangs_is_replaced_and_takes_over_again() {
+fn hung_standby_daemon_is_replaced_and_can_take_over() {
     let lab = in_background(plan());
     assert_eq!(lab.ctl("a", &["switchover", "res", "b"]).code, 0);
     let first = daemon_after(&lab, None);
     pause(BEYOND_LEASE);
     process::freeze(first);
-    stays(Duration::from_secs(6), "nothing is saved by haste", || process::alive(first));
+    assert_stays(Duration::from_secs(6), "nothing is saved by haste", || process::alive(first));
     daemon_after(&lab, Some(first));
     lab.wait_status("a", "secondary", "stopped");
     lab.power_off("b");
@@ -190,10 +190,10 @@ fn a_standby_that_hangs_is_replaced_and_takes_over_again() {
 }
 
 #[test]
-fn of_two_hosts_a_daemon_that_hangs_is_replaced_before_its_host_is_turned_off() {
+fn two_nodes_hung_daemon_is_replaced_before_its_host_is_fenced() {
     for (role, other, primary) in [("primary", "secondary", "a"), ("secondary", "primary", "b")] {
         let lab = Plan::new(&["a", "b"]).lease().loopback();
-        lab.fence_by("exit 1", "");
+        lab.set_fence_script("exit 1", "");
         lab.start("b");
         assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
         lab.role("a", role);
@@ -203,58 +203,58 @@ fn of_two_hosts_a_daemon_that_hangs_is_replaced_before_its_host_is_turned_off() 
         let first = daemon_after(&lab, None);
         process::freeze(first);
         daemon_after(&lab, Some(first));
-        stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
+        assert_stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
         assert_eq!(lab.count("b", "fence res a"), 0, "as {role}");
     }
 }
 
 #[test]
-fn of_two_hosts_one_that_is_stopped_without_a_worker_is_not_turned_off() {
+fn two_nodes_peer_stopped_without_a_worker_is_not_fenced() {
     let lab = Plan::new(&["a", "b"]).lease().loopback();
-    lab.fence_by("exit 1", "");
+    lab.set_fence_script("exit 1", "");
     ["a", "b"].iter().for_each(|node| lab.start(node));
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     pause(BEYOND_LEASE);
     lab.stop("b");
-    stays(BEYOND_LEASE * 2, "it runs on", || lab.running("a") == 1);
+    assert_stays(BEYOND_LEASE * 2, "it runs on", || lab.running("a") == 1);
     assert_eq!(lab.count("a", "fence res b"), 0);
 }
 
 #[test]
-fn a_silence_that_the_lease_survives_kills_no_daemon() {
+fn daemon_is_not_killed_for_a_hang_that_the_lease_survives() {
     let lab = in_background(plan().set("lease", "20"));
     let daemon = daemon_after(&lab, None);
     process::freeze(daemon);
-    stays(BEYOND_LEASE, "it lives", || process::alive(daemon));
+    assert_stays(BEYOND_LEASE, "it lives", || process::alive(daemon));
     process::signal(daemon, Signal::CONT);
 }
 
 #[test]
-fn a_daemon_is_not_killed_when_the_forker_has_stood_still_too() {
+fn daemon_is_not_killed_if_the_fork_server_was_frozen_too() {
     let lab = in_background(plan());
-    assert_goes_on(&lab, worker(&lab));
-    let both = [titled(&lab, FORKER), daemon_after(&lab, None)];
+    assert_keeps_running(&lab, worker(&lab));
+    let both = [find_by_title(&lab, FORK_SERVER_TITLE), daemon_after(&lab, None)];
     both.into_iter().for_each(process::freeze);
     pause(BEYOND_LEASE);
     for pid in both {
         process::signal(pid, Signal::CONT);
         pause(Duration::from_millis(100));
     }
-    stays(Duration::from_secs(2), "both live", || both.into_iter().all(process::alive));
+    assert_stays(Duration::from_secs(2), "both live", || both.into_iter().all(process::alive));
 }
 
 #[test]
-fn a_daemon_that_loses_its_majority_is_not_taken_for_one_that_hangs() {
+fn daemon_that_loses_its_quorum_is_not_treated_as_hung() {
     let lab = in_background(plan());
     let daemon = daemon_after(&lab, None);
     ["b", "w"].iter().for_each(|node| lab.power_off(node));
     lab.wait_stopped("a");
-    stays(Duration::from_secs(2), "it lives", || process::alive(daemon));
+    assert_stays(Duration::from_secs(2), "it lives", || process::alive(daemon));
 }
 
 #[test]
-fn in_the_foreground_a_daemon_that_hangs_is_killed_only_under_systemd() {
+fn hung_foreground_daemon_is_killed_only_under_systemd() {
     for is_service in [false, true] {
         let lab = Plan::new(&["a"]).lease().loopback();
         let path = lab.dir().join("notify");
@@ -262,7 +262,7 @@ fn in_the_foreground_a_daemon_that_hangs_is_killed_only_under_systemd() {
         let socket = format!("NOTIFY_SOCKET={}", if is_service { path.to_str().unwrap() } else { "" });
         lab.start_under("a", &["env", "INVOCATION_ID=1", &socket]);
         lab.role("a", "primary");
-        assert_goes_on(&lab, worker(&lab));
+        assert_keeps_running(&lab, worker(&lab));
         process::freeze(lab.pid("a"));
         lab.wait_stopped("a");
         assert_eq!((!lab.is_up("a"), lab.log_text("a").contains("hastmon has hung")), (is_service, is_service));
@@ -270,27 +270,27 @@ fn in_the_foreground_a_daemon_that_hangs_is_killed_only_under_systemd() {
 }
 
 #[test]
-fn only_a_daemon_that_dies_again_and_again_is_followed_after_a_pause() {
+fn daemon_restart_is_delayed_only_after_repeated_deaths() {
     let lab = in_background(plan().set("lease", "20"));
     let (mut daemon, worker) = (daemon_after(&lab, None), worker(&lab));
     for death in 1..=6 {
-        let is_forker = |pid: &i32| process::title(*pid).as_deref() == Some(FORKER);
-        wait_some("it has a forker", || process::children(daemon).into_iter().find(is_forker));
+        let is_fork_server = |pid: &i32| process::title(*pid).as_deref() == Some(FORK_SERVER_TITLE);
+        wait_some("it has a forker", || process::children(daemon).into_iter().find(is_fork_server));
         let killed_at = now_ns();
         process::signal(daemon, Signal::KILL);
         daemon = daemon_after(&lab, Some(daemon));
         let took = Duration::from_nanos(now_ns() - killed_at);
         assert_eq!(took >= Duration::from_secs(1), death == 6, "{death}: {took:?}");
     }
-    assert_goes_on(&lab, worker);
+    assert_keeps_running(&lab, worker);
 }
 
 #[test]
-fn among_originals_nobody_takes_over_while_a_worker_without_a_daemon_stops() {
+fn legacy_mode_has_no_takeover_while_a_worker_without_daemon_stops() {
     for signal in [Signal::KILL, Signal::TERM] {
         let lab = Plan::new(&["a", "b", "w"]).set("stop_timeout", "60").loopback();
         lab.run_standard();
-        lab.before("a", "stop", "log begun; sleep 10");
+        lab.before_hook("a", "stop", "log begun; sleep 10");
         lab.signal("a", signal);
         lab.wait_call("a", "begun", 1);
         if signal == Signal::TERM {
@@ -298,22 +298,22 @@ fn among_originals_nobody_takes_over_while_a_worker_without_a_daemon_stops() {
             lab.stop("a");
         }
         lab.wait_status("b", "primary", "run");
-        lab.assert_never_two();
+        lab.assert_no_overlap();
     }
 }
 
 #[test]
-fn among_originals_nobody_takes_over_while_the_worker_of_a_frozen_daemon_stops() {
+fn legacy_mode_has_no_takeover_while_the_worker_of_a_frozen_daemon_stops() {
     let lab = Plan::new(&["a", "b", "w"]).set("stop_timeout", "60").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "sleep 10");
+    lab.before_hook("a", "stop", "sleep 10");
     process::freeze(lab.pid("a"));
     lab.wait_status("b", "primary", "run");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_daemon_with_another_pidfile_finds_the_workers_and_so_does_the_one_after_it() {
+fn daemons_with_different_pidfiles_still_find_the_workers() {
     let lab = plan().loopback();
     lab.run_standard();
     let worker = worker(&lab);
@@ -321,13 +321,13 @@ fn a_daemon_with_another_pidfile_finds_the_workers_and_so_does_the_one_after_it(
         lab.kill("a");
         lab.spawn_with("a", &["-P", lab.node_dir("a").join(name).to_str().unwrap()]);
         wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
-        assert_goes_on(&lab, worker);
+        assert_keeps_running(&lab, worker);
     }
     assert_eq!((lab.stop("a"), lab.running("a"), lab.pidfile("a").exists()), (0, 0, false));
 }
 
 #[test]
-fn a_daemon_with_a_copy_of_the_state_directory_leaves_the_workers_of_the_original_alone() {
+fn daemon_with_a_copied_state_directory_does_not_adopt_foreign_workers() {
     let lab = plan().set("lease", "600").loopback();
     lab.run_standard();
     let worker = worker(&lab);
@@ -335,21 +335,21 @@ fn a_daemon_with_a_copy_of_the_state_directory_leaves_the_workers_of_the_origina
     lab.stop("w");
     fs::copy(lab.state_dir("a").join("workers"), lab.state_dir("w").join("workers")).unwrap();
     lab.start("w");
-    assert!(lab.res("w").worker != Some(worker) && door(&lab.node_dir("a")).is_some());
+    assert!(lab.res("w").worker != Some(worker) && adoption_socket(&lab.node_dir("a")).is_some());
 }
 
 #[test]
-fn who_has_to_start_the_daemon_is_told_the_options_of_the_last_one() {
+fn hint_to_start_the_daemon_includes_the_previous_options() {
     let lab = plan().loopback();
     lab.start("a");
     lab.kill("a");
-    let told = lab.ctl("a", &["status"]).stderr;
+    let stderr = lab.ctl("a", &["status"]).stderr;
     let options = format!(" -P {} -s {}\n", lab.pidfile("a").display(), lab.state_dir("a").display());
-    assert!(told.ends_with(&options), "{told}");
+    assert!(stderr.ends_with(&options), "{stderr}");
 }
 
 #[test]
-fn what_a_worker_does_under_a_frozen_daemon_has_its_own_time_in_the_history() {
+fn worker_events_under_a_frozen_daemon_keep_their_own_timestamps() {
     let lab = plan().loopback();
     lab.run_standard();
     process::freeze(lab.pid("a"));
@@ -358,14 +358,14 @@ fn what_a_worker_does_under_a_frozen_daemon_has_its_own_time_in_the_history() {
     lab.signal("a", Signal::CONT);
     lab.wait_status("a", "secondary", "stopped");
     let history = lab.ctl_history("a", &["--json"]);
-    for words in ["\"hook\":\"stop\"", "from stopping to stopped"] {
-        let event: serde_json::Value = history.lines().find(|line| line.contains(words)).unwrap().parse().unwrap();
+    for text in ["\"hook\":\"stop\"", "from stopping to stopped"] {
+        let event: serde_json::Value = history.lines().find(|line| line.contains(text)).unwrap().parse().unwrap();
         assert!(u128::from(event["unix_ms"].as_u64().unwrap()) < woken, "{woken}: {history}");
     }
 }
 
 #[test]
-fn what_a_worker_does_under_a_frozen_daemon_is_in_the_history_of_the_next_one() {
+fn worker_events_under_a_frozen_daemon_reach_the_next_daemons_history() {
     let lab = plan().loopback();
     lab.run_standard();
     process::freeze(lab.pid("a"));
@@ -374,23 +374,23 @@ fn what_a_worker_does_under_a_frozen_daemon_is_in_the_history_of_the_next_one() 
     lab.start("a");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
-    for words in ["the lease is lost", "from stopping to stopped"] {
-        wait_for(words, || lab.ctl_history("a", &[]).matches(words).count() == 1);
+    for text in ["the lease is lost", "from stopping to stopped"] {
+        wait_for(text, || lab.ctl_history("a", &[]).matches(text).count() == 1);
     }
 }
 
 #[test]
-fn without_a_daemon_a_stop_that_fails_is_tried_on_until_the_next_daemon_does_that() {
+fn worker_without_daemon_retries_a_failing_stop_until_a_daemon_starts() {
     let lab = plan().loopback();
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.run_standard();
     let worker = worker(&lab);
-    lab.before("a", "stop", "exit 1");
+    lab.before_hook("a", "stop", "exit 1");
     lab.kill("a");
     lab.wait_call("a", "stop res", 4);
     lab.start("a");
     wait_for("it makes way", || !process::alive(worker));
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
 }
 
@@ -398,7 +398,7 @@ fn without_a_daemon_a_stop_that_fails_is_tried_on_until_the_next_daemon_does_tha
 #[test]
 fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
     let lab = in_background(plan());
-    let mut dead = titled(&lab, FORKER);
+    let mut dead = find_by_title(&lab, FORK_SERVER_TITLE);
     let mut delays = Vec::new();
     // The first kill aligns the others with the periodic check, which comes every 5 s. One quick replacement is enough on a busy machine.
     for _ in 0..4 {
@@ -407,7 +407,7 @@ fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
         let killed = now_ns();
         process::signal(dead, Signal::KILL);
         wait_for("it is dead", || !process::alive(dead));
-        dead = titled(&lab, FORKER);
+        dead = find_by_title(&lab, FORK_SERVER_TITLE);
         delays.push(Duration::from_nanos(now_ns() - killed));
     }
     assert!(delays.iter().skip(1).any(|delay| *delay < Duration::from_secs(2)), "{delays:?}");

@@ -42,7 +42,7 @@ fn cluster(lines: &str) -> Option<Lab> {
     ["a", "w"].into_iter().for_each(start);
     lab.wait_status("a", "primary", "run");
     start("b");
-    wait_for("b is ready", || lab.res("b").says("standby").starts_with("would take over in about"));
+    wait_for("b is ready", || lab.res("b").field("standby").starts_with("would take over in about"));
     Some(lab)
 }
 

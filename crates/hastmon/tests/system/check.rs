@@ -52,7 +52,7 @@ impl Files {
     }
 
     #[track_caller]
-    fn finds(&self, text: &str, code: i32, part: &str) {
+    fn assert_check(&self, text: &str, code: i32, part: &str) {
         let output = self.ctl("check", text.as_bytes());
         assert!(output.code == code && output.stdout.contains(part), "{part}: {output:?}");
     }
@@ -65,7 +65,7 @@ const USUAL: [&str; 3] = [
 ];
 
 #[test]
-fn the_example_reads_the_same_however_it_was_saved() {
+fn example_parses_the_same_in_every_encoding_and_line_ending() {
     let files = Files::new();
     let expected = files.ctl("dump", EXAMPLE.as_bytes());
     assert_eq!((expected.code, expected.stderr.as_str()), (0, ""));
@@ -92,50 +92,54 @@ fn the_example_reads_the_same_however_it_was_saved() {
 }
 
 #[test]
-fn a_script_that_was_saved_on_windows_is_found_before_the_start() {
+fn check_finds_a_script_with_windows_line_endings() {
     let files = Files::new();
-    files.finds(&files.config("", USUAL), 0, "\n0 errors");
+    files.assert_check(&files.config("", USUAL), 0, "\n0 errors");
     files.write_script("#!/bin/sh\r\nexit 1\r\n");
-    files.finds(&files.config("", USUAL), CONFIG, "line ends of Windows (CR LF)");
+    files.assert_check(&files.config("", USUAL), CONFIG, "line ends of Windows (CR LF)");
 }
 
 #[test]
-fn what_cannot_run_here_is_told_with_its_line() {
+fn check_reports_parts_that_cannot_run_here_with_their_line() {
     let files = Files::new();
     let text = |parts: &str| format!("node a 198.51.100.1\nnode b 198.51.100.2\nresource web {{\n{parts}\n}}\n");
     let parts = text("address 198.51.100.9/24 none0\nprocess /nonexistent -f\nunit nonexistent");
-    files.finds(&parts, CONFIG, "hastmon.conf:4: web: address 198.51.100.9/24 none0, on a: ");
-    files.finds(&parts, CONFIG, "hastmon.conf:5: web: process /nonexistent: ");
-    files.finds(&parts, CONFIG, "hastmon.conf:6: web: unit nonexistent, on a: ");
-    files.finds(&text("exec /nonexistent"), CONFIG, "hastmon.conf:4: web: exec /nonexistent: ");
+    files.assert_check(&parts, CONFIG, "hastmon.conf:4: web: address 198.51.100.9/24 none0, on a: ");
+    files.assert_check(&parts, CONFIG, "hastmon.conf:5: web: process /nonexistent: ");
+    files.assert_check(&parts, CONFIG, "hastmon.conf:6: web: unit nonexistent, on a: ");
+    files.assert_check(&text("exec /nonexistent"), CONFIG, "hastmon.conf:4: web: exec /nonexistent: ");
 }
 
 #[test]
-fn a_node_that_another_one_forgets_is_found_before_the_start() {
+fn check_finds_a_node_that_another_node_does_not_list() {
     let files = Files::new();
     let [a, _, w] = USUAL;
-    files.finds(&files.config("", [a, "remote 198.51.100.1", w]), 0, "b refuses the calls of w (198.51.100.3)");
+    files.assert_check(&files.config("", [a, "remote 198.51.100.1", w]), 0, "b refuses the calls of w (198.51.100.3)");
 }
 
 #[test]
-fn an_address_that_nobody_else_can_reach_is_found_before_the_start() {
+fn check_finds_an_unreachable_listen_address() {
     let files = Files::new();
-    files.finds(
+    files.assert_check(
         &files.config("listen localhost", USUAL),
         CONFIG,
         "a loopback address, where no other node can reach it",
     );
-    files.finds(&files.config("listen 198.51.100.77", USUAL), CONFIG, "198.51.100.77 is no address of this host");
+    files.assert_check(
+        &files.config("listen 198.51.100.77", USUAL),
+        CONFIG,
+        "198.51.100.77 is no address of this host",
+    );
     // Loopback addresses are valid for a cluster on one host.
     let inside =
         ["remote 127.0.0.2 friends 127.0.0.3", "remote 127.0.0.1 friends 127.0.0.3", "remote 127.0.0.1 127.0.0.2"];
-    files.finds(&files.config("listen 127.0.0.1:18458", inside), 0, "\n0 errors");
+    files.assert_check(&files.config("listen 127.0.0.1:18458", inside), 0, "\n0 errors");
 }
 
 #[test]
-fn an_address_that_the_others_do_not_expect_is_found_before_the_start() {
+fn check_finds_a_source_address_that_other_nodes_do_not_expect() {
     let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
-    lab.write_config(&lab.standard_config().replacen(&format!("\tlisten tcp4://{}\n", lab.listens("a")), "", 1));
+    lab.write_config(&lab.standard_config().replacen(&format!("\tlisten tcp4://{}\n", lab.listen_address("a")), "", 1));
     let check = || {
         run(lab.hosts().command("a", hastmonctl().to_str().unwrap()).args(["check", "-n", "a", "-c"]).arg(lab.config()))
     };
@@ -156,9 +160,9 @@ fn an_address_that_the_others_do_not_expect_is_found_before_the_start() {
 }
 
 #[test]
-fn a_daemon_that_listens_on_a_loopback_address_says_why_it_reaches_nobody() {
+fn daemon_listening_on_loopback_reports_why_it_reaches_no_peer() {
     let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
-    let listens = format!("listen tcp4://{}", lab.listens("a"));
+    let listens = format!("listen tcp4://{}", lab.listen_address("a"));
     lab.write_config(&lab.standard_config().replacen(&listens, "listen 127.0.1.1", 1));
     lab.start("a");
     lab.role("a", "secondary");
@@ -166,19 +170,19 @@ fn a_daemon_that_listens_on_a_loopback_address_says_why_it_reaches_nobody() {
 }
 
 #[test]
-fn a_state_directory_that_forgets_or_cannot_be_made_is_found_before_the_start() {
+fn check_finds_a_volatile_or_uncreatable_state_directory() {
     let files = Files::new();
     let memory = tempfile::tempdir_in("/dev/shm").unwrap();
     let statedir = |path: &str| files.config(&format!("statedir {path}"), USUAL);
-    files.finds(&statedir(memory.path().to_str().unwrap()), 0, "is in memory (tmpfs)");
-    files.finds(&statedir(memory.path().join("new").to_str().unwrap()), 0, "is in memory (tmpfs)");
+    files.assert_check(&statedir(memory.path().to_str().unwrap()), 0, "is in memory (tmpfs)");
+    files.assert_check(&statedir(memory.path().join("new").to_str().unwrap()), 0, "is in memory (tmpfs)");
     // A missing directory is fine, because the daemon creates it at its first start.
     let new = files.ctl("check", statedir(files.0.path().join("new").to_str().unwrap()).as_bytes());
     assert!(
         new.code == 0 && !new.stdout.contains("warning: statedir") || new.stdout.contains("is in memory"),
         "{new:?}"
     );
-    files.finds(&statedir("/nonexistent/hastmon"), CONFIG, "the directory in which it is to be does not exist");
+    files.assert_check(&statedir("/nonexistent/hastmon"), CONFIG, "the directory in which it is to be does not exist");
 }
 
 #[test]
@@ -200,11 +204,11 @@ fn what_the_daemon_refuses_at_its_start_is_an_error() {
         ("on a { control @/web.sh/ctl }", "Not a directory"),
         ("listen tcp6://[fe80::1]", "error: listen "),
     ] {
-        files.finds(&files.config(&settings.replace('@', dir), USUAL), CONFIG, error);
+        files.assert_check(&files.config(&settings.replace('@', dir), USUAL), CONFIG, error);
     }
-    files.finds(&format!("control {dir}/ctl\nnode a 198.51.100.1\nnotify {dir}/gone"), CONFIG, "error: notify ");
+    files.assert_check(&format!("control {dir}/ctl\nnode a 198.51.100.1\nnotify {dir}/gone"), CONFIG, "error: notify ");
     let inside = format!("on a {{ statedir {dir}/new control {dir}/new/ctl }}");
-    files.finds(&files.config(&inside, USUAL), 0, "\n0 errors");
+    files.assert_check(&files.config(&inside, USUAL), 0, "\n0 errors");
 }
 
 #[test]
@@ -221,7 +225,7 @@ fn no_message_about_a_file_system_shows_its_password() {
     // The process that starts the parts prints what the daemon logs.
     let parts = format!(r#"[{{"Filesystem":{{"device":"{dir}/gone,password=hunter2","directory":"{dir}"}}}}]"#);
     let mut start = Command::new(hastmon());
-    let output = run(start.arg0("hastmon parts").env(hastmon_parts::VARIABLE, parts).args(["start", "masked"]));
+    let output = run(start.arg0("hastmon parts").env(hastmon_parts::PARTS_VARIABLE, parts).args(["start", "masked"]));
     assert!(output.code == 1 && output.stdout.contains("gone,password=********"), "{output:?}");
     assert!(!format!("{output:?}").contains("hunter"), "{output:?}");
 }
@@ -231,7 +235,7 @@ fn metrics_that_cannot_be_served_get_a_warning() {
     let files = Files::new();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     for address in ["198.51.100.77".to_string(), "8458".to_string(), taken.local_addr().unwrap().to_string()] {
-        files.finds(&files.config(&format!("metrics {address}"), USUAL), 0, "so there will be no metrics");
+        files.assert_check(&files.config(&format!("metrics {address}"), USUAL), 0, "so there will be no metrics");
     }
 }
 
@@ -257,11 +261,11 @@ fn eight_times_as_many_resources_do_not_cost_sixty_four_times_as_much() {
 }
 
 #[test]
-fn a_secret_that_is_none_is_found_before_the_start() {
+fn check_finds_an_example_or_truncated_secret() {
     let files = Files::new();
     let with = |secret: &str| files.config(&format!("key {{\n algorithm SHA256\n secret {secret}\n}}"), USUAL);
-    files.finds(&with("\"put a long random text here\""), 0, "the secret of its key is that of an example");
-    files.finds(&with("0123456789abcdef#ghi"), 0, "the secret ends before this `#`");
+    files.assert_check(&with("\"put a long random text here\""), 0, "the secret of its key is that of an example");
+    files.assert_check(&with("0123456789abcdef#ghi"), 0, "the secret ends before this `#`");
     let output = files.ctl("check", with("Wq8ZkT3u}Lm0RxV7yN2s").as_bytes());
     assert!(output.code == CONFIG && output.stderr.contains("the secret ends before this"), "{output:?}");
     assert!(!format!("{output:?}").contains("Lm0R") && !format!("{output:?}").contains("Wq8Z"), "{output:?}");
@@ -269,7 +273,7 @@ fn a_secret_that_is_none_is_found_before_the_start() {
 
 /// Runs in a private mount namespace that has no other agents.
 #[test]
-fn an_agent_that_advises_more_time_than_it_gets_is_told_of() {
+fn check_reports_an_agent_that_advises_a_longer_timeout() {
     let files = Files::new();
     let asked = files.0.path().join("asked");
     let agent = "#!/bin/sh\necho $1 >> ASKED\n[ $1 != meta-data ] || echo \"<resource-agent><actions>\
@@ -283,8 +287,8 @@ fn an_agent_that_advises_more_time_than_it_gets_is_told_of() {
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", with_agent, "sh"]).arg(files.script());
     let output = run(command.arg(hastmonctl()).args(["check", "-n", "a", "-c"]).arg(conf));
-    let told = "hastmon.conf:5: db: ocf test:db: it advises 120s for its start, which is ended after 60s here: set `start_timeout` if it needs longer";
-    assert!(output.stdout.contains(told) && !output.stdout.contains("for its stop"), "{output:?}");
+    let expected = "hastmon.conf:5: db: ocf test:db: it advises 120s for its start, which is ended after 60s here: set `start_timeout` if it needs longer";
+    assert!(output.stdout.contains(expected) && !output.stdout.contains("for its stop"), "{output:?}");
     assert_eq!(
         fs::read_to_string(asked).unwrap(),
         "meta-data\nvalidate-all\n",

@@ -28,7 +28,7 @@ fn hastmonctl(arguments: &[&str]) -> Output {
 }
 
 /// Runs the daemon in the foreground, expecting it to exit at once.
-fn fails(lab: &Lab) -> Output {
+fn run_failing_daemon(lab: &Lab) -> Output {
     run(&mut lab.daemon_command("a", &["-F"]))
 }
 
@@ -37,7 +37,7 @@ fn pid_in_file(lab: &Lab) -> i32 {
 }
 
 #[track_caller]
-fn is_usage_error(output: &Output) {
+fn assert_usage_error(output: &Output) {
     assert_eq!(output.code, USAGE, "{output:?}");
     let text = output.stderr.to_lowercase();
     assert!(text.contains("usage") || text.contains("--help"), "says how to go on: {output:?}");
@@ -45,20 +45,20 @@ fn is_usage_error(output: &Output) {
 }
 
 #[test]
-fn a_wrong_option_or_word_is_a_usage_error() {
-    is_usage_error(&hastmon(&["-x"]));
-    is_usage_error(&hastmon(&["-c"]));
-    is_usage_error(&hastmon(&["more"]));
-    is_usage_error(&hastmonctl(&[]));
-    is_usage_error(&hastmonctl(&["frobnicate"]));
-    is_usage_error(&hastmonctl(&["role"]));
-    is_usage_error(&hastmonctl(&["role", "primary"]));
-    is_usage_error(&hastmonctl(&["role", "master", "all"]));
-    is_usage_error(&hastmonctl(&["status", "-x"]));
+fn unknown_option_or_argument_is_a_usage_error() {
+    assert_usage_error(&hastmon(&["-x"]));
+    assert_usage_error(&hastmon(&["-c"]));
+    assert_usage_error(&hastmon(&["more"]));
+    assert_usage_error(&hastmonctl(&[]));
+    assert_usage_error(&hastmonctl(&["frobnicate"]));
+    assert_usage_error(&hastmonctl(&["role"]));
+    assert_usage_error(&hastmonctl(&["role", "primary"]));
+    assert_usage_error(&hastmonctl(&["role", "master", "all"]));
+    assert_usage_error(&hastmonctl(&["status", "-x"]));
 }
 
 #[test]
-fn help_goes_to_standard_output_and_is_no_error() {
+fn help_goes_to_stdout_and_exits_successfully() {
     for output in [hastmon(&["-h"]), hastmonctl(&["-h"])] {
         assert_eq!(output.code, 0, "{output:?}");
         assert!(output.stdout.contains("-c") && output.stderr.is_empty(), "{output:?}");
@@ -75,7 +75,7 @@ fn help_goes_to_standard_output_and_is_no_error() {
 }
 
 #[test]
-fn all_errors_of_a_configuration_are_shown_at_once_with_their_places() {
+fn all_configuration_errors_are_shown_at_once_with_their_locations() {
     let lab = Plan::new(&["a"]).loopback();
     lab.write_config(
         "heartbeet_interval 1\n\
@@ -93,10 +93,10 @@ fn all_errors_of_a_configuration_are_shown_at_once_with_their_places() {
          }\n",
     );
     let config = lab.config().display().to_string();
-    for output in [fails(&lab), run(&mut lab.daemon_command("a", &[])), lab.ctl("a", &["status"])] {
+    for output in [run_failing_daemon(&lab), run(&mut lab.daemon_command("a", &[])), lab.ctl("a", &["status"])] {
         assert_eq!(output.code, CONFIG, "{output:?}");
-        for place in ["1:1", "2:17", "7:10", "10:10"] {
-            assert!(output.stderr.contains(&format!("{config}:{place}")), "{place} in {}", output.stderr);
+        for location in ["1:1", "2:17", "7:10", "10:10"] {
+            assert!(output.stderr.contains(&format!("{config}:{location}")), "{location} in {}", output.stderr);
         }
         assert!(output.stderr.contains("heartbeet_interval 1") && output.stderr.contains('^'), "{}", output.stderr);
         assert!(output.stderr.contains("did you mean"), "{}", output.stderr);
@@ -106,7 +106,7 @@ fn all_errors_of_a_configuration_are_shown_at_once_with_their_places() {
 }
 
 #[test]
-fn a_resource_without_a_section_for_this_node_is_an_error_of_the_configuration() {
+fn resource_without_a_section_for_this_node_is_a_configuration_error() {
     let lab = Plan::new(&["a", "b"]).loopback();
     let output = lab.ctl("zz", &["dump"]);
     assert_eq!(output.code, CONFIG, "{output:?}");
@@ -114,17 +114,17 @@ fn a_resource_without_a_section_for_this_node_is_an_error_of_the_configuration()
 }
 
 #[test]
-fn a_configuration_that_is_not_there_is_named() {
+fn missing_configuration_file_is_named_in_the_error() {
     let lab = Plan::new(&["a"]).loopback();
     fs::remove_file(lab.config()).unwrap();
-    for output in [fails(&lab), run(&mut lab.daemon_command("a", &[])), lab.ctl("a", &["status"])] {
+    for output in [run_failing_daemon(&lab), run(&mut lab.daemon_command("a", &[])), lab.ctl("a", &["status"])] {
         assert_eq!(output.code, NO_INPUT, "{output:?}");
         assert!(output.stderr.contains(&lab.config().display().to_string()), "{output:?}");
     }
 }
 
 #[test]
-fn a_second_daemon_names_the_first_and_leaves_it_alone() {
+fn second_daemon_reports_the_first_and_leaves_it_running() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     for arguments in [["-F"].as_slice(), &[]] {
@@ -138,20 +138,20 @@ fn a_second_daemon_names_the_first_and_leaves_it_alone() {
 }
 
 #[test]
-fn the_pidfile_is_private_and_goes_with_the_daemon_as_does_the_control_socket() {
+fn pidfile_is_private_and_is_removed_with_the_control_socket_at_exit() {
     for signal in [Signal::TERM, Signal::INT] {
         let lab = Plan::new(&["a"]).loopback();
         lab.start("a");
         let mode = fs::metadata(lab.pidfile("a")).unwrap().permissions().mode();
         assert_eq!((mode & 0o7777, pid_in_file(&lab)), (0o600, lab.pid("a")));
         lab.signal("a", signal);
-        assert_eq!(lab.ended("a"), 0);
+        assert_eq!(lab.wait_exit("a"), 0);
         assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
     }
 }
 
 #[test]
-fn what_a_killed_daemon_has_left_behind_does_not_keep_the_next_one_from_starting() {
+fn files_left_by_a_killed_daemon_do_not_block_the_next_one() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     lab.kill("a");
@@ -161,7 +161,7 @@ fn what_a_killed_daemon_has_left_behind_does_not_keep_the_next_one_from_starting
 }
 
 #[test]
-fn the_daemon_goes_to_the_background_when_it_is_ready_and_leaves_the_terminal() {
+fn daemon_detaches_from_the_terminal_when_it_is_ready() {
     let lab = Plan::new(&["a"]).loopback();
     let output = run(&mut lab.daemon_command("a", &[]));
     assert_eq!((output.code, output.stdout.as_str()), (0, ""), "{output:?}");
@@ -180,7 +180,7 @@ fn the_daemon_goes_to_the_background_when_it_is_ready_and_leaves_the_terminal() 
 
 /// This is the situation when a dead daemon is restarted automatically.
 #[test]
-fn errors_at_a_start_without_a_terminal_reach_the_log_of_the_system() {
+fn startup_errors_without_a_terminal_go_to_syslog() {
     if crate::support::hosts::are_skipped() {
         return;
     }
@@ -201,11 +201,11 @@ fn errors_at_a_start_without_a_terminal_reach_the_log_of_the_system() {
 }
 
 #[test]
-fn errors_at_the_start_reach_the_terminal_from_the_background_too() {
+fn startup_errors_reach_the_terminal_in_background_mode_too() {
     let lab = Plan::new(&["a"]).loopback();
     for arguments in [["-F"].as_slice(), &[]] {
         // Another test's child may hold a copy of the previous listener between its fork and its exec.
-        let taken = wait_some("the address is free", || TcpListener::bind(lab.listens("a")).ok());
+        let taken = wait_some("the address is free", || TcpListener::bind(lab.listen_address("a")).ok());
         let output = run(&mut lab.daemon_command("a", arguments));
         assert!(output.code != 0 && output.stderr.contains(&lab.ip("a").to_string()), "{output:?}");
         drop(taken);
@@ -220,11 +220,11 @@ fn errors_at_the_start_reach_the_terminal_from_the_background_too() {
         assert!(output.code != 0 && output.stderr.contains(&pidfile), "{output:?}");
         fs::remove_dir(lab.pidfile("a")).unwrap();
     }
-    assert!(lab.everything("a").is_empty());
+    assert!(lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn without_a_terminal_a_primary_is_forced_only_with_a_word_given_beforehand() {
+fn forcing_a_primary_without_a_terminal_requires_yes() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("a");
     let output = lab.ctl("a", &["role", "--force", "primary", "res"]);
@@ -238,7 +238,7 @@ fn without_a_terminal_a_primary_is_forced_only_with_a_word_given_beforehand() {
 }
 
 #[test]
-fn the_control_tool_says_where_it_looked_for_a_daemon() {
+fn hastmonctl_names_the_control_socket_that_it_tried() {
     let lab = Plan::new(&["a"]).loopback();
     for arguments in [["status"].as_slice(), &["role", "primary", "all"]] {
         let output = lab.ctl("a", arguments);
@@ -253,25 +253,25 @@ fn history(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn a_name_that_stands_for_nothing_is_told_with_those_that_there_are() {
+fn unknown_resource_name_is_reported_with_the_known_ones() {
     let lab = Plan::new(&["a"]).resources(["web".to_owned(), "db".to_owned()]).loopback();
     lab.start("a");
-    let told = "there is no resource wep on this node; there are: web, db";
+    let expected = "there is no resource wep on this node; there are: web, db";
     let output = lab.ctl("a", &["status", "wep"]);
     // Standard output must stay unchanged for scripts.
     assert_eq!((output.code, output.stdout.as_str()), (1, "wep:\n  error: 1\n"));
-    assert!(output.stderr.contains(told), "{output:?}");
+    assert!(output.stderr.contains(expected), "{output:?}");
     let output = lab.ctl("a", &["role", "secondary", "wep"]);
-    assert!(output.code == 1 && output.stderr.contains(told), "{output:?}");
+    assert!(output.code == 1 && output.stderr.contains(expected), "{output:?}");
     let output = history(&lab, "a", &["--resource", "wep"]);
-    assert!(output.code == 0 && output.stdout.is_empty() && output.stderr.contains(told), "{output:?}");
+    assert!(output.code == 0 && output.stdout.is_empty() && output.stderr.contains(expected), "{output:?}");
     let output = lab.ctl("a", &["test-exec", "wep"]);
-    assert!(output.code == 1 && output.stderr.contains(told), "{output:?}");
+    assert!(output.code == 1 && output.stderr.contains(expected), "{output:?}");
     assert_eq!(lab.ctl("a", &["status", "web"]).stderr, "");
 }
 
 #[test]
-fn a_faulty_file_does_not_keep_anybody_from_the_daemon_that_runs() {
+fn invalid_configuration_does_not_block_access_to_the_running_daemon() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start_all();
     let config = fs::read_to_string(lab.config()).unwrap();
@@ -293,23 +293,23 @@ fn a_faulty_file_does_not_keep_anybody_from_the_daemon_that_runs() {
 }
 
 #[test]
-fn with_a_faulty_file_and_no_daemon_the_history_is_read_and_status_says_that_nobody_answers() {
+fn history_works_with_invalid_configuration_and_status_reports_no_daemon() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     assert_eq!(lab.stop("a"), 0);
     lab.write_config(&format!("statedir {}\nheartbeet 1\n{}", lab.state_dir("a").display(), lab.standard_config()));
     let output = history(&lab, "a", &[]);
     assert!(output.code == 0 && output.stdout.contains("started on node a"), "{output:?}");
-    let told =
+    let expected =
         format!("the state directory is taken to be {}; to name another one: -s DIR", lab.state_dir("a").display());
-    assert!(output.stderr.contains("heartbeet") && output.stderr.contains(&told), "{output:?}");
+    assert!(output.stderr.contains("heartbeet") && output.stderr.contains(&expected), "{output:?}");
     let output = lab.ctl("a", &["status"]);
     assert!(output.code == CONFIG && output.stderr.contains("No hastmon answers here"), "{output:?}");
     assert!(!output.stderr.contains("A hastmon that runs here goes on"), "{output:?}");
 }
 
 #[test]
-fn a_dump_is_a_configuration_that_means_the_same() {
+fn dump_is_an_equivalent_configuration() {
     let lab = Plan::new(&["a", "b", "w"])
         .set("heartbeat_interval", "1500ms")
         .set("key", "{ algorithm SHA256 secret \"not for the eyes of others\" }")
@@ -330,7 +330,7 @@ fn a_dump_is_a_configuration_that_means_the_same() {
 }
 
 #[test]
-fn one_file_serves_every_node_by_name() {
+fn one_configuration_file_serves_every_node() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start_all();
     for node in ["a", "b"] {
@@ -340,7 +340,7 @@ fn one_file_serves_every_node_by_name() {
 }
 
 #[test]
-fn more_debugging_may_be_asked_for_with_every_command() {
+fn debug_option_is_accepted_by_every_command() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     assert_eq!(lab.ctl("a", &["status", "-d"]).code, 0);
@@ -351,7 +351,7 @@ fn more_debugging_may_be_asked_for_with_every_command() {
 }
 
 #[test]
-fn a_faulty_file_changes_nothing_when_it_is_read_again() {
+fn reloading_an_invalid_configuration_changes_nothing() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let before = lab.res("a");

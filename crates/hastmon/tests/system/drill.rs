@@ -41,7 +41,7 @@ fn json(output: &Output) -> Value {
 }
 
 #[test]
-fn three_rounds_there_and_back_leave_it_where_it_was() {
+fn three_round_trips_leave_the_resource_on_its_original_node() {
     let lab = running(plan().loopback());
     let start = now_ns();
     let output = drill(&lab, "a", &["-y", "-n", "3", "res"]);
@@ -67,7 +67,7 @@ fn three_rounds_there_and_back_leave_it_where_it_was() {
 }
 
 #[test]
-fn a_node_that_is_worse_or_equal_gets_it_back_as_well() {
+fn node_with_worse_or_equal_priority_also_gets_the_resource_back() {
     for (a, b) in [(7, 1), (3, 3)] {
         let lab = running(plan().priority("a", a).priority("b", b).loopback());
         let output = drill(&lab, "a", &["--yes", "-n", "2", "--json", "res", "b"]);
@@ -88,7 +88,7 @@ fn a_node_that_is_worse_or_equal_gets_it_back_as_well() {
 }
 
 #[test]
-fn a_drill_on_a_node_that_is_not_primary_is_refused() {
+fn drill_on_a_node_that_is_not_primary_is_refused() {
     let lab = running(plan().loopback());
     for (node, why) in [("b", "b is secondary and not primary: run the drill on a"), ("w", "w is watchdog")] {
         wait_for("it is known who runs it", || {
@@ -116,9 +116,9 @@ fn a_drill_on_a_node_that_is_not_primary_is_refused() {
 }
 
 #[test]
-fn a_start_that_fails_there_ends_the_drill_and_the_resource_is_back() {
+fn failed_start_on_the_target_ends_the_drill_and_the_resource_returns() {
     let lab = plan().set("attempts", "2").loopback();
-    lab.before("b", "start", "exit 1");
+    lab.before_hook("b", "start", "exit 1");
     let lab = running(lab);
     let output = drill(&lab, "a", &["-y", "-n", "3", "res", "b"]);
     assert_eq!(output.code, REFUSED, "{output:?}");
@@ -130,9 +130,9 @@ fn a_start_that_fails_there_ends_the_drill_and_the_resource_is_back() {
 }
 
 #[test]
-fn a_start_that_fails_here_leaves_it_there_and_says_what_to_do() {
+fn failed_start_on_return_leaves_the_resource_on_the_target_with_a_hint() {
     let lab = running(plan().set("attempts", "2").loopback());
-    lab.before("a", "start", "exit 1");
+    lab.before_hook("a", "start", "exit 1");
     let output = drill(&lab, "a", &["-y", "-n", "3", "res"]);
     assert_eq!(output.code, REFUSED, "{output:?}");
     assert!(output.stdout.contains("round 1, back (to a): FAILED\n"), "{output:?}");
@@ -140,30 +140,30 @@ fn a_start_that_fails_here_leaves_it_there_and_says_what_to_do() {
     let what_to_do = "res runs on b. To bring it back, here: hastmonctl switchover res a";
     assert!(output.stderr.contains(what_to_do), "{output:?}");
     lab.wait_status("b", "primary", "run");
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     // The suggested command works, however often a has failed before.
     wait_for("a is ready", || lab.ctl("a", &["switchover", "res", "a"]).code == 0);
     lab.wait_status("a", "primary", "run");
 }
 
 #[test]
-fn a_node_whose_starts_have_failed_gets_it_at_once_when_an_operator_wants_it_there() {
+fn switchover_to_a_node_whose_starts_failed_earlier_works_at_once() {
     let lab = plan().set("attempts", "2").set("complaint_interval", "1000").loopback();
-    lab.before("b", "start", "exit 1");
+    lab.before_hook("b", "start", "exit 1");
     let lab = running(lab);
     let to_b = || lab.ctl("a", &["switchover", "res", "b"]);
     wait_for("b has tried", || to_b().stderr.contains("b could not start it"));
     lab.wait_status("a", "primary", "run");
-    lab.as_usual("b", "start");
+    lab.clear_before("b", "start");
     wait_for("b is ready", || to_b().code == 0);
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.count("a", "stop res"), 2, "the second time it went there at once");
 }
 
 #[test]
-fn a_drill_that_is_interrupted_brings_the_resource_back_first() {
+fn interrupted_drill_first_brings_the_resource_back() {
     let lab = plan().set("lease", "10").set("stop_timeout", "10").loopback();
-    lab.before("a", "stop", "sleep 2");
+    lab.before_hook("a", "stop", "sleep 2");
     let lab = running(lab);
     // After another heartbeat, b is known to be ready.
     pause(Duration::from_secs(2));
@@ -182,7 +182,7 @@ fn a_drill_that_is_interrupted_brings_the_resource_back_first() {
 }
 
 #[test]
-fn a_secondary_that_wants_it_for_itself_gets_it_from_a_better_one() {
+fn secondary_can_request_the_resource_from_a_better_node() {
     let lab = running(plan().loopback());
     wait_for("it is ready", || {
         let output = lab.ctl("b", &["switchover", "res", "b"]);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::support::command::run;
 use crate::support::hosts::are_skipped;
 use crate::support::process;
-use crate::support::time::{stays, wait_for};
+use crate::support::time::{assert_stays, wait_for};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// The start of the test service: it spawns a process in its own session that keeps writing after the main process has
@@ -64,7 +64,7 @@ impl Example {
     }
 
     /// Starts the service, applies `harm`, stops it, and checks that nothing still runs.
-    fn leaves_nothing(&self, harm: impl Fn(&Self)) {
+    fn assert_leaves_nothing(&self, harm: impl Fn(&Self)) {
         assert_eq!([self.call("start"), self.call("start"), self.call("status")], [0, 0, 0]);
         let before = self.written();
         wait_for("the service writes", || self.written() > before);
@@ -72,13 +72,13 @@ impl Example {
         assert_eq!([self.call("stop"), self.call("stop"), self.call("status")], [0, 0, 1]);
         let after = self.written();
         // Four times the service's write interval.
-        stays(Duration::from_millis(200), "nothing writes", || self.written() == after);
+        assert_stays(Duration::from_millis(200), "nothing writes", || self.written() == after);
     }
 
-    fn is_safe(&self) {
-        self.leaves_nothing(|_| ());
-        self.leaves_nothing(|example| fs::remove_file(example.dir.path().join("pid")).unwrap());
-        self.leaves_nothing(|example| {
+    fn assert_safe(&self) {
+        self.assert_leaves_nothing(|_| ());
+        self.assert_leaves_nothing(|example| fs::remove_file(example.dir.path().join("pid")).unwrap());
+        self.assert_leaves_nothing(|example| {
             process::signal(example.pid(), rustix::process::Signal::KILL);
             wait_for("its end is seen", || example.call("status") == 2);
         });
@@ -86,24 +86,24 @@ impl Example {
 }
 
 #[test]
-fn the_smallest_script_says_stopped_when_nothing_is_left() {
+fn minimal_script_reports_stopped_only_when_nothing_is_left() {
     if are_skipped() {
         return;
     }
-    let readme = fs::read_to_string(format!("{ROOT}/README.md")).unwrap();
-    let script = readme.lines().skip_while(|line| *line != "    #!/bin/sh");
+    let page = fs::read_to_string(format!("{ROOT}/docs/scripts.md")).unwrap();
+    let script = page.lines().skip_while(|line| *line != "    #!/bin/sh");
     let script: Vec<&str> = script.take_while(|line| line.is_empty() || line.starts_with("    ")).collect();
     let script = script.iter().map(|line| line.strip_prefix("    ").unwrap_or(line)).collect::<Vec<_>>().join("\n");
     let settings = [("PATH=", "PATH=DIR:/usr/sbin:/usr/bin:/sbin:/bin"), ("pidfile=", "pidfile=DIR/pid")];
     let webd = "while :; do sleep 0.1; done &\necho $! >\"$2\"\n";
-    Example::new(&script, webd, &settings).is_safe();
+    Example::new(&script, webd, &settings).assert_safe();
     // Test without mounted cgroups. The script's own mount disappears when it exits.
     let alone = format!("{}\n[ \"$ALONE\" ] || ALONE=1 exec unshare --mount \"$0\" \"$@\"", settings[0].1);
-    Example::new(&script, webd, &[("PATH=", &alone), settings[1], ("groups=", "groups=")]).is_safe();
+    Example::new(&script, webd, &[("PATH=", &alone), settings[1], ("groups=", "groups=")]).assert_safe();
 }
 
 #[test]
-fn the_example_says_stopped_when_nothing_is_left_however_it_was_ended() {
+fn example_reports_stopped_only_when_nothing_is_left() {
     if are_skipped() {
         return;
     }
@@ -116,25 +116,25 @@ fn the_example_says_stopped_when_nothing_is_left_however_it_was_ended() {
     ];
     let webd = "echo begun; while :; do sleep 0.1; done &\necho $! >\"$2\"\n";
     let example = Example::new(&script, webd, &settings);
-    example.is_safe();
+    example.assert_safe();
     assert_eq!(["start", "kill", "status", "kill"].map(|event| example.call(event)), [0, 0, 1, 0]);
     assert!(fs::read_to_string(example.dir.path().join("log")).unwrap().contains("begun"), "its output is kept");
     assert_eq!(example.call("role"), 0);
     // The script must not wait forever for a service that ignores SIGTERM or that exits at once.
-    Example::new(&script, &format!("trap '' TERM\n{webd}"), &settings).leaves_nothing(|_| ());
+    Example::new(&script, &format!("trap '' TERM\n{webd}"), &settings).assert_leaves_nothing(|_| ());
     let broken = Example::new(&script, "", &settings);
     executable(&broken.dir.path().join("webd"), "#!/bin/sh\n");
     assert_eq!(["start", "status"].map(|event| broken.call(event)), [1, 1]);
 }
 
 #[test]
-fn the_example_serves_a_program_that_stays_in_the_foreground() {
+fn example_supports_a_foreground_program() {
     if are_skipped() {
         return;
     }
     let script = fs::read_to_string(format!("{ROOT}/examples/service.sh")).unwrap();
     let settings = [("program=", "program=DIR/webd"), ("pidfile=", "pidfile=DIR/pid"), ("log=", "log=DIR/log")];
-    Example::new(&script, "while :; do sleep 0.1; done\n", &settings).is_safe();
+    Example::new(&script, "while :; do sleep 0.1; done\n", &settings).assert_safe();
     let broken = Example::new(&script, "", &settings);
     executable(&broken.dir.path().join("webd"), "#!/bin/sh\n");
     assert_eq!(["start", "status"].map(|event| broken.call(event)), [1, 1]);

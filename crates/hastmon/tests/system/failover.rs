@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{now_ns, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
@@ -17,23 +17,23 @@ fn cluster() -> Lab {
 }
 
 #[test]
-fn the_resource_runs_on_the_primary_and_nowhere_else() {
+fn resource_runs_only_on_the_primary() {
     let lab = cluster();
     assert_eq!((lab.running("a"), lab.running("b"), lab.running("w")), (1, 0, 0));
-    stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
+    assert_stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
     assert_eq!((lab.count("a", "start res"), lab.count("w", "complain res")), (1, 0));
 }
 
 #[test]
-fn two_nodes_are_a_cluster() {
+fn two_nodes_form_a_cluster() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
     assert_eq!(lab.count("a", "start res"), 1);
 }
 
 #[test]
-fn a_resource_that_dies_is_started_again_in_its_place() {
+fn dead_resource_is_restarted_on_the_same_node() {
     let lab = cluster();
     for times in 2..4 {
         lab.kill_service("a", "res");
@@ -44,11 +44,11 @@ fn a_resource_that_dies_is_started_again_in_its_place() {
 }
 
 #[test]
-fn when_the_primarys_daemon_is_killed_the_resource_is_stopped_and_then_started_elsewhere() {
+fn killing_the_primarys_daemon_stops_the_resource_and_fails_over() {
     let lab = cluster();
     lab.kill("a");
     lab.wait_call("a", "down res", 1);
-    wait_for("nothing is left on a", || lab.everything("a").is_empty());
+    wait_for("nothing is left on a", || lab.all_processes("a").is_empty());
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("b"), 1);
     wait_for("b sees that a is away", || lab.res("b").remotes[0].1.as_deref() == Some("disconnected"));
@@ -59,7 +59,7 @@ fn when_the_primarys_daemon_is_killed_the_resource_is_stopped_and_then_started_e
 }
 
 #[test]
-fn when_a_node_is_gone_with_all_that_runs_there_the_other_takes_over() {
+fn secondary_takes_over_after_the_primary_loses_power() {
     let lab = cluster();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -68,7 +68,7 @@ fn when_a_node_is_gone_with_all_that_runs_there_the_other_takes_over() {
 }
 
 #[test]
-fn a_daemon_that_is_told_to_end_stops_its_resource_first_and_the_other_takes_over() {
+fn terminated_daemon_stops_its_resource_and_the_secondary_takes_over() {
     let lab = cluster();
     assert_eq!(lab.stop("a"), 0);
     assert_eq!((lab.running("a"), lab.count("a", "down res")), (0, 1));
@@ -76,7 +76,7 @@ fn a_daemon_that_is_told_to_end_stops_its_resource_first_and_the_other_takes_ove
 }
 
 #[test]
-fn a_node_that_comes_back_finds_its_place() {
+fn returning_node_becomes_secondary() {
     let lab = Plan::new(&["a", "b", "w"]).set("role_on_start", "secondary").loopback();
     lab.start_all();
     lab.role("w", "watchdog");
@@ -91,7 +91,7 @@ fn a_node_that_comes_back_finds_its_place() {
 }
 
 #[test]
-fn a_primary_that_hears_nobody_stops_and_becomes_secondary() {
+fn primary_without_any_contact_stops_and_becomes_secondary() {
     let lab = cluster();
     lab.stop("b");
     lab.stop("w");
@@ -101,30 +101,30 @@ fn a_primary_that_hears_nobody_stops_and_becomes_secondary() {
 }
 
 #[test]
-fn a_primary_that_is_polled_goes_on_without_its_remote() {
+fn primary_polled_by_a_witness_continues_without_its_secondary() {
     let lab = cluster();
     lab.stop("b");
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
 }
 
 #[test]
-fn a_primary_with_its_remote_goes_on_without_a_watchdog() {
+fn primary_with_its_secondary_continues_without_a_witness() {
     let lab = cluster();
     lab.stop("w");
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
 }
 
 #[test]
-fn without_a_watchdog_nobody_takes_over() {
+fn no_node_takes_over_without_a_witness() {
     let lab = cluster();
     lab.stop("w");
     lab.power_off("a");
-    stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
+    assert_stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
     assert_eq!(lab.count("b", "start res"), 0);
 }
 
 #[test]
-fn of_two_primaries_the_one_with_the_lower_number_stays() {
+fn primary_with_the_lower_priority_number_stays() {
     let lab = cluster();
     let service = lab.services("a");
     lab.role("b", "primary");
@@ -135,7 +135,7 @@ fn of_two_primaries_the_one_with_the_lower_number_stays() {
 }
 
 #[test]
-fn the_preferred_node_gets_the_resource_back_when_it_is_told_to() {
+fn preferred_node_gets_the_resource_back_when_set_to_primary() {
     let lab = cluster();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -151,9 +151,9 @@ fn the_preferred_node_gets_the_resource_back_when_it_is_told_to() {
 }
 
 #[test]
-fn what_runs_on_a_secondary_by_mistake_is_stopped() {
+fn resource_running_on_a_secondary_is_stopped() {
     let lab = cluster();
-    lab.may_overlap();
+    lab.allow_overlap();
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
     assert_eq!(crate::support::command::run(&mut start).code, 0);
@@ -163,7 +163,7 @@ fn what_runs_on_a_secondary_by_mistake_is_stopped() {
 }
 
 #[test]
-fn one_of_two_secondaries_takes_over_and_never_both() {
+fn only_one_of_two_secondaries_takes_over() {
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
     lab.run_standard();
     lab.role("c", "init");

@@ -35,70 +35,70 @@ fn with_device() -> (Lab, PathBuf) {
     (lab, device)
 }
 
-fn fed(device: &PathBuf) -> String {
+fn device_contents(device: &PathBuf) -> String {
     fs::read_to_string(device).unwrap()
 }
 
-fn is_fed(device: &PathBuf) {
-    let before = fed(device).len();
-    wait_for("it is fed", || fed(device).len() > before + 4);
+fn wait_fed(device: &PathBuf) {
+    let before = device_contents(device).len();
+    wait_for("it is fed", || device_contents(device).len() > before + 4);
 }
 
 #[test]
-fn the_hardware_is_fed_while_all_is_well_and_let_go_at_the_end() {
+fn device_is_fed_while_healthy_and_disarmed_at_shutdown() {
     let (lab, device) = guarded();
     let armed = "watchdog armed: it resets this host when that stands still for 3s";
-    wait_for("it is armed", || lab.res("a").says("hardware") == armed);
-    assert_eq!(lab.res("b").says("hardware"), "");
-    is_fed(&device);
+    wait_for("it is armed", || lab.res("a").field("hardware") == armed);
+    assert_eq!(lab.res("b").field("hardware"), "");
+    wait_fed(&device);
     // A replacement feeder continues feeding, and so does the feeder of the next daemon.
     let feeder = wait_some("it has a process", || lab.worker("a", FEEDER));
     process::signal(feeder, Signal::KILL);
     wait_some("there is another one", || lab.worker("a", FEEDER).filter(|pid| *pid != feeder));
-    is_fed(&device);
+    wait_fed(&device);
     lab.kill("a");
     lab.start("a");
     lab.wait_status("a", "primary", "run");
-    is_fed(&device);
+    wait_fed(&device);
     assert_eq!(lab.count("a", "start res"), 1);
-    assert!(!fed(&device).contains('V'));
+    assert!(!device_contents(&device).contains('V'));
     lab.stop("a");
-    wait_for("no host is to be reset", || fed(&device).ends_with('V'));
+    wait_for("no host is to be reset", || device_contents(&device).ends_with('V'));
     let socket = format!("{}~watchdog", lab.pidfile("a").display());
     assert!(!PathBuf::from(socket).exists(), "nothing is left behind");
 }
 
 #[test]
-fn a_host_that_does_not_stop_in_time_what_it_runs_is_not_fed() {
+fn device_is_not_fed_if_the_resource_is_not_stopped_in_time() {
     let (lab, device) = guarded();
     // The overlap is expected, because the fake device does not really reset the host.
-    lab.may_overlap();
+    lab.allow_overlap();
     // Freeze the daemon and the worker, but not the feeder.
     let frozen = [lab.pid("a"), wait_some("there is a worker", || lab.worker("a", PRIMARY))];
     frozen.iter().for_each(|pid| process::signal(*pid, Signal::STOP));
     wait_for("it says so", || lab.log_text("a").contains("the hardware watchdog resets this host in "));
-    let before = fed(&device);
+    let before = device_contents(&device);
     lab.wait_status("b", "primary", "run");
-    assert_eq!(fed(&device), before, "the hardware would have reset the host by now");
+    assert_eq!(device_contents(&device), before, "the hardware would have reset the host by now");
     lab.kill_service("a", "res");
     frozen.iter().for_each(|pid| process::signal(*pid, Signal::CONT));
-    wait_for("it is fed again", || fed(&device).len() > before.len());
+    wait_for("it is fed again", || device_contents(&device).len() > before.len());
 }
 
 #[test]
-fn a_reload_arms_it_and_lets_it_go() {
+fn reload_arms_and_disarms_the_device() {
     let (lab, device) = with_device();
     let with = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&lab.standard_config());
     lab.run_standard();
-    assert_eq!(fed(&device), "");
+    assert_eq!(device_contents(&device), "");
     lab.write_config(&with);
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is armed", || lab.res("a").says("hardware").starts_with("watchdog armed"));
-    is_fed(&device);
+    wait_for("it is armed", || lab.res("a").field("hardware").starts_with("watchdog armed"));
+    wait_fed(&device);
     lab.write_config(&lab.standard_config());
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is let go", || fed(&device).ends_with('V') && lab.res("a").says("hardware").is_empty());
+    wait_for("it is let go", || device_contents(&device).ends_with('V') && lab.res("a").field("hardware").is_empty());
     assert_eq!(lab.count("a", "start res"), 1);
 }
 
@@ -119,7 +119,7 @@ fn start_under(lab: &Lab, wrapper: &[String]) {
 }
 
 #[test]
-fn only_a_timeout_that_was_read_back_is_called_armed() {
+fn device_is_reported_as_armed_only_if_its_timeout_was_read_back() {
     for (wdctl, expected) in [
         ("echo unsupported >&2; exit 1", "watchdog NOT ARMED: the timeout of "),
         ("echo Timeout: 8 seconds", "watchdog armed: it resets this host when that stands still for 8s"),
@@ -134,14 +134,14 @@ fn only_a_timeout_that_was_read_back_is_called_armed() {
             return;
         };
         start_under(&lab, &wrapper);
-        wait_for("there is a report", || !lab.res("a").says("hardware").is_empty());
-        let report = lab.res("a").says("hardware").to_string();
+        wait_for("there is a report", || !lab.res("a").field("hardware").is_empty());
+        let report = lab.res("a").field("hardware").to_string();
         assert!(report.starts_with(expected), "{report}");
     }
 }
 
 #[test]
-fn a_device_that_cannot_be_stopped_is_fed_after_hastmon_has_stopped() {
+fn nowayout_device_is_still_fed_after_hastmon_has_stopped() {
     let (lab, device) = with_device();
     let sysfs = "/sys/class/watchdog/device";
     let Some(wrapper) = with_sysfs(&format!("mkdir {sysfs}; echo 1 > {sysfs}/nowayout; echo 1 > {sysfs}/timeout"))
@@ -154,13 +154,13 @@ fn a_device_that_cannot_be_stopped_is_fed_after_hastmon_has_stopped() {
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(text.contains("(nowayout)"), "{text}");
     start_under(&lab, &wrapper);
-    wait_for("it is armed", || lab.res("a").says("hardware").starts_with("watchdog armed"));
+    wait_for("it is armed", || lab.res("a").field("hardware").starts_with("watchdog armed"));
     let first = wait_some("it has a process", || lab.worker("a", FEEDER));
     lab.stop("a");
-    is_fed(&device);
-    assert!(!fed(&device).contains('V') && lab.log_text("a").contains("stays to feed it"));
+    wait_fed(&device);
+    assert!(!device_contents(&device).contains('V') && lab.log_text("a").contains("stays to feed it"));
     // The next daemon's feeder replaces the old one.
     start_under(&lab, &wrapper);
-    wait_for("the first feeder has gone", || !lab.everything("a").contains(&first));
-    is_fed(&device);
+    wait_for("the first feeder has gone", || !lab.all_processes("a").contains(&first));
+    wait_fed(&device);
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::support::command::run;
 use crate::support::events::{overlaps, parse};
-use crate::support::peer::{self, Key, Original, PORT, RUN, SECONDARY, STOPPED, Session, decode, encode};
+use crate::support::peer::{self, Key, LegacyNode, PORT, RUN, SECONDARY, STOPPED, Session, decode, encode};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::recorded;
-use crate::support::time::{now_ns, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, wait_for};
 
 const RECORDINGS: [&str; 5] = ["nokey.json", "key-MD5.json", "key-SHA1.json", "key-SHA256.json", "key-RIPEMD160.json"];
 
@@ -22,7 +22,7 @@ fn call(lab: &crate::support::lab::Lab, node: &str, arguments: &[&str]) -> i32 {
 }
 
 #[test]
-fn the_stand_in_for_the_resource_starts_stops_and_dies() {
+fn mock_resource_starts_stops_and_dies() {
     let lab = Plan::new(&["a", "b"]).loopback();
     assert_eq!(call(&lab, "a", &["status", "res"]), 1);
     assert_eq!(call(&lab, "a", &["start", "res"]), 0);
@@ -52,16 +52,16 @@ fn the_stand_in_for_the_resource_starts_stops_and_dies() {
 }
 
 #[test]
-fn what_a_test_puts_before_an_event_is_done_and_taken_back() {
+fn shell_text_before_a_hook_runs_and_can_be_removed() {
     let lab = Plan::new(&["a"]).loopback();
-    lab.before("a", "status", "echo $event $name; exit 7");
+    lab.before_hook("a", "status", "echo $event $name; exit 7");
     assert_eq!(call(&lab, "a", &["status", "res"]), 7);
-    lab.as_usual("a", "status");
+    lab.clear_before("a", "status");
     assert_eq!(call(&lab, "a", &["status", "res"]), 1);
 }
 
 #[test]
-fn nothing_is_left_of_a_laboratory() {
+fn dropped_lab_leaves_nothing_behind() {
     let lab = Plan::new(&["a", "b"]).loopback();
     assert_eq!(call(&lab, "a", &["start", "res"]), 0);
     let (dir, mark) = (lab.dir().to_owned(), lab.dir().display().to_string());
@@ -73,31 +73,31 @@ fn nothing_is_left_of_a_laboratory() {
 }
 
 #[test]
-fn laboratories_have_networks_of_their_own() {
+fn labs_have_separate_networks() {
     let labs = [Plan::new(&["a"]).loopback(), Plan::new(&["a"]).loopback()];
     assert_ne!(labs[0].ip("a"), labs[1].ip("a"));
 }
 
 #[test]
 #[should_panic(expected = "two at once: res ran on a and b")]
-fn a_resource_that_runs_twice_is_noticed() {
+fn overlap_fails_the_test() {
     let lab = Plan::new(&["a", "b"]).loopback();
     call(&lab, "a", &["start", "res"]);
     call(&lab, "b", &["start", "res"]);
 }
 
 #[test]
-fn the_resource_of_a_node_without_power_does_not_count() {
+fn resource_on_a_powered_off_node_is_not_an_overlap() {
     let lab = Plan::new(&["a", "b"]).loopback();
     call(&lab, "a", &["start", "res"]);
     lab.power_off("a");
     assert_eq!(lab.running("a"), 0);
     call(&lab, "b", &["start", "res"]);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn spans_with_two_at_once_are_found_with_their_length() {
+fn overlaps_are_found_with_their_duration() {
     let log = "1000000000 a up res pid=1\n\
                1500000000 b up other pid=1\n\
                2000000000 b up res pid=1\n\
@@ -116,7 +116,7 @@ fn spans_with_two_at_once_are_found_with_their_length() {
 }
 
 #[test]
-fn the_second_codec_gives_every_recorded_message_back() {
+fn test_codec_round_trips_every_recorded_message() {
     let mut count = 0;
     for name in RECORDINGS {
         let recording = recorded::load(name);
@@ -136,7 +136,7 @@ fn the_second_codec_gives_every_recorded_message_back() {
 }
 
 #[test]
-fn the_second_signature_verifies_every_recorded_one() {
+fn test_key_verifies_every_recorded_signature() {
     let mut count = 0;
     for name in RECORDINGS {
         let recording = recorded::load(name);
@@ -154,11 +154,11 @@ fn the_second_signature_verifies_every_recorded_one() {
 }
 
 #[test]
-fn two_stand_ins_understand_each_other() {
+fn fake_legacy_nodes_interoperate() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     let key = Key::new("SHA256", "of two stand-ins");
     let (here, there) = (lab.ip("a"), SocketAddrV4::new(lab.ip("b"), PORT));
-    let other = Original::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key.clone()));
+    let other = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key.clone()));
     let mut session = Session::open(here, there, "res", 0, Some(&key)).unwrap();
     assert_eq!(session.heartbeat(RUN), Some(peer::heartbeat_answer(STOPPED, 1)));
     peer::complain(lab.ip("w"), there, "res", Some(&key));
@@ -171,57 +171,57 @@ fn two_stand_ins_understand_each_other() {
 }
 
 #[test]
-fn a_command_whose_output_is_held_open_is_waited_for() {
+fn command_is_awaited_until_its_output_is_closed() {
     let output = run(Command::new("sh").args(["-c", "(sleep 0.2; echo late) & echo early; kill -9 $$"]));
     assert_eq!((output.code, output.stdout.as_str()), (137, "early\nlate\n"));
 }
 
 #[test]
-fn links_between_hosts_can_be_cut_one_way_and_both_and_heal() {
+fn links_can_be_cut_in_one_or_both_directions_and_healed() {
     let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
     let hosts = lab.hosts();
-    let ear = |node: &str| {
+    let bind_socket = |node: &str| {
         let address = (lab.ip(node), PORT);
         (node.to_owned(), hosts.inside(node, || UdpSocket::bind(address).unwrap()))
     };
-    let ears: BTreeMap<String, UdpSocket> = ["a", "b", "w"].map(ear).into();
-    let hears = |from: &str, to: &str| {
-        let word = now_ns().to_le_bytes();
-        ears[to].set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-        let _ = ears[from].send_to(&word, (lab.ip(to), PORT));
-        let mut heard = [0; 8];
-        ears[to].recv(&mut heard).is_ok() && heard == word
+    let sockets: BTreeMap<String, UdpSocket> = ["a", "b", "w"].map(bind_socket).into();
+    let delivers = |from: &str, to: &str| {
+        let payload = now_ns().to_le_bytes();
+        sockets[to].set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        let _ = sockets[from].send_to(&payload, (lab.ip(to), PORT));
+        let mut received = [0; 8];
+        sockets[to].recv(&mut received).is_ok() && received == payload
     };
-    assert!(hears("a", "b") && hears("b", "w"));
+    assert!(delivers("a", "b") && delivers("b", "w"));
     hosts.cut("a", "b");
-    assert!(!hears("a", "b") && !hears("b", "a") && hears("a", "w"));
+    assert!(!delivers("a", "b") && !delivers("b", "a") && delivers("a", "w"));
     hosts.heal();
     hosts.cut_one_way("a", "b");
-    assert!(!hears("a", "b") && hears("b", "a"));
+    assert!(!delivers("a", "b") && delivers("b", "a"));
     hosts.heal();
     hosts.isolate("w");
-    assert!(!hears("w", "a") && !hears("a", "w") && hears("a", "b"));
+    assert!(!delivers("w", "a") && !delivers("a", "w") && delivers("a", "b"));
     hosts.heal();
-    assert!(hears("w", "a"));
+    assert!(delivers("w", "a"));
 }
 
 #[test]
-fn a_host_that_loses_its_power_says_nothing_more() {
+fn powered_off_host_has_no_processes() {
     let Some(lab) = Plan::new(&["a", "b"]).hosts() else { return };
     let listener = "exec sleep 1000";
     let mut child = lab.hosts().command("a", "sh").args(["-c", listener]).spawn().unwrap();
-    wait_for("it runs", || lab.everything("a").len() == 1);
+    wait_for("it runs", || lab.all_processes("a").len() == 1);
     lab.power_off("a");
     child.wait().unwrap();
-    assert!(lab.everything("a").is_empty());
+    assert!(lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_span_in_which_nothing_may_change_is_watched() {
-    let mut looks = 0;
-    stays(Duration::from_millis(50), "one is one", || {
-        looks += 1;
+fn assert_stays_checks_its_condition_repeatedly() {
+    let mut checks = 0;
+    assert_stays(Duration::from_millis(50), "one is one", || {
+        checks += 1;
         true
     });
-    assert!(looks > 1, "{looks} looks");
+    assert!(checks > 1, "{checks} looks");
 }

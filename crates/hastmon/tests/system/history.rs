@@ -24,43 +24,44 @@ fn of_kind(events: &[Value], kind: &str) -> Vec<Value> {
     events.iter().filter(|event| event["kind"] == kind).map(|event| event["detail"].clone()).collect()
 }
 
-fn waits_for(lab: &Lab, node: &str, kind: &str, what: impl Fn(&Value) -> bool) {
+fn wait_event(lab: &Lab, node: &str, kind: &str, what: impl Fn(&Value) -> bool) {
     wait_for(&format!("{kind} on {node}"), || of_kind(&events(lab, node), kind).iter().any(&what));
 }
 
 #[test]
-fn a_takeover_is_told_on_all_nodes_with_its_reason_votes_hooks_and_commands() {
+fn takeover_is_recorded_on_all_nodes_with_reason_votes_hooks_and_commands() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
-    lab.before("a", "start", "echo mounting; echo no such device >&2");
+    lab.before_hook("a", "start", "echo mounting; echo no such device >&2");
     lab.run_standard();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
 
     // The daemon of `a` is dead, so the history is read from its files.
-    let told = events(&lab, "a");
-    let commands = of_kind(&told, "commanded");
+    let recorded = events(&lab, "a");
+    let commands = of_kind(&recorded, "commanded");
     let role = commands.iter().find(|asked| asked["command"] == "role primary").expect("the command is told");
     let uid = rustix::process::getuid().as_raw();
     assert!(role["who"].as_str().unwrap().starts_with(&format!("hastmonctl (uid {uid}, pid ")), "{role}");
-    assert!(of_kind(&told, "role_changed").iter().any(|change| change["new"] == "primary"));
-    let start = of_kind(&told, "hook_ended").into_iter().find(|ended| ended["hook"] == "start").expect("start is told");
+    assert!(of_kind(&recorded, "role_changed").iter().any(|change| change["new"] == "primary"));
+    let start =
+        of_kind(&recorded, "hook_ended").into_iter().find(|ended| ended["hook"] == "start").expect("start is told");
     assert_eq!((&start["outcome"]["ended"]["code"], start["took_ms"].is_number()), (&Value::from(0), true));
     assert_eq!(start["output"].as_array().unwrap().iter().filter(|line| *line == "no such device").count(), 1);
-    assert!(!of_kind(&told, "vote_given").is_empty() && !of_kind(&told, "lease_won").is_empty());
-    let last = told.last().unwrap();
+    assert!(!of_kind(&recorded, "vote_given").is_empty() && !of_kind(&recorded, "lease_won").is_empty());
+    let last = recorded.last().unwrap();
     assert_eq!((&last["node"], last["epoch"].as_u64().is_some()), (&Value::from("a"), true));
-    assert!(told.windows(2).all(|pair| pair[0]["seq"].as_u64() < pair[1]["seq"].as_u64()));
+    assert!(recorded.windows(2).all(|pair| pair[0]["seq"].as_u64() < pair[1]["seq"].as_u64()));
 
-    waits_for(&lab, "b", "role_changed", |change| {
+    wait_event(&lab, "b", "role_changed", |change| {
         change["reason"]["no_primary"]["silent_for_ms"].as_f64() >= Some(3_000.0)
             && change["reason"]["takeover"]["complaints"].is_u64()
     });
-    waits_for(&lab, "b", "complaint_heard", |heard| heard["threshold"].as_u64() > Some(0));
-    waits_for(&lab, "b", "peer_gone", |gone| gone["node"] == "a");
-    waits_for(&lab, "w", "complaining", |_| true);
-    waits_for(&lab, "w", "vote_freed", |freed| freed["holder"] == "a" && freed["why"] == "expired");
-    waits_for(&lab, "w", "vote_given", |given| given["to"] == "b");
-    waits_for(&lab, "b", "hook_ended", |ended| ended["hook"] == "start");
+    wait_event(&lab, "b", "complaint_heard", |heard| heard["threshold"].as_u64() > Some(0));
+    wait_event(&lab, "b", "peer_gone", |gone| gone["node"] == "a");
+    wait_event(&lab, "w", "complaining", |_| true);
+    wait_event(&lab, "w", "vote_freed", |freed| freed["holder"] == "a" && freed["why"] == "expired");
+    wait_event(&lab, "w", "vote_given", |given| given["to"] == "b");
+    wait_event(&lab, "b", "hook_ended", |ended| ended["hook"] == "start");
 
     let text = lab.ctl_history("b", &["--since", "1h", "--resource", "res"]);
     let takeover = text.lines().find(|line| line.contains("taking over: no primary was heard")).unwrap();
@@ -68,22 +69,22 @@ fn a_takeover_is_told_on_all_nodes_with_its_reason_votes_hooks_and_commands() {
 }
 
 #[test]
-fn a_switchover_is_told_with_who_asked_and_the_lease_that_went() {
+fn switchover_is_recorded_with_the_command_and_the_release() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();
     // Retry until a knows that b is ready.
     wait_for("it is handed over", || lab.ctl("a", &["switchover", "res", "b"]).code == 0);
-    waits_for(&lab, "a", "lease_released", |released| released["successor"] == "b");
-    waits_for(&lab, "a", "commanded", |asked| asked["command"] == "switchover b");
-    waits_for(&lab, "a", "role_changed", |change| change["reason"]["gave_up"]["handed_over"]["to"] == "b");
-    waits_for(&lab, "a", "vote_freed", |freed| freed["holder"] == "a" && freed["why"] == "released");
-    waits_for(&lab, "b", "lease_won", |won| won["votes"].as_u64() >= Some(2));
+    wait_event(&lab, "a", "lease_released", |released| released["successor"] == "b");
+    wait_event(&lab, "a", "commanded", |asked| asked["command"] == "switchover b");
+    wait_event(&lab, "a", "role_changed", |change| change["reason"]["gave_up"]["handed_over"]["to"] == "b");
+    wait_event(&lab, "a", "vote_freed", |freed| freed["holder"] == "a" && freed["why"] == "released");
+    wait_event(&lab, "b", "lease_won", |won| won["votes"].as_u64() >= Some(2));
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    waits_for(&lab, "a", "reloaded", |_| true);
+    wait_event(&lab, "a", "reloaded", |_| true);
 }
 
 #[test]
-fn the_history_outlives_restarts_and_a_torn_end_and_the_last_events_can_be_asked_for() {
+fn history_survives_restarts_and_truncation_and_can_show_the_last_events() {
     let lab = Plan::new(&["a"]).loopback();
     for _ in 0..2 {
         lab.start("a");
@@ -106,7 +107,7 @@ fn the_history_outlives_restarts_and_a_torn_end_and_the_last_events_can_be_asked
 }
 
 #[test]
-fn who_follows_the_history_sees_what_happens_also_after_a_restart() {
+fn following_the_history_continues_across_a_restart() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     let path = lab.dir().join("followed");
@@ -139,7 +140,7 @@ fn on_a_small_disk(lab: &Lab, node: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_full_disk_is_told_once_and_everything_goes_on_and_the_history_when_there_is_room() {
+fn full_disk_is_logged_once_and_the_history_resumes_when_there_is_space() {
     if are_skipped() {
         return;
     }
@@ -172,7 +173,7 @@ fn a_full_disk_is_told_once_and_everything_goes_on_and_the_history_when_there_is
 }
 
 #[test]
-fn a_history_of_its_size_is_no_larger_and_none_is_written_where_none_is_wanted() {
+fn history_respects_its_size_limit_and_can_be_disabled() {
     let lab = Plan::new(&["a", "b"]).set("history", "64k").on("b", "history 0\n").loopback();
     lab.start_all();
     for _ in 0..150 {
@@ -194,7 +195,7 @@ fn a_history_of_its_size_is_no_larger_and_none_is_written_where_none_is_wanted()
 }
 
 #[test]
-fn another_size_takes_effect_with_a_reload() {
+fn reload_changes_the_history_size() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     let reload = |history: &str| {
@@ -206,17 +207,18 @@ fn another_size_takes_effect_with_a_reload() {
     lab.wait_status("a", "secondary", "stopped");
     reload("64k");
     lab.role("a", "init");
-    waits_for(&lab, "a", "role_changed", |change| change["new"] == "init");
-    let told = events(&lab, "a");
-    assert!(of_kind(&told, "role_changed").iter().all(|change| change["new"] != "secondary"));
-    assert_eq!(of_kind(&told, "daemon_started").len(), 1, "what was there is left alone");
+    wait_event(&lab, "a", "role_changed", |change| change["new"] == "init");
+    let recorded = events(&lab, "a");
+    assert!(of_kind(&recorded, "role_changed").iter().all(|change| change["new"] != "secondary"));
+    assert_eq!(of_kind(&recorded, "daemon_started").len(), 1, "what was there is left alone");
     // Events that were not recorded still used sequence numbers, so the gap is visible.
-    let gaps = told.windows(2).filter(|pair| pair[0]["seq"].as_u64().unwrap() + 1 < pair[1]["seq"].as_u64().unwrap());
+    let gaps =
+        recorded.windows(2).filter(|pair| pair[0]["seq"].as_u64().unwrap() + 1 < pair[1]["seq"].as_u64().unwrap());
     assert_eq!(gaps.count(), 1);
 }
 
 #[test]
-fn a_time_that_is_none_and_a_directory_that_is_not_there_are_told() {
+fn invalid_time_and_missing_directory_are_reported() {
     let history = |arguments: &[&str]| run(Command::new(hastmonctl()).arg("history").args(arguments));
     let output = history(&["--since", "yesterday", "-s", "/"]);
     assert_eq!(output.code, 64);

@@ -8,7 +8,7 @@ use crate::support::process;
 use crate::support::time::{seconds, wait_for, wait_some};
 
 /// Entries that the lab's script and the tests add to the event log, besides the hook runs.
-const OURS: [&str; 6] = ["up", "down", "died", "end", "terminated", "hung"];
+const TEST_ENTRIES: [&str; 6] = ["up", "down", "died", "end", "terminated", "hung"];
 
 fn read(lab: &Lab, node: &str, name: &str) -> Option<String> {
     fs::read_to_string(lab.node_dir(node).join(name)).ok().filter(|text| !text.is_empty())
@@ -20,7 +20,7 @@ fn number(lab: &Lab, node: &str, name: &str) -> i32 {
 }
 
 #[test]
-fn all_seven_events_come_with_their_arguments() {
+fn all_seven_hooks_run_with_their_arguments() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     lab.role("a", "init");
@@ -39,10 +39,10 @@ fn all_seven_events_come_with_their_arguments() {
 }
 
 #[test]
-fn a_hook_finds_what_it_is_called_for_in_its_environment() {
+fn hook_environment_describes_the_event() {
     let lab = Plan::new(&["a", "b"]).loopback();
     for event in ["start", "role", "status"] {
-        lab.before("a", event, "env >$dir/env.$event.new; mv $dir/env.$event.new $dir/env.$event");
+        lab.before_hook("a", event, "env >$dir/env.$event.new; mv $dir/env.$event.new $dir/env.$event");
     }
     lab.run_standard();
     for event in ["start", "role", "status"] {
@@ -56,11 +56,11 @@ fn a_hook_finds_what_it_is_called_for_in_its_environment() {
 }
 
 #[test]
-fn a_hook_gets_no_descriptor_no_blocked_signal_and_has_a_group_of_its_own() {
+fn hook_has_no_extra_descriptors_no_blocked_signals_and_its_own_group() {
     let lab = Plan::new(&["a", "b"]).loopback();
     // Write the file first, because a shell keeps its own output open under another number during a redirection.
-    let says_who = "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook";
-    lab.before("a", "start", &format!("{says_who}; while [ ! -e $dir/seen ]; do sleep 0.1; done"));
+    let write_pid = "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook";
+    lab.before_hook("a", "start", &format!("{write_pid}; while [ ! -e $dir/seen ]; do sleep 0.1; done"));
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
@@ -93,10 +93,10 @@ fn a_hook_gets_no_descriptor_no_blocked_signal_and_has_a_group_of_its_own() {
 }
 
 #[test]
-fn hooks_of_a_resource_run_one_at_a_time_and_each_is_ended_before_the_next() {
+fn hooks_of_a_resource_run_one_at_a_time() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     for event in ["role", "connect", "status", "start"] {
-        lab.before("a", event, "trap 'log end $event' EXIT; sleep 0.3");
+        lab.before_hook("a", event, "trap 'log end $event' EXIT; sleep 0.3");
     }
     lab.run_standard();
     lab.wait_call("a", "end status", 5);
@@ -108,17 +108,17 @@ fn hooks_of_a_resource_run_one_at_a_time_and_each_is_ended_before_the_next() {
 }
 
 #[test]
-fn a_start_that_hangs_is_ended_with_its_whole_group_and_tried_again() {
+fn hanging_start_is_killed_with_its_process_group_and_retried() {
     let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 1").loopback();
     // The hook ignores SIGTERM and has a child that must be killed with it.
     let hang = "trap 'log terminated' TERM; (trap '' TERM; sleep 1000) & echo $! >$dir/child; echo $$ >$dir/parent; \
                 while :; do sleep 0.2; done";
-    lab.before("a", "start", hang);
+    lab.before_hook("a", "start", hang);
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
     let (parent, child) = (number(&lab, "a", "parent"), number(&lab, "a", "child"));
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     lab.wait_call("a", "terminated", 1);
     wait_for("the hook is killed", || !process::alive(parent));
     wait_for("its child is killed with it", || !process::alive(child));
@@ -130,21 +130,25 @@ fn a_start_that_hangs_is_ended_with_its_whole_group_and_tried_again() {
 }
 
 #[test]
-fn a_hook_over_its_time_is_asked_to_end_before_it_is_killed() {
+fn hook_that_times_out_gets_sigterm_before_sigkill() {
     let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 1").loopback();
-    lab.before("a", "start", "trap 'log terminated; exit 1' TERM; sleep 1000 & wait");
+    lab.before_hook("a", "start", "trap 'log terminated; exit 1' TERM; sleep 1000 & wait");
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
     lab.wait_call("a", "terminated", 1);
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     lab.wait_status("a", "primary", "run");
 }
 
 #[test]
-fn what_a_hook_prints_is_logged_line_by_line() {
+fn hook_output_is_logged_line_by_line() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    lab.before("a", "start", "echo one to standard output; echo one to standard error >&2; printf 'no end of line'");
+    lab.before_hook(
+        "a",
+        "start",
+        "echo one to standard output; echo one to standard error >&2; printf 'no end of line'",
+    );
     lab.run_standard();
     for line in ["one to standard output", "one to standard error", "no end of line"] {
         wait_for(&format!("'{line}' is logged"), || lab.log_text("a").contains(line));
@@ -155,18 +159,18 @@ fn what_a_hook_prints_is_logged_line_by_line() {
 }
 
 #[test]
-fn an_exit_that_is_not_0_is_logged() {
+fn nonzero_exit_code_is_logged() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    lab.before("a", "connect", "exit 37");
+    lab.before_hook("a", "connect", "exit 37");
     lab.run_standard();
     wait_for("the exit is logged", || lab.log_text("a").contains("37"));
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_status_that_hangs() {
+fn stop_does_not_wait_for_a_hanging_status() {
     let lab = Plan::new(&["a", "b"]).in_resource("status_timeout 600").loopback();
     lab.run_standard();
-    lab.before("a", "status", "echo $$ >$dir/hanging; log hung; sleep 1000");
+    lab.before_hook("a", "status", "echo $$ >$dir/hanging; log hung; sleep 1000");
     lab.wait_call("a", "hung", 1);
     let hanging = number(&lab, "a", "hanging");
     lab.role("a", "secondary");
@@ -175,9 +179,9 @@ fn a_stop_does_not_wait_for_a_status_that_hangs() {
 }
 
 #[test]
-fn a_status_that_takes_too_long_is_no_answer() {
+fn status_timeout_makes_the_state_unknown() {
     let lab = Plan::new(&["a", "b"]).in_resource("status_timeout 1").loopback();
-    lab.before("b", "status", "sleep 1000");
+    lab.before_hook("b", "status", "sleep 1000");
     lab.start("b");
     lab.role("b", "secondary");
     lab.wait_call("b", "status res", 2);
@@ -186,9 +190,9 @@ fn a_status_that_takes_too_long_is_no_answer() {
 }
 
 #[test]
-fn any_other_answer_of_status_means_unknown() {
+fn unexpected_status_exit_code_makes_the_state_unknown() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    lab.before("b", "status", "exit 3");
+    lab.before_hook("b", "status", "exit 3");
     lab.start("b");
     lab.role("b", "secondary");
     wait_for("its state is unknown", || lab.res("b").state.as_deref() == Some("unknown"));
@@ -196,23 +200,23 @@ fn any_other_answer_of_status_means_unknown() {
 }
 
 #[test]
-fn a_stop_that_does_not_end_leaves_the_resource_failed_and_is_tried_again() {
+fn hanging_stop_marks_the_resource_failed_and_is_retried() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 1").loopback();
-    lab.before("b", "status", "exit 0");
-    lab.before("b", "stop", "sleep 1000");
+    lab.before_hook("b", "status", "exit 0");
+    lab.before_hook("b", "stop", "sleep 1000");
     lab.start("b");
     lab.role("b", "secondary");
     wait_for("its state is failed", || lab.res("b").state.as_deref() == Some("failed"));
     lab.wait_call("b", "stop res", 2);
-    lab.as_usual("b", "status");
-    lab.as_usual("b", "stop");
+    lab.clear_before("b", "status");
+    lab.clear_before("b", "stop");
     lab.wait_status("b", "secondary", "stopped");
 }
 
 #[test]
-fn a_primary_whose_starts_fail_gives_up_and_holds_off() {
+fn primary_whose_starts_fail_gives_up_and_holds_off() {
     let lab = Plan::new(&["a", "b", "w"]).set("attempts", "2").loopback();
-    lab.before("a", "start", "exit 1");
+    lab.before_hook("a", "start", "exit 1");
     lab.start_all();
     lab.standard_roles();
     lab.wait_runs("b");
@@ -227,9 +231,9 @@ fn a_primary_whose_starts_fail_gives_up_and_holds_off() {
 }
 
 #[test]
-fn a_resource_that_runs_again_has_all_its_attempts_again() {
+fn successful_start_resets_the_attempt_count() {
     let lab = Plan::new(&["a", "b"]).set("attempts", "3").loopback();
-    lab.before("a", "start", "[ -e $dir/tried ] || { : >$dir/tried; exit 1; }");
+    lab.before_hook("a", "start", "[ -e $dir/tried ] || { : >$dir/tried; exit 1; }");
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
@@ -239,12 +243,12 @@ fn a_resource_that_runs_again_has_all_its_attempts_again() {
 }
 
 #[test]
-fn only_what_the_tests_know_is_in_the_record() {
+fn event_log_contains_only_known_entries() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let events = ["start", "stop", "status", "connect", "disconnect", "complain", "role"];
     for event in lab.events() {
-        assert!(events.contains(&event.what.as_str()) || OURS.contains(&event.what.as_str()), "{event:?}");
+        assert!(events.contains(&event.what.as_str()) || TEST_ENTRIES.contains(&event.what.as_str()), "{event:?}");
         assert_eq!(event.args.first().map(String::as_str), Some("res"), "{event:?}");
         assert_eq!(event.args.len(), if event.what == "role" { 3 } else { 1 }, "{event:?}");
     }

@@ -19,21 +19,21 @@ use crate::support::lab::Lab;
 use crate::support::time::{now_ns, wait_for};
 
 /// The connection limit per address, with one resource.
-const PER_ADDRESS: usize = 32 + 4;
+const MAX_PER_ADDRESS: usize = 32 + 4;
 /// The total connection limit, with one resource.
-const OF_ALL: usize = 256 + 16;
+const MAX_CONNECTIONS: usize = 256 + 16;
 /// The time that a client has to send its first message.
-const TALK_TIME: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit for "at once": long enough for a busy machine to close a connection, and shorter than the daemon's
 /// timeouts.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
 /// Connects from the given local address.
-fn knock(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
-    try_knock(from, to).unwrap()
+fn connect_from(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
+    try_connect_from(from, to).unwrap()
 }
 
-fn try_knock(from: Ipv4Addr, to: SocketAddrV4) -> std::io::Result<TcpStream> {
+fn try_connect_from(from: Ipv4Addr, to: SocketAddrV4) -> std::io::Result<TcpStream> {
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     bind(&socket, &SocketAddrV4::new(from, 0))?;
     connect(&socket, &to)?;
@@ -81,14 +81,14 @@ fn assert_undisturbed(lab: &Lab, before: &[String]) {
 }
 
 /// The lines of a node's log that contain a text.
-fn lines(lab: &Lab, node: &str, text: &str) -> Vec<String> {
+fn log_lines(lab: &Lab, node: &str, text: &str) -> Vec<String> {
     lab.log_text(node).lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
 }
 
 /// Waits for a line of a node's log.
 #[track_caller]
 fn wait_line(lab: &Lab, node: &str, text: &str) {
-    wait_for(&format!("{node} logs {text:?}"), || !lines(lab, node, text).is_empty());
+    wait_for(&format!("{node} logs {text:?}"), || !log_lines(lab, node, text).is_empty());
 }
 
 /// The proportional set size (PSS) of a process, in KiB.

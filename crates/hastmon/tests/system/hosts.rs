@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{now_ns, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
@@ -18,7 +18,7 @@ fn cluster() -> Option<Lab> {
 }
 
 #[test]
-fn a_node_is_known_by_the_first_part_of_its_hosts_name() {
+fn node_name_is_the_first_label_of_the_host_name() {
     let Some(lab) = cluster() else { return };
     for (node, role) in [("a", "primary"), ("b", "secondary"), ("w", "watchdog")] {
         let environment = std::fs::read(format!("/proc/{}/environ", lab.pid(node))).unwrap();
@@ -29,7 +29,7 @@ fn a_node_is_known_by_the_first_part_of_its_hosts_name() {
 }
 
 #[test]
-fn when_the_primarys_host_loses_its_power_the_secondary_starts_the_resource() {
+fn secondary_takes_over_when_the_primarys_host_loses_power() {
     let Some(lab) = cluster() else { return };
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -37,7 +37,7 @@ fn when_the_primarys_host_loses_its_power_the_secondary_starts_the_resource() {
 }
 
 #[test]
-fn a_primary_that_is_cut_off_stops_before_the_other_starts_and_stays_secondary_when_it_is_back() {
+fn isolated_primary_stops_before_takeover_and_returns_as_secondary() {
     let Some(lab) = cluster() else { return };
     lab.hosts().isolate("a");
     lab.wait_stopped("a");
@@ -45,23 +45,23 @@ fn a_primary_that_is_cut_off_stops_before_the_other_starts_and_stays_secondary_w
     lab.wait_status("a", "secondary", "stopped");
     lab.hosts().heal();
     wait_for("b is connected to a", || lab.res("b").remotes[0].1.as_deref() == Some("connected"));
-    stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1 && lab.running("a") == 0);
+    assert_stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1 && lab.running("a") == 0);
 }
 
 #[test]
-fn a_host_that_freezes_is_noticed_by_time() {
+fn frozen_host_is_detected_by_timeout() {
     let Some(lab) = cluster() else { return };
     lab.freeze("a");
     lab.wait_status("b", "primary", "run");
 }
 
 #[test]
-fn while_the_watchdog_sees_the_primary_run_a_cut_between_the_others_changes_nothing() {
+fn cut_between_primary_and_secondary_has_no_effect_while_witness_sees_primary() {
     let Some(lab) = cluster() else { return };
     lab.hosts().cut("a", "b");
     wait_for("a has noticed", || lab.res("a").remotes[0].1.as_deref() == Some("disconnected"));
     wait_for("b has noticed", || lab.res("b").remotes[0].1.as_deref() == Some("disconnected"));
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("b") == 0);
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("b") == 0);
     assert_eq!(lab.count("b", "complain res"), 0);
     lab.hosts().heal();
     wait_for("connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
@@ -69,7 +69,7 @@ fn while_the_watchdog_sees_the_primary_run_a_cut_between_the_others_changes_noth
 }
 
 #[test]
-fn while_the_primary_is_connected_complaints_of_a_watchdog_that_cannot_see_it_change_nothing() {
+fn witness_complaints_have_no_effect_while_the_primary_is_connected() {
     let Some(lab) = cluster() else { return };
     lab.hosts().cut("a", "w");
     lab.wait_call("b", "complain res", 6);
@@ -78,7 +78,7 @@ fn while_the_primary_is_connected_complaints_of_a_watchdog_that_cannot_see_it_ch
 }
 
 #[test]
-fn a_primary_that_is_heard_but_hears_nothing_stops() {
+fn primary_that_can_send_but_not_receive_stops() {
     let Some(lab) = cluster() else { return };
     let start = now_ns();
     lab.hosts().cut_one_way("b", "a");
@@ -88,7 +88,7 @@ fn a_primary_that_is_heard_but_hears_nothing_stops() {
 }
 
 #[test]
-fn a_primary_that_hears_but_is_not_heard_is_replaced_after_it_has_stopped() {
+fn primary_that_can_receive_but_not_send_stops_and_is_replaced() {
     let Some(lab) = cluster() else { return };
     let start = now_ns();
     lab.hosts().cut_one_way("a", "b");

@@ -14,7 +14,7 @@ use crate::support::process::{connecting, processor_time};
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 
 #[test]
-fn fault_1_a_node_with_one_remote_never_starts_the_resource() {
+fn fault_1_node_with_one_remote_starts_the_resource() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start_all();
     lab.role("b", "secondary");
@@ -24,17 +24,17 @@ fn fault_1_a_node_with_one_remote_never_starts_the_resource() {
 }
 
 #[test]
-fn fault_5_a_killed_daemon_leaves_the_resource_running_while_the_other_takes_over() {
+fn fault_5_resource_of_a_killed_daemon_stops_before_takeover() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     lab.kill("a");
     lab.wait_stopped("a");
     lab.wait_runs("b");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn fault_6_a_hundred_resources_end_the_secondarys_daemon() {
+fn fault_6_secondary_survives_over_a_hundred_resources() {
     const COUNT: usize = 120;
     let lab = Plan::new(&["a", "b"])
         .resources((0..COUNT).map(|number| format!("r{number}")))
@@ -57,7 +57,7 @@ fn fault_6_a_hundred_resources_end_the_secondarys_daemon() {
 }
 
 #[test]
-fn fault_7_an_idle_daemon_burns_a_fifth_of_a_core() {
+fn fault_7_idle_daemon_uses_little_cpu() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let used = |node: &str| -> Duration { lab.tree(node).into_iter().map(processor_time).sum() };
@@ -71,9 +71,9 @@ fn fault_7_an_idle_daemon_burns_a_fifth_of_a_core() {
 }
 
 #[test]
-fn fault_8_a_slow_start_is_run_again_and_uses_up_the_attempts() {
+fn fault_8_slow_start_runs_once_and_does_not_use_up_attempts() {
     let lab = Plan::new(&["a", "b", "w"]).set("attempts", "2").loopback();
-    lab.before("a", "start", "sleep 5");
+    lab.before_hook("a", "start", "sleep 5");
     lab.start_all();
     lab.standard_roles();
     lab.wait_status("a", "primary", "starting");
@@ -84,9 +84,9 @@ fn fault_8_a_slow_start_is_run_again_and_uses_up_the_attempts() {
 }
 
 #[test]
-fn fault_9_at_shutdown_nobody_runs_the_stop_hook() {
+fn fault_9_shutdown_runs_the_stop_hook() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 3").loopback();
-    lab.before("a", "stop", "sleep 1");
+    lab.before_hook("a", "stop", "sleep 1");
     lab.run_standard();
     assert_eq!(lab.stop("a"), 0);
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "down res"), lab.running("a")), (1, 1, 0));
@@ -98,21 +98,21 @@ fn black_hole(lab: &Lab, node: &str) -> Vec<TcpStream> {
     let socket = || socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
     let hole = socket();
     sockopt::set_socket_reuseaddr(&hole, true).unwrap();
-    bind(&hole, &lab.listens(node)).unwrap();
+    bind(&hole, &lab.listen_address(node)).unwrap();
     listen(&hole, 0).unwrap();
     let mut held = vec![TcpStream::from(hole)];
     for _ in 0..4 {
-        let knock = socket();
-        bind(&knock, &SocketAddrV4::new(lab.ip("x"), 0)).unwrap();
-        rustix::io::ioctl_fionbio(&knock, true).unwrap();
-        let _ = rustix::net::connect(&knock, &lab.listens(node));
-        held.push(TcpStream::from(knock));
+        let client = socket();
+        bind(&client, &SocketAddrV4::new(lab.ip("x"), 0)).unwrap();
+        rustix::io::ioctl_fionbio(&client, true).unwrap();
+        let _ = rustix::net::connect(&client, &lab.listen_address(node));
+        held.push(TcpStream::from(client));
     }
     held
 }
 
 #[test]
-fn fault_10_a_connect_waits_five_seconds_whatever_the_timeout() {
+fn fault_10_connect_respects_the_configured_timeout() {
     let lab = Plan::new(&["a", "b", "w"]).set("timeout", "1").set("complaint_count", "100").loopback();
     let _hole = black_hole(&lab, "b");
     for node in ["a", "w"] {
@@ -124,7 +124,7 @@ fn fault_10_a_connect_waits_five_seconds_whatever_the_timeout() {
     let mut seen: BTreeMap<SocketAddrV4, (u64, u64)> = BTreeMap::new();
     wait_for("a and w have tried three times each", || {
         let now = now_ns();
-        let open = connecting().into_iter().filter(|(_, remote)| *remote == lab.listens("b"));
+        let open = connecting().into_iter().filter(|(_, remote)| *remote == lab.listen_address("b"));
         let open: Vec<SocketAddrV4> = open.map(|(local, _)| local).collect();
         for local in open.iter().filter(|local| *local.ip() != lab.ip("x")) {
             seen.entry(*local).or_insert((now, now)).1 = now;
@@ -140,12 +140,12 @@ fn fault_10_a_connect_waits_five_seconds_whatever_the_timeout() {
 }
 
 #[test]
-fn fault_11_a_frozen_primary_is_never_noticed() {
+fn fault_11_frozen_primary_is_detected() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     lab.freeze("a");
     // The frozen node's kernel still accepts connections, so only a timeout can detect the fault.
-    assert!(Wire::connect(lab.ip("w"), lab.listens("a")).is_ok());
+    assert!(Wire::connect(lab.ip("w"), lab.listen_address("a")).is_ok());
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("b"), 1);
 }

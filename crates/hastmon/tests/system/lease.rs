@@ -46,11 +46,11 @@ fn wait_line(lab: &Lab, node: &str, parts: &[&str]) {
 
 /// Waits until the line `name` of a node's `status` contains `part`.
 #[track_caller]
-fn wait_says(lab: &Lab, node: &str, name: &str, part: &str) {
-    wait_for(&format!("{node} says {part:?} of {name}"), || lab.res(node).says(name).contains(part));
+fn wait_field(lab: &Lab, node: &str, name: &str, part: &str) {
+    wait_for(&format!("{node} says {part:?} of {name}"), || lab.res(node).field(name).contains(part));
 }
 
 /// The epoch shown by a node's `status`.
 fn epoch(lab: &Lab, node: &str) -> u64 {
-    lab.res(node).says("epoch").parse().unwrap_or_else(|_| panic!("{node} has no epoch: {:?}", lab.res(node)))
+    lab.res(node).field("epoch").parse().unwrap_or_else(|_| panic!("{node} has no epoch: {:?}", lab.res(node)))
 }

@@ -14,13 +14,16 @@ use crate::support::time::{wait_for, wait_some};
 const NODES: [&str; 3] = ["a", "b", "w"];
 
 /// A short configuration, plus the separate sockets and scripts that nodes on one machine need.
-fn lines(lab: &Lab, nodes: &[&str]) -> String {
+fn node_lines_config(lab: &Lab, nodes: &[&str]) -> String {
     let mut text = "secret \"of the laboratory alone\"\nlease 5s\nstop_timeout 5s\n".to_owned();
     for node in nodes {
-        let word = if *node == "w" { "witness" } else { "node" };
-        text += &format!("{word} {node} {}\n", lab.ip(node));
-        text +=
-            &format!("on {node} {{ control {} listen {} }}\n", lab.control_socket(node).display(), lab.listens(node));
+        let keyword = if *node == "w" { "witness" } else { "node" };
+        text += &format!("{keyword} {node} {}\n", lab.ip(node));
+        text += &format!(
+            "on {node} {{ control {} listen {} }}\n",
+            lab.control_socket(node).display(),
+            lab.listen_address(node)
+        );
     }
     text += "resource res {\n";
     for node in nodes {
@@ -31,7 +34,7 @@ fn lines(lab: &Lab, nodes: &[&str]) -> String {
 
 fn cluster() -> Lab {
     let lab = Plan::new(&NODES).lease().loopback();
-    lab.write_config(&lines(&lab, &NODES));
+    lab.write_config(&node_lines_config(&lab, &NODES));
     lab
 }
 
@@ -42,7 +45,7 @@ fn runs_on(lab: &Lab) -> String {
 }
 
 #[test]
-fn hosts_that_are_only_started_run_the_service_and_do_so_again_after_a_power_cut_of_all() {
+fn service_starts_by_itself_and_again_after_total_power_loss() {
     let lab = cluster();
     lab.start_all();
     let first = runs_on(&lab);
@@ -59,7 +62,7 @@ fn hosts_that_are_only_started_run_the_service_and_do_so_again_after_a_power_cut
 }
 
 #[test]
-fn the_loss_of_any_host_costs_no_more_than_a_takeover() {
+fn losing_any_host_causes_at_most_a_takeover() {
     let lab = cluster();
     lab.start_all();
     let first = runs_on(&lab);
@@ -71,13 +74,13 @@ fn the_loss_of_any_host_costs_no_more_than_a_takeover() {
 }
 
 /// The lines in which `check` reports that another node has a different configuration.
-fn foreign(lab: &Lab, node: &str) -> Vec<String> {
+fn config_mismatches(lab: &Lab, node: &str) -> Vec<String> {
     let text = lab.ctl(node, &["check"]).stdout;
     text.lines().filter(|line| line.contains("runs another file")).map(str::to_owned).collect()
 }
 
 #[test]
-fn an_old_file_and_its_short_form_are_one_cluster() {
+fn old_configuration_and_its_short_form_work_in_one_cluster() {
     let lab = Plan::new(&NODES).lease().set("lease", "5").set("stop_timeout", "5").loopback();
     let new = lab.dir().join("new.conf");
     let output = lab.ctl("a", &["dump", "--short", "-o", new.to_str().unwrap()]);
@@ -97,54 +100,54 @@ fn an_old_file_and_its_short_form_are_one_cluster() {
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
     wait_for("all are connected", || !lab.ctl("a", &["check"]).stdout.contains("Not connected"));
-    NODES.into_iter().for_each(|node| assert_eq!(foreign(&lab, node), [""; 0], "{node}"));
+    NODES.into_iter().for_each(|node| assert_eq!(config_mismatches(&lab, node), [""; 0], "{node}"));
 }
 
 #[test]
-fn a_node_more_is_followed_by_check_on_any_node() {
+fn check_shows_the_progress_of_adding_a_node_on_any_node() {
     let lab = Plan::new(&["a", "b", "w", "c"]).lease().loopback();
-    lab.write_config(&lines(&lab, &NODES));
+    lab.write_config(&node_lines_config(&lab, &NODES));
     NODES.into_iter().for_each(|node| lab.start(node));
     runs_on(&lab);
-    let says = |node: &str, part: &str| {
+    let wait_check = |node: &str, part: &str| {
         wait_for(&format!("check on {node} says {part:?}"), || {
             let text = lab.ctl(node, &["check"]).stdout;
             text.lines().any(|line| line.contains("have these nodes") && line.contains(part))
         });
     };
-    says("a", " a b w");
-    lab.write_config(&lines(&lab, &["a", "b", "w", "c"]));
-    says("b", "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
+    wait_check("a", " a b w");
+    lab.write_config(&node_lines_config(&lab, &["a", "b", "w", "c"]));
+    wait_check("b", "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
     let reload = |node: &str| wait_for(&format!("{node} reloads"), || lab.ctl(node, &["reload"]).code == 0);
     reload("a");
-    says("a", "copy the file to b and w, and call hastmonctl reload there");
-    says("a", "Not connected: c");
+    wait_check("a", "copy the file to b and w, and call hastmonctl reload there");
+    wait_check("a", "Not connected: c");
     reload("w");
     reload("b");
     lab.start("c");
-    ["a", "b", "w", "c"].into_iter().for_each(|node| says(node, " a b c w"));
+    ["a", "b", "w", "c"].into_iter().for_each(|node| wait_check(node, " a b c w"));
 }
 
 #[test]
-fn a_node_that_is_taken_out_while_it_runs_the_service_is_named_and_says_who_may_follow() {
+fn node_removed_while_running_the_service_is_named_and_reports_successors() {
     let all = ["a", "b", "w", "c"];
     let lab = Plan::new(&all).lease().loopback();
-    lab.write_config(&lines(&lab, &all));
+    lab.write_config(&node_lines_config(&lab, &all));
     all.into_iter().for_each(|node| lab.start(node));
     let first = runs_on(&lab);
     wait_for("c has it", || first == "c" || lab.ctl(&first, &["switchover", "res", "c"]).code == 0);
-    lab.write_config(&lines(&lab, &NODES));
+    lab.write_config(&node_lines_config(&lab, &NODES));
     for node in NODES {
         wait_for(&format!("{node} reloads"), || lab.ctl(node, &["reload"]).code == 0);
     }
     let socket = lab.control_socket("c");
     let explain = || {
-        let told = lab.ctl("c", &["explain", "--control", socket.to_str().unwrap(), "res"]).stdout;
-        told.split_whitespace().collect::<Vec<_>>().join(" ")
+        let explanation = lab.ctl("c", &["explain", "--control", socket.to_str().unwrap(), "res"]).stdout;
+        explanation.split_whitespace().collect::<Vec<_>>().join(" ")
     };
     wait_for("c does not promise that nobody follows", || {
-        let told = explain();
-        told.contains("If c fails, one of them may take over") && !told.contains("nobody takes over")
+        let explanation = explain();
+        explanation.contains("If c fails, one of them may take over") && !explanation.contains("nobody takes over")
     });
     let output = lab.ctl("a", &["switchover", "res", "a"]);
     assert!(
@@ -155,12 +158,12 @@ fn a_node_that_is_taken_out_while_it_runs_the_service_is_named_and_says_who_may_
 }
 
 #[test]
-fn a_node_is_replaced_by_two_changes_and_check_refuses_both_at_once() {
+fn replacing_a_node_takes_two_changes_and_check_refuses_both_at_once() {
     let lab = Plan::new(&["a", "b", "w", "c"]).lease().loopback();
-    lab.write_config(&lines(&lab, &NODES));
+    lab.write_config(&node_lines_config(&lab, &NODES));
     NODES.into_iter().for_each(|node| lab.start(node));
     runs_on(&lab);
-    lab.write_config(&lines(&lab, &["a", "c", "w"]));
+    lab.write_config(&node_lines_config(&lab, &["a", "c", "w"]));
     wait_for("check says that a reload would be refused", || {
         let check = lab.ctl("a", &["check"]);
         check.code != 0 && check.stdout.contains("one reload may add or remove one node (here b, c change). Next: ")
@@ -170,10 +173,10 @@ fn a_node_is_replaced_by_two_changes_and_check_refuses_both_at_once() {
         let is_done = |node: &str| lab.ctl(node, &["reload"]).code == 0;
         nodes.iter().for_each(|node| wait_for(&format!("{node} reloads"), || is_done(node)));
     };
-    lab.write_config(&lines(&lab, &["a", "b", "w", "c"]));
+    lab.write_config(&node_lines_config(&lab, &["a", "b", "w", "c"]));
     reload(&NODES);
     lab.start("c");
-    lab.write_config(&lines(&lab, &["a", "w", "c"]));
+    lab.write_config(&node_lines_config(&lab, &["a", "w", "c"]));
     reload(&["a", "w", "c"]);
     wait_for("b is to be stopped", || lab.ctl("a", &["check"]).stdout.contains("still there: b; stop hastmon there"));
 }
@@ -183,7 +186,7 @@ fn setup(file: &Path, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn a_first_file_with_a_script_that_everybody_may_change_is_no_success() {
+fn setup_fails_with_a_world_writable_script() {
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("web.sh");
     fs::write(&script, "#!/bin/sh\n").unwrap();
@@ -196,7 +199,7 @@ fn a_first_file_with_a_script_that_everybody_may_change_is_no_success() {
 }
 
 #[test]
-fn the_first_file_is_written_once_and_says_what_two_hosts_lack() {
+fn setup_writes_the_configuration_once_and_explains_what_two_hosts_lack() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("etc/hastmon.conf");
     let missing = run(Command::new(hastmon()).args(["-F", "-n", "a", "-c"]).arg(&file));

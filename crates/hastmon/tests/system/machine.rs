@@ -10,7 +10,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 
 use crate::support::command::run;
 use crate::support::hosts::are_skipped;
-use crate::support::lab::{FORKER, Lab, hastmon};
+use crate::support::lab::{FORK_SERVER_TITLE, Lab, hastmon};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{wait_for, wait_some};
@@ -32,14 +32,14 @@ fn alone() -> Plan {
     Plan::new(&["a"]).set("heartbeat_interval", "200ms")
 }
 
-fn logged(lab: &Lab, node: &str, text: &str) {
+fn wait_logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
 }
 
 /// Waits until the witness has complained often enough for a takeover, and checks that none happens.
-fn complains_in_vain(lab: &Lab) {
+fn wait_ignored_complaints(lab: &Lab) {
     wait_for("the watchdog complains", || lab.res("w").complaints > 4);
-    logged(lab, "b", "a takeover needs more than 3; staying secondary: a primary is connected");
+    wait_logged(lab, "b", "a takeover needs more than 3; staying secondary: a primary is connected");
     assert_eq!(lab.res("b").role, "secondary");
 }
 
@@ -74,34 +74,38 @@ fn assert_undisturbed(lab: &Lab, service: &[(String, i32)]) {
 const NO_DESCRIPTOR: u64 = 3;
 
 #[test]
-fn a_main_daemon_without_descriptors_keeps_its_service_and_takes_callers_again() {
+fn daemon_without_descriptors_keeps_its_service_and_accepts_again_later() {
     let lab = trio().loopback();
     lab.run_standard();
     let service = lab.services("a");
     limit(lab.pid("a"), Resource::Nofile, NO_DESCRIPTOR);
-    logged(&lab, "a", "[WARNING] cannot accept connections on the network: Too many open files (os error 24)");
+    wait_logged(&lab, "a", "[WARNING] cannot accept connections on the network: Too many open files (os error 24)");
     // The witness gets no reply, but the secondary stays connected to the primary.
-    complains_in_vain(&lab);
+    wait_ignored_complaints(&lab);
     // A reload fails in this state, and the configuration stays unchanged.
     lab.signal("a", Signal::HUP);
-    logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
+    wait_logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
     no_limit(lab.pid("a"), Resource::Nofile);
     lab.wait_status("w", "watchdog", "run");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
-    let told = times_logged(&lab, "a", "cannot accept connections on the network");
-    assert!(told < 5, "it is tried five times a second, and told {told} times");
+    let logged = times_logged(&lab, "a", "cannot accept connections on the network");
+    assert!(logged < 5, "it is tried five times a second, and told {logged} times");
 }
 
 #[test]
-fn a_main_daemon_without_descriptors_starts_its_worker_again_when_it_can() {
+fn daemon_without_descriptors_restarts_its_worker_when_it_can() {
     let lab = pair().loopback();
     lab.run_standard();
     let (service, old) = (lab.services("a"), worker(&lab));
     limit(lab.pid("a"), Resource::Nofile, NO_DESCRIPTOR);
     process::signal(old, Signal::KILL);
-    logged(&lab, "a", "[WARNING] [res] cannot start a worker process, trying again: Too many open files (os error 24)");
-    logged(&lab, "b", "lost");
+    wait_logged(
+        &lab,
+        "a",
+        "[WARNING] [res] cannot start a worker process, trying again: Too many open files (os error 24)",
+    );
+    wait_logged(&lab, "b", "lost");
     no_limit(lab.pid("a"), Resource::Nofile);
     wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != old));
     lab.wait_status("a", "primary", "run");
@@ -110,13 +114,13 @@ fn a_main_daemon_without_descriptors_starts_its_worker_again_when_it_can() {
 }
 
 #[test]
-fn a_worker_without_descriptors_leaves_its_resource_alone_and_goes_on_when_it_can() {
+fn worker_without_descriptors_leaves_its_resource_alone_and_recovers() {
     let lab = trio().set("attempts", "2").loopback();
     lab.run_standard();
     let (service, worker) = (lab.services("a"), worker(&lab));
     limit(worker, Resource::Nofile, NO_DESCRIPTOR);
-    logged(&lab, "a", "Too many open files (os error 24); no more files may be opened (ulimit -n)");
-    logged(
+    wait_logged(&lab, "a", "Too many open files (os error 24); no more files may be opened (ulimit -n)");
+    wait_logged(
         &lab,
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
@@ -132,14 +136,14 @@ fn a_worker_without_descriptors_leaves_its_resource_alone_and_goes_on_when_it_ca
 // Processes
 
 /// An unused user id, so that only this test's processes count against its limit. Root has no such limit.
-fn nobody() -> u32 {
+fn unused_uid() -> u32 {
     1_000_000_000 + std::process::id()
 }
 
 /// Starts a node's daemon as the unused user, after giving that user the node's files and a copy of the program. Names
 /// are resolved only through /etc/hosts.
-fn start_as_nobody(lab: &Lab, node: &str) {
-    let user = nobody();
+fn start_as_unused_user(lab: &Lab, node: &str) {
+    let user = unused_uid();
     let program = lab.node_dir(node).join("hastmon");
     fs::copy(hastmon(), &program).unwrap();
     fs::write(lab.dir().join("names"), "hosts: files\n").unwrap();
@@ -163,7 +167,7 @@ fn start_as_nobody(lab: &Lab, node: &str) {
 /// Sets the process limit of one of that user's processes. It runs as that user, because some containers do not let
 /// root set limits for others.
 fn limit_processes(pid: i32, to: &str) {
-    let user = nobody().to_string();
+    let user = unused_uid().to_string();
     let prlimit = ["prlimit", "--pid", &pid.to_string(), &format!("--nproc={to}:")].map(str::to_owned);
     let output =
         run(Command::new("setpriv").args(["--reuid", &user, "--regid", &user, "--clear-groups"]).args(prlimit));
@@ -178,7 +182,7 @@ fn no_limit_to_processes(pid: i32) {
 }
 
 #[test]
-fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
+fn worker_and_daemon_recover_from_a_process_limit() {
     if are_skipped() {
         return;
     }
@@ -186,7 +190,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
     // The daemon resolves this name at each connection attempt, in a thread that counts against the process limit.
     let text = lab.standard_config();
     lab.write_config(&text.replacen("\t\tremote ", "\t\tremote nowhere.invalid ", 1));
-    start_as_nobody(&lab, "a");
+    start_as_unused_user(&lab, "a");
     lab.start("b");
     lab.role("b", "secondary");
     lab.role("a", "primary");
@@ -194,12 +198,12 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
     let (service, old) = (lab.services("a"), worker(&lab));
 
     limit_processes(old, "1");
-    logged(
+    wait_logged(
         &lab,
         "a",
         "Resource temporarily unavailable (os error 11); no more processes may be started (ulimit -u, pids.max)",
     );
-    logged(
+    wait_logged(
         &lab,
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
@@ -210,19 +214,27 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
     assert_undisturbed(&lab, &service);
     assert_eq!(worker(&lab), old);
 
-    let starters = [lab.pid("a"), lab.worker("a", FORKER).unwrap()];
+    let starters = [lab.pid("a"), lab.worker("a", FORK_SERVER_TITLE).unwrap()];
     starters.iter().for_each(|pid| limit_processes(*pid, "1"));
-    logged(&lab, "a", "cannot find the address of nowhere.invalid: Resource temporarily unavailable (os error 11)");
+    wait_logged(
+        &lab,
+        "a",
+        "cannot find the address of nowhere.invalid: Resource temporarily unavailable (os error 11)",
+    );
     lab.write_config(&text);
     lab.signal("a", Signal::HUP);
-    logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
+    wait_logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
     process::signal(old, Signal::KILL);
-    logged(&lab, "a", "cannot start a worker process, trying again: Resource temporarily unavailable (os error 11)");
+    wait_logged(
+        &lab,
+        "a",
+        "cannot start a worker process, trying again: Resource temporarily unavailable (os error 11)",
+    );
     starters.iter().for_each(|pid| no_limit_to_processes(*pid));
     wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != old));
     lab.wait_status("a", "primary", "run");
     lab.signal("a", Signal::HUP);
-    logged(&lab, "a", "the configuration is in force");
+    wait_logged(&lab, "a", "the configuration is in force");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
 }
@@ -231,7 +243,7 @@ fn a_worker_and_its_daemon_that_may_start_no_process_go_on_when_they_may() {
 
 /// Makes the daemon and its workers allocate some memory in advance, so that their first request to the system is for a
 /// new process. A Rust process aborts if its own allocation fails.
-const SOME_IN_ADVANCE: [&str; 2] = ["env", "MALLOC_TOP_PAD_=8388608"];
+const PREALLOCATE_MEMORY: [&str; 2] = ["env", "MALLOC_TOP_PAD_=8388608"];
 
 /// Prevents a process from getting more memory from the system, even after it has freed some.
 fn limit_memory(pid: i32) {
@@ -242,17 +254,17 @@ fn limit_memory(pid: i32) {
 }
 
 #[test]
-fn no_memory_for_another_process_costs_the_service_nothing() {
+fn lack_of_memory_for_a_new_process_does_not_affect_the_service() {
     let lab = pair().set("attempts", "2").loopback();
-    lab.start_under("a", &SOME_IN_ADVANCE);
+    lab.start_under("a", &PREALLOCATE_MEMORY);
     lab.start("b");
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
     let service = lab.services("a");
     let (daemon, old) = (lab.pid("a"), worker(&lab));
     limit_memory(old);
-    logged(&lab, "a", "Cannot allocate memory (os error 12); there is not enough memory for another process");
-    logged(
+    wait_logged(&lab, "a", "Cannot allocate memory (os error 12); there is not enough memory for another process");
+    wait_logged(
         &lab,
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
@@ -263,9 +275,9 @@ fn no_memory_for_another_process_costs_the_service_nothing() {
 
     limit_memory(daemon);
     // Kill the fork server too, so that the daemon itself must start a process.
-    process::signal(lab.worker("a", FORKER).unwrap(), Signal::KILL);
+    process::signal(lab.worker("a", FORK_SERVER_TITLE).unwrap(), Signal::KILL);
     process::signal(old, Signal::KILL);
-    logged(&lab, "a", "cannot start a worker process, trying again: Cannot allocate memory (os error 12)");
+    wait_logged(&lab, "a", "cannot start a worker process, trying again: Cannot allocate memory (os error 12)");
     no_limit(daemon, Resource::As);
     wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != old));
     lab.wait_status("a", "primary", "run");
@@ -303,7 +315,7 @@ fn fill(disk: &Path) {
 }
 
 #[test]
-fn a_full_disk_under_the_log_stops_nothing_and_the_lines_that_were_lost_are_counted() {
+fn full_log_disk_stops_nothing_and_lost_lines_are_counted() {
     if are_skipped() {
         return;
     }
@@ -328,7 +340,7 @@ fn a_full_disk_under_the_log_stops_nothing_and_the_lines_that_were_lost_are_coun
 }
 
 #[test]
-fn a_log_that_takes_nothing_at_all_stops_nothing() {
+fn unwritable_log_stops_nothing() {
     let lab = alone().loopback();
     lab.start_under("a", &["sh", "-c", "exec \"$@\" 2>/dev/full", "sh"]);
     lab.role("a", "primary");
@@ -340,7 +352,7 @@ fn a_log_that_takes_nothing_at_all_stops_nothing() {
 }
 
 #[test]
-fn a_log_whose_reader_has_gone_stops_nothing() {
+fn closed_log_pipe_stops_nothing() {
     let lab = alone().loopback();
     // `true` exits at once, which closes the reading end of the pipe.
     lab.start_under(
@@ -360,7 +372,7 @@ fn a_log_whose_reader_has_gone_stops_nothing() {
 }
 
 #[test]
-fn a_full_disk_under_the_pidfile_is_an_error_at_the_start_and_none_later() {
+fn full_pidfile_disk_is_an_error_only_at_startup() {
     if are_skipped() {
         return;
     }
@@ -369,8 +381,8 @@ fn a_full_disk_under_the_pidfile_is_an_error_at_the_start_and_none_later() {
     lab.role("b", "secondary");
     let full = on_a_small_disk(&lab, "head -c 1000000 /dev/zero >filler 2>/dev/null");
     lab.spawn_under("a", &full.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
-    assert_eq!(lab.ended("a"), 73);
-    logged(
+    assert_eq!(lab.wait_exit("a"), 73);
+    wait_logged(
         &lab,
         "a",
         "/disk/pid: No space left on device (os error 28); make room there, or name a file elsewhere with -P",
@@ -393,7 +405,7 @@ fn a_full_disk_under_the_pidfile_is_an_error_at_the_start_and_none_later() {
 }
 
 #[test]
-fn a_file_system_that_is_read_only_is_an_error_at_the_start_and_none_later() {
+fn read_only_file_system_is_an_error_only_at_startup() {
     if are_skipped() {
         return;
     }
@@ -402,8 +414,8 @@ fn a_file_system_that_is_read_only_is_an_error_at_the_start_and_none_later() {
     lab.role("b", "secondary");
     let read_only = on_a_small_disk(&lab, "mount -o remount,ro .");
     lab.spawn_under("a", &read_only.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
-    assert_eq!(lab.ended("a"), 73);
-    logged(&lab, "a", "/disk/pid: Read-only file system (os error 30)");
+    assert_eq!(lab.wait_exit("a"), 73);
+    wait_logged(&lab, "a", "/disk/pid: Read-only file system (os error 30)");
 
     start_on(&lab, &on_a_small_disk(&lab, "true"));
     lab.role("a", "primary");
@@ -418,7 +430,7 @@ fn a_file_system_that_is_read_only_is_an_error_at_the_start_and_none_later() {
     };
     inside("mount --bind DISK DISK && mount -o remount,bind,ro DISK");
     process::signal(old, Signal::KILL);
-    logged(&lab, "a", "[WARNING] [res] going on without a lock against a second worker: cannot open the pidfile");
+    wait_logged(&lab, "a", "[WARNING] [res] going on without a lock against a second worker: cannot open the pidfile");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
 
@@ -467,7 +479,7 @@ fn run_with_clocks(lab: &Lab) {
 }
 
 #[test]
-fn nothing_but_signatures_depends_on_the_time_of_day() {
+fn only_signatures_depend_on_the_time_of_day() {
     let lab = trio().in_resource("status_timeout 2").loopback();
     run_with_clocks(&lab);
     let (service, before, complaints) = (lab.services("a"), lab.log_text("w").len(), lab.res("w").complaints);
@@ -480,11 +492,11 @@ fn nothing_but_signatures_depends_on_the_time_of_day() {
     }
     assert_eq!((lab.res("w").state.as_deref(), lab.res("w").complaints), (Some("run"), complaints));
     // Timeouts are not affected either.
-    lab.before("a", "status", "log hung; sleep 1000");
+    lab.before_hook("a", "status", "log hung; sleep 1000");
     lab.wait_call("a", "hung", 1);
     set_clock(&lab, "a", -YEAR_S);
-    logged(&lab, "a", "status: ended because it ran longer than its limit of 2s (after ");
-    lab.as_usual("a", "status");
+    wait_logged(&lab, "a", "status: ended because it ran longer than its limit of 2s (after ");
+    lab.clear_before("a", "status");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed_but_started_again(&lab, &service);
     assert!(!lab.log_text("b").contains("lost"), "{}", lab.log_text("b"));
@@ -499,16 +511,16 @@ fn assert_undisturbed_but_started_again(lab: &Lab, service: &[(String, i32)]) {
 }
 
 #[test]
-fn with_a_key_a_clock_that_is_set_is_named_as_the_cause_and_a_connection_that_is_up_stays() {
+fn wrong_clock_with_a_key_is_named_as_the_cause_and_open_connections_stay() {
     let lab = trio().in_resource("key { algorithm SHA256 secret of-sixteen-bytes-or-more }").loopback();
     run_with_clocks(&lab);
     let service = lab.services("a");
     for shift in [YEAR_S, -YEAR_S] {
         set_clock(&lab, "a", shift);
         let how = if shift > 0 { "s old, 10 s are allowed" } else { "s in the future, 10 s are allowed" };
-        logged(&lab, "a", &format!("{how}: set the clocks of both nodes."));
-        logged(&lab, "w", "it does not accept our signature (error 5): are key and clock the same on both nodes?");
-        complains_in_vain(&lab);
+        wait_logged(&lab, "a", &format!("{how}: set the clocks of both nodes."));
+        wait_logged(&lab, "w", "it does not accept our signature (error 5): are key and clock the same on both nodes?");
+        wait_ignored_complaints(&lab);
         set_clock(&lab, "a", 0);
         lab.wait_status("w", "watchdog", "run");
     }
@@ -519,23 +531,23 @@ fn with_a_key_a_clock_that_is_set_is_named_as_the_cause_and_a_connection_that_is
     // fixed.
     set_clock(&lab, "a", YEAR_S);
     process::signal(worker(&lab), Signal::KILL);
-    logged(&lab, "a", "s in the future, 10 s are allowed: set the clocks of both nodes.");
+    wait_logged(&lab, "a", "s in the future, 10 s are allowed: set the clocks of both nodes.");
     set_clock(&lab, "a", 0);
     wait_for("it is connected again", || {
         lab.res("a").remotes.first().is_some_and(|r| r.1.as_deref() == Some("connected"))
     });
     lab.wait_status("w", "watchdog", "run");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_daemon_is_restarted_under_what_runs_though_the_disk_of_its_pidfile_is_full() {
-    is_restarted_on_a_full_disk(|lab| lab.kill("a"));
-    is_restarted_on_a_full_disk(|lab| assert_eq!((lab.ctl("a", &["leave"]).code, lab.ended("a")), (0, 0)));
+fn daemon_restart_keeps_the_resource_running_despite_a_full_pidfile_disk() {
+    check_restart_on_full_disk(|lab| lab.kill("a"));
+    check_restart_on_full_disk(|lab| assert_eq!((lab.ctl("a", &["leave"]).code, lab.wait_exit("a")), (0, 0)));
 }
 
 #[test]
-fn what_could_not_be_stopped_is_noted_though_the_note_had_made_room_on_a_full_disk() {
+fn failed_stop_is_recorded_in_the_state_file_on_a_full_disk() {
     if are_skipped() {
         return;
     }
@@ -543,12 +555,12 @@ fn what_could_not_be_stopped_is_noted_though_the_note_had_made_room_on_a_full_di
     fill(&disk(&lab));
     // Keep the disk open, because it exists only as long as something refers to it.
     let disk = fs::File::open(disk(&lab)).unwrap();
-    lab.may_overlap();
-    lab.before("a", "stop", "exit 1");
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", "exit 1");
     lab.kill("a");
     lab.wait_call("a", "stop res", 3);
-    let note = rustix::fs::statat(&disk, "pid.res~runs", rustix::fs::AtFlags::empty());
-    assert!(note.is_ok_and(|note| note.st_size > 0), "{}", lab.log_text("a"));
+    let state_file = rustix::fs::statat(&disk, "pid.res~runs", rustix::fs::AtFlags::empty());
+    assert!(state_file.is_ok_and(|state_file| state_file.st_size > 0), "{}", lab.log_text("a"));
 }
 
 fn runs_on_a_small_disk() -> Lab {
@@ -560,7 +572,7 @@ fn runs_on_a_small_disk() -> Lab {
     lab
 }
 
-fn is_restarted_on_a_full_disk(end: impl FnOnce(&Lab)) {
+fn check_restart_on_full_disk(end: impl FnOnce(&Lab)) {
     if are_skipped() {
         return;
     }

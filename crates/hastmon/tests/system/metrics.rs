@@ -11,10 +11,10 @@ use std::time::Duration;
 use crate::support::command::run;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
-use crate::support::time::{PATIENCE, wait_for, wait_some_within};
+use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
 
 /// If this variable is set, a missing promtool fails the test.
-const REQUIRED: &str = "HASTMON_TEST_PROMTOOL";
+const REQUIRE_PROMTOOL_VAR: &str = "HASTMON_TEST_PROMTOOL";
 
 const PORT: u16 = 9458;
 
@@ -34,9 +34,9 @@ fn with_metrics(plan: Plan) -> Lab {
 }
 
 /// Sends an HTTP request and returns the head and body of the response.
-fn ask(lab: &Lab, node: &str, request: &str) -> (String, String) {
+fn http_request(lab: &Lab, node: &str, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(SocketAddrV4::new(lab.ip(node), PORT)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -45,7 +45,7 @@ fn ask(lab: &Lab, node: &str, request: &str) -> (String, String) {
 }
 
 fn scrape(lab: &Lab, node: &str) -> String {
-    let (head, body) = ask(lab, node, "GET /metrics HTTP/1.1\r\nHost: hastmon\r\nAccept: text/plain\r\n\r\n");
+    let (head, body) = http_request(lab, node, "GET /metrics HTTP/1.1\r\nHost: hastmon\r\nAccept: text/plain\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.contains("text/plain; version=0.0.4"), "{head}");
     body
 }
@@ -60,7 +60,7 @@ fn examples() -> PathBuf {
 }
 
 #[test]
-fn the_numbers_are_those_of_status_and_follow_what_happens() {
+fn metrics_match_status_and_follow_a_failover() {
     let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease());
     lab.run_standard();
     let is = |node: &str, sample: &str, expected: f64| {
@@ -92,7 +92,7 @@ fn the_numbers_are_those_of_status_and_follow_what_happens() {
 }
 
 #[test]
-fn an_unspecified_address_of_ipv6_is_for_ipv4_as_well_whatever_the_system_prefers() {
+fn ipv6_wildcard_address_also_serves_ipv4_regardless_of_system_default() {
     let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     lab.write_config(&format!("metrics tcp6://[::]:{PORT}\n{}", lab.standard_config()));
     // Make IPv6 sockets IPv6-only by default, as on FreeBSD.
@@ -103,13 +103,13 @@ fn an_unspecified_address_of_ipv6_is_for_ipv4_as_well_whatever_the_system_prefer
 }
 
 #[test]
-fn strangers_are_counted_and_a_flood_of_collectors_harms_nobody() {
+fn unknown_clients_are_counted_and_a_flood_of_collectors_is_harmless() {
     let lab = with_metrics(Plan::new(&["a"]));
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     for _ in 0..50 {
-        drop(TcpStream::connect(lab.listens("a")).unwrap());
+        drop(TcpStream::connect(lab.listen_address("a")).unwrap());
     }
     let refused = "hastmon_refused_callers_total{reason=\"stranger\"}";
     // Repeated refusals are logged and counted only after a minute.
@@ -130,12 +130,12 @@ fn strangers_are_counted_and_a_flood_of_collectors_harms_nobody() {
     halved.write_all(b"GET /met").unwrap();
     halved.shutdown(Shutdown::Write).unwrap();
     assert_eq!(halved.read(&mut [0; 10]).unwrap_or(0), 0);
-    assert!(ask(&lab, "a", "GET / HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 404 "));
-    assert!(ask(&lab, "a", "POST /metrics HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 405 "));
+    assert!(http_request(&lab, "a", "GET / HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 404 "));
+    assert!(http_request(&lab, "a", "POST /metrics HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 405 "));
 }
 
 #[test]
-fn the_address_comes_and_goes_with_a_reload_and_one_that_cannot_be_had_stops_nothing() {
+fn reload_opens_and_closes_the_endpoint_and_a_busy_address_stops_nothing() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     lab.role("a", "primary");
@@ -155,8 +155,8 @@ fn the_address_comes_and_goes_with_a_reload_and_one_that_cannot_be_had_stops_not
     wait_for("it is closed", || !answers());
     let _taken = std::net::TcpListener::bind(address).unwrap();
     reload(&format!("metrics {address}"));
-    let told = format!("[ERROR] no metrics: cannot listen on {address}: Address already in use");
-    wait_for("it is told", || lab.log_text("a").contains(&told));
+    let expected = format!("[ERROR] no metrics: cannot listen on {address}: Address already in use");
+    wait_for("it is told", || lab.log_text("a").contains(&expected));
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
 }
 
@@ -177,7 +177,7 @@ fn values_of(text: &str, label: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_metric_and_every_label_of_the_examples_exists_in_a_scrape() {
+fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
     let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease());
     lab.run_standard();
     lab.role("a", "secondary");
@@ -207,7 +207,10 @@ fn every_metric_and_every_label_of_the_examples_exists_in_a_scrape() {
 /// Runs promtool and returns its exit code and output; `None` if it is not installed and not required.
 fn promtool(arguments: &[&str], input: Option<&str>) -> Option<(i32, String)> {
     if Command::new("promtool").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
-        assert!(std::env::var_os(REQUIRED).is_none(), "promtool is required and not there (Debian: prometheus)");
+        assert!(
+            std::env::var_os(REQUIRE_PROMTOOL_VAR).is_none(),
+            "promtool is required and not there (Debian: prometheus)"
+        );
         println!("not tested: promtool is not there (Debian: prometheus)");
         return None;
     }
@@ -221,13 +224,13 @@ fn promtool(arguments: &[&str], input: Option<&str>) -> Option<(i32, String)> {
 }
 
 #[test]
-fn promtool_finds_nothing_wrong_with_the_rules_and_the_exposition() {
+fn promtool_accepts_the_rules_and_the_exposition() {
     let rules = examples().join("hastmon-rules.yml");
-    let Some((code, said)) = promtool(&["check", "rules", rules.to_str().unwrap()], None) else { return };
-    assert_eq!(code, 0, "{said}");
+    let Some((code, report)) = promtool(&["check", "rules", rules.to_str().unwrap()], None) else { return };
+    assert_eq!(code, 0, "{report}");
     let tests = examples().join("hastmon-rules-test.yml");
-    let (code, said) = promtool(&["test", "rules", tests.to_str().unwrap()], None).unwrap();
-    assert_eq!(code, 0, "{said}");
+    let (code, report) = promtool(&["test", "rules", tests.to_str().unwrap()], None).unwrap();
+    assert_eq!(code, 0, "{report}");
     let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease().resources(["web".to_owned(), "a \\name".to_owned()]));
     lab.write_config(
         &fs::read_to_string(lab.config()).unwrap().replace("resource a \\name", "resource \"a \\\\name\""),
@@ -237,9 +240,9 @@ fn promtool_finds_nothing_wrong_with_the_rules_and_the_exposition() {
     lab.role("a", "primary");
     lab.wait_runs("a");
     for node in ["a", "b", "w"] {
-        let (code, said) = promtool(&["check", "metrics"], Some(&scrape(&lab, node))).unwrap();
-        assert_eq!((code, said.as_str()), (0, ""), "{node}");
+        let (code, report) = promtool(&["check", "metrics"], Some(&scrape(&lab, node))).unwrap();
+        assert_eq!((code, report.as_str()), (0, ""), "{node}");
     }
-    let (code, said) = promtool(&["check", "metrics"], Some("# TYPE x counter\nx 1\n")).unwrap();
-    assert_ne!(code, 0, "it would find something: {said}");
+    let (code, report) = promtool(&["check", "metrics"], Some("# TYPE x counter\nx 1\n")).unwrap();
+    assert_ne!(code, 0, "it would find something: {report}");
 }

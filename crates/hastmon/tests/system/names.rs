@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::hostile::names::Hanging;
+use crate::hostile::names::HangingDns;
 use crate::support::command::run;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
-use crate::support::time::{stays, wait_for};
+use crate::support::time::{assert_stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 /// Longer than the lease in these tests, and than the wait for a name lookup.
@@ -18,9 +18,9 @@ fn write_config(lab: &Lab) {
     let mut text =
         "secret \"of the laboratory alone\"\nheartbeat_interval 1\ntimeout 2\nlease 3\nstop_timeout 3\n".to_owned();
     for node in NODES {
-        let word = if node == "w" { "witness" } else { "node" };
-        let (control, listens) = (lab.control_socket(node), lab.listens(node));
-        text += &format!("{word} {node} {node}.test\n");
+        let keyword = if node == "w" { "witness" } else { "node" };
+        let (control, listens) = (lab.control_socket(node), lab.listen_address(node));
+        text += &format!("{keyword} {node} {node}.test\n");
         text += &format!("on {node} {{ control {} listen tcp4://{listens} }}\n", control.display());
     }
     text += "resource res {\n";
@@ -35,23 +35,23 @@ fn names(lab: &Lab) -> String {
 }
 
 /// Waits until all nodes are connected. Returns the primary and the standby.
-fn wait_well(lab: &Lab) -> (&'static str, &'static str) {
+fn wait_healthy(lab: &Lab) -> (&'static str, &'static str) {
     let mut runs = ("", "");
     wait_for("it runs, and the other node could take over", || {
         runs = if lab.running("a") == 1 { ("a", "b") } else { ("b", "a") };
-        lab.res(runs.0).says("lease").contains("3 of 3 votes") && lab.res(runs.1).says("standby").starts_with("would")
+        lab.res(runs.0).field("lease").contains("3 of 3 votes") && lab.res(runs.1).field("standby").starts_with("would")
     });
     runs
 }
 
 #[test]
-fn while_the_name_service_is_dead_daemons_are_restarted_fail_over_and_start_cold() {
-    let Some(plan) = Plan::new(&NODES).lease().own_names() else { return };
+fn restart_failover_and_cold_start_work_while_dns_is_dead() {
+    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
     let lab = plan.loopback();
     write_config(&lab);
     lab.write_names(&names(&lab), "");
     lab.start_all();
-    let (primary, other) = wait_well(&lab);
+    let (primary, other) = wait_healthy(&lab);
     for node in NODES {
         wait_for("the names are on disk", || {
             let text = std::fs::read_to_string(lab.state_dir(node).join("names")).unwrap_or_default();
@@ -61,34 +61,34 @@ fn while_the_name_service_is_dead_daemons_are_restarted_fail_over_and_start_cold
                 .all(|name| text.contains(&format!("{name}.test {}\n", lab.ip(name))))
         });
     }
-    let name_service = Hanging::start(&lab);
+    let name_service = HangingDns::start(&lab);
     name_service.serve(&lab);
 
     lab.kill(primary);
     lab.start(primary);
-    stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
+    assert_stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
     assert_eq!((lab.count(primary, "start res"), lab.count(primary, "stop res")), (1, 0));
 
-    wait_well(&lab);
+    wait_healthy(&lab);
     lab.power_off(primary);
     lab.wait_runs(other);
-    stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
+    assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
     assert_eq!((lab.count(other, "start res"), lab.count(other, "stop res")), (1, 0));
 
     lab.stop(other);
     lab.stop("w");
     lab.start_all();
-    wait_well(&lab);
-    assert!(name_service.is_asked());
-    lab.assert_never_two();
+    wait_healthy(&lab);
+    assert!(name_service.has_received_query());
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_name_service_that_does_not_answer_is_told_as_such_and_not_as_a_firewall() {
-    let Some(plan) = Plan::new(&NODES).lease().own_names() else { return };
+fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
+    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
     let lab = plan.loopback();
     write_config(&lab);
-    let name_service = Hanging::start(&lab);
+    let name_service = HangingDns::start(&lab);
     name_service.serve(&lab);
     lab.start("a");
     wait_for("it is told", || lab.log_text("a").contains("the name b.test cannot be looked up: "));
@@ -98,12 +98,12 @@ fn a_name_service_that_does_not_answer_is_told_as_such_and_not_as_a_firewall() {
     std::fs::write(lab.state_dir("a").join("names"), "hastmon names 1\nb.test 192.0.2.1\n").unwrap();
     lab.write_names(&names(&lab), "");
     lab.start_all();
-    wait_well(&lab);
+    wait_healthy(&lab);
 }
 
 #[test]
-fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() {
-    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+fn dual_stack_nodes_connect_while_a_firewall_drops_ipv6() {
+    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let mut both = names(&lab);
     for (number, node) in (1..).zip(NODES) {
@@ -120,41 +120,41 @@ fn nodes_with_both_versions_of_ip_are_connected_while_a_firewall_swallows_one() 
     }
     lab.write_names(&both, "");
     lab.start_all();
-    let (primary, other) = wait_well(&lab);
+    let (primary, other) = wait_healthy(&lab);
     lab.power_off(primary);
     lab.wait_runs(other);
-    stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
-    lab.assert_never_two();
+    assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn nodes_that_get_new_addresses_beside_the_old_ones_may_lose_those_when_their_names_are_looked_up_again() {
+fn old_addresses_can_be_removed_after_names_resolve_to_new_ones() {
     lose_old_addresses(1, false);
 }
 
 #[test]
-fn so_may_nodes_with_so_many_resources_that_their_workers_do_not_call_again_by_themselves() {
+fn old_addresses_can_be_removed_with_many_steady_resources() {
     lose_old_addresses(33, false);
 }
 
 #[test]
-fn and_so_they_may_while_those_workers_are_awake() {
+fn old_addresses_can_be_removed_with_many_resources_that_are_not_steady() {
     lose_old_addresses(33, true);
 }
 
 fn lose_old_addresses(resources: usize, are_awake: bool) {
-    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let config = std::fs::read_to_string(lab.config()).unwrap();
-    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listens(node)), "");
+    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listen_address(node)), "");
     let section = &config[config.find("resource res").unwrap()..];
     let more: String = (1..resources).map(|at| section.replace("resource res", &format!("resource r{at}"))).collect();
     lab.write_config(&NODES.into_iter().fold(config + &more, everywhere));
     lab.write_names(&names(&lab), "");
     lab.start_all();
     let all_run = || lab.running("a") + lab.running("b") == resources;
-    let is_well = |node| lab.ctl(node, &["status", "--probe"]).code == 0;
-    wait_for("all run, and could be taken over", || all_run() && NODES.into_iter().all(is_well));
+    let is_healthy = |node| lab.ctl(node, &["status", "--probe"]).code == 0;
+    wait_for("all run, and could be taken over", || all_run() && NODES.into_iter().all(is_healthy));
     let on =
         |node, line: String| assert_eq!(run(lab.hosts().command(node, "sh").args(["-c", &line])).code, 0, "{line}");
     let new = |node| std::net::Ipv4Addr::from_bits(lab.ip(node).to_bits() + 10);
@@ -176,20 +176,20 @@ fn lose_old_addresses(resources: usize, are_awake: bool) {
         });
     }
     // Wait until the resources are steady.
-    stays(LONG_ENOUGH, "all run on", all_run);
+    assert_stays(LONG_ENOUGH, "all run on", all_run);
     if are_awake {
         for command in ["pause", "resume"] {
             wait_for(command, || lab.ctl("a", &[command, "all"]).code == 0);
         }
     }
     NODES.into_iter().for_each(|node| on(node, format!("ip addr del {}/24 dev eth0", lab.ip(node))));
-    stays(LONG_ENOUGH, "all run on", all_run);
-    wait_for("all are connected again", || NODES.into_iter().all(is_well));
+    assert_stays(LONG_ENOUGH, "all run on", all_run);
+    wait_for("all are connected again", || NODES.into_iter().all(is_healthy));
     assert!(lab.events().iter().all(|event| event.what != "down"));
 }
 
 #[test]
-fn check_tells_of_a_node_that_is_called_by_ipv6_and_listens_on_ipv4() {
+fn check_reports_a_node_with_an_ipv6_address_that_listens_on_ipv4() {
     let lab = Plan::new(&NODES).lease().loopback();
     lab.write_config("listen 0.0.0.0\nnode a [2001:db8::1]\nnode b [2001:db8::2]\nwitness w [2001:db8::3]\nresource res { exec /bin/true }");
     let checked = lab.ctl("a", &["check"]);
@@ -197,33 +197,33 @@ fn check_tells_of_a_node_that_is_called_by_ipv6_and_listens_on_ipv4() {
 }
 
 #[test]
-fn nodes_are_reached_whose_names_have_addresses_of_ipv6_alone() {
-    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+fn nodes_whose_names_have_only_ipv6_addresses_are_reachable() {
+    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
     let address = |node| format!("fd77::{}", lab.ip(node).octets()[3]);
     for node in NODES {
         let add = ["addr", "add", &format!("{}/64", address(node)), "dev", "eth0", "nodad"];
         assert_eq!(run(lab.hosts().command(node, "ip").args(add)).code, 0);
     }
     write_config(&lab);
-    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listens(node)), "");
+    let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listen_address(node)), "");
     lab.write_config(&NODES.into_iter().fold(std::fs::read_to_string(lab.config()).unwrap(), everywhere));
     lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", address(node))).concat(), "");
     lab.start_all();
-    wait_well(&lab);
+    wait_healthy(&lab);
 }
 
 #[test]
-fn a_restart_does_not_wait_for_the_name_in_listen() {
-    let Some(plan) = Plan::new(&NODES).lease().own_names() else { return };
+fn restart_does_not_wait_to_resolve_the_listen_name() {
+    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
     let lab = plan.loopback();
     let listen = format!("listen tcp4://{}:", lab.ip("a"));
     lab.write_config(&lab.standard_config().replace(&listen, "listen tcp4://a.test:"));
     lab.write_names(&names(&lab), "");
     lab.run_standard();
-    let name_service = Hanging::start(&lab);
+    let name_service = HangingDns::start(&lab);
     name_service.serve(&lab);
     lab.kill("a");
     lab.start("a");
-    stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+    assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
     assert_eq!(lab.count("a", "stop res"), 0);
 }

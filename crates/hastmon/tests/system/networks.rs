@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
-use crate::support::time::{now_ns, seconds, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECOND: [u8; 3] = [10, 78, 0];
@@ -25,9 +25,9 @@ fn second(lab: &Lab, node: &str) -> String {
 fn config(lab: &Lab, heartbeat: &str, both: bool) -> String {
     let mut text = format!("secret \"of the laboratory alone\"\nheartbeat_interval {heartbeat}\n{TIMES}realtime on\n");
     for node in NODES {
-        let word = if node == "w" { "witness" } else { "node" };
+        let keyword = if node == "w" { "witness" } else { "node" };
         let more = if both { second(lab, node) } else { String::new() };
-        text += &format!("{word} {node} {} {more}\n", lab.ip(node));
+        text += &format!("{keyword} {node} {} {more}\n", lab.ip(node));
         text += &format!("on {node} {{ control {} }}\n", lab.control_socket(node).display());
     }
     text += "failback on\nresource res {\n";
@@ -44,7 +44,7 @@ fn cluster(heartbeat: &str) -> Option<Lab> {
     lab.write_config(&config(&lab, heartbeat, true));
     lab.start_all();
     lab.wait_runs("a");
-    wait_well(&lab);
+    wait_healthy(&lab);
     Some(lab)
 }
 
@@ -55,10 +55,10 @@ fn lost(lab: &Lab, node: &str) -> String {
 }
 
 /// Waits until all nodes reach each other over both networks.
-fn wait_well(lab: &Lab) {
+fn wait_healthy(lab: &Lab) {
     wait_for("all is well", || {
-        lab.res("a").says("lease").contains("3 of 3 votes")
-            && lab.res("b").says("standby").starts_with("would")
+        lab.res("a").field("lease").contains("3 of 3 votes")
+            && lab.res("b").field("standby").starts_with("would")
             && lab.res("w").state.as_deref() == Some("run")
             && NODES.iter().all(|node| lost(lab, node).is_empty())
     });
@@ -66,90 +66,91 @@ fn wait_well(lab: &Lab) {
 
 /// The events in a node's history that indicate a change of a connection, vote, lease or role. A witness's observations
 /// are left out, because they also change on a busy machine.
-fn harm(lab: &Lab, node: &str) -> Vec<String> {
+fn disruptions(lab: &Lab, node: &str) -> Vec<String> {
     const KINDS: [&str; 7] =
         ["disconnected", "peer_gone", "lease_released", "lease_won", "role_changed", "vote_freed", "votes_refused"];
-    let told = lab.ctl_history(node, &["--json"]);
-    let told = told.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    told.filter(|event| event["kind"].as_str().is_some_and(|kind| KINDS.contains(&kind)))
+    let reported = lab.ctl_history(node, &["--json"]);
+    let reported = reported.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    reported
+        .filter(|event| event["kind"].as_str().is_some_and(|kind| KINDS.contains(&kind)))
         .map(|event| event.to_string())
         .collect()
 }
 
 /// The remaining lease time in seconds, parsed from a `status` line.
-fn left(lease: &str) -> f64 {
+fn lease_seconds_left(lease: &str) -> f64 {
     let number = lease.split('+').nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
     number.unwrap_or_else(|| panic!("no lease: {lease}"))
 }
 
-fn go_through(heartbeat: &str) {
+fn check_network_loss(heartbeat: &str) {
     let Some(lab) = cluster(heartbeat) else { return };
-    let before = NODES.map(|node| harm(&lab, node));
-    assert!(before.iter().all(|told| !told.is_empty()), "the history tells what it is asked for: {before:?}");
+    let before = NODES.map(|node| disruptions(&lab, node));
+    assert!(before.iter().all(|reported| !reported.is_empty()), "the history tells what it is asked for: {before:?}");
     for network in [1, 0, 1] {
         let lost = if network == 0 { lab.ip("b").to_string() } else { second(&lab, "b") };
         for one_way in [false, true] {
             if one_way {
-                lab.hosts().deafen("b", network);
+                lab.hosts().drop_incoming("b", network);
             } else {
                 lab.hosts().cut_network(network);
             }
             let cut_at = now_ns();
             wait_for(&format!("a says that b is not reached at {lost}"), || self::lost(&lab, "a").contains(&lost));
-            let told_after = seconds(now_ns() - cut_at);
+            let reported_after = seconds(now_ns() - cut_at);
             let mut least = f64::MAX;
-            stays(LONG_ENOUGH, "nothing follows from that", || {
-                let lease = lab.res("a").says("lease").to_owned();
-                least = least.min(left(&lease));
+            assert_stays(LONG_ENOUGH, "nothing follows from that", || {
+                let lease = lab.res("a").field("lease").to_owned();
+                least = least.min(lease_seconds_left(&lease));
                 lab.running("a") == 1 && lease.contains("3 of 3 votes")
             });
             println!(
-                "heartbeat {heartbeat}: {lost} told after {told_after:.1} s, {least:.1} s of the lease left at least"
+                "heartbeat {heartbeat}: {lost} told after {reported_after:.1} s, {least:.1} s of the lease left at least"
             );
             lab.hosts().heal();
-            wait_well(&lab);
+            wait_healthy(&lab);
         }
     }
-    assert_eq!(NODES.map(|node| harm(&lab, node)), before);
+    assert_eq!(NODES.map(|node| disruptions(&lab, node)), before);
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
 }
 
 #[test]
-fn the_loss_of_one_of_two_networks_costs_nothing_at_a_heartbeat_of_a_second() {
-    go_through("1s");
+fn losing_one_of_two_networks_causes_no_disruption_at_1_s_heartbeat() {
+    check_network_loss("1s");
 }
 
 #[test]
-fn the_loss_of_one_of_two_networks_costs_nothing_at_a_heartbeat_of_100_ms() {
-    go_through("100ms");
+fn losing_one_of_two_networks_causes_no_disruption_at_100_ms_heartbeat() {
+    check_network_loss("100ms");
 }
 
 #[test]
-fn a_second_network_is_added_and_removed_by_reloads_without_an_interruption() {
+fn second_network_is_added_and_removed_by_reloads_without_interruption() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
     lab.hosts().add_network(SECOND);
     lab.write_config(&config(&lab, "1s", false));
     lab.start_all();
     lab.wait_runs("a");
-    wait_well(&lab);
+    wait_healthy(&lab);
     for both in [true, false] {
         lab.write_config(&config(&lab, "1s", both));
         for node in NODES {
             assert_eq!(lab.ctl(node, &["reload"]).code, 0);
         }
-        wait_well(&lab);
+        wait_healthy(&lab);
         // Cut the first network to show that the second is in use. Once the second is removed, cut that one.
         lab.hosts().cut_network(usize::from(!both));
-        stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+        assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
         lab.hosts().heal();
-        wait_well(&lab);
+        wait_healthy(&lab);
     }
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
 }
 
 /// Otherwise one node's replies would be attributed to the other, and its vote would be counted twice.
 #[test]
-fn second_addresses_that_are_mixed_up_in_the_file_are_named_and_not_used() {
+fn swapped_second_addresses_are_reported_and_not_used() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
     lab.hosts().add_network(SECOND);
     let (of_b, of_w) = (format!(" {}\n", second(&lab, "b")), format!(" {}\n", second(&lab, "w")));
@@ -157,18 +158,18 @@ fn second_addresses_that_are_mixed_up_in_the_file_are_named_and_not_used() {
     lab.start_all();
     lab.wait_runs("a");
     wait_for("a says who answers where", || {
-        let told = lost(&lab, "a");
-        told.contains("w answers at that address") && told.contains("b answers at that address")
+        let reported = lost(&lab, "a");
+        reported.contains("w answers at that address") && reported.contains("b answers at that address")
     });
-    wait_for("a has all votes", || lab.res("a").says("lease").contains("3 of 3 votes"));
-    let before = harm(&lab, "a");
-    stays(LONG_ENOUGH, "the first network carries all", || lab.res("a").says("lease").contains("3 of 3 votes"));
-    assert_eq!(harm(&lab, "a"), before);
+    wait_for("a has all votes", || lab.res("a").field("lease").contains("3 of 3 votes"));
+    let before = disruptions(&lab, "a");
+    assert_stays(LONG_ENOUGH, "the first network carries all", || lab.res("a").field("lease").contains("3 of 3 votes"));
+    assert_eq!(disruptions(&lab, "a"), before);
 }
 
 #[test]
-fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresses() {
-    let Some(lab) = Plan::new(&NODES).lease().own_names().and_then(Plan::hosts) else { return };
+fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
+    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
     lab.hosts().add_network(SECOND);
     let by_name =
         |text: String, node| text.replace(&format!(" {node} {} ", lab.ip(node)), &format!(" {node} {node}.test "));
@@ -176,24 +177,24 @@ fn a_name_in_one_network_and_an_address_in_the_other_are_as_good_as_two_addresse
     lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", lab.ip(node))).concat(), "");
     lab.start_all();
     lab.wait_runs("a");
-    wait_well(&lab);
+    wait_healthy(&lab);
     assert_eq!(
         crate::support::command::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code,
         0
     );
-    stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+    assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
 }
 
 /// This models a tunnel that drops large packets without notifying the sender.
 #[test]
-fn a_network_that_loses_large_packets_carries_a_failover() {
+fn failover_works_on_a_network_that_drops_large_packets() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
-    lab.hosts().lose_larger_than(1280);
+    lab.hosts().drop_larger_than(1280);
     lab.write_config(&config(&lab, "1s", false));
     lab.start_all();
     lab.wait_runs("a");
-    wait_well(&lab);
+    wait_healthy(&lab);
     lab.hosts().isolate("a");
     lab.wait_runs("b");
-    stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
+    assert_stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
 }

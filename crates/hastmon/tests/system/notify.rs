@@ -22,13 +22,13 @@ fn script(lab: &Lab, body: &str) -> PathBuf {
 }
 
 /// The events that a node's notify script has received.
-fn told(lab: &Lab, node: &str) -> Vec<Value> {
+fn notifications(lab: &Lab, node: &str) -> Vec<Value> {
     let text = fs::read_to_string(lab.dir().join(format!("told-{node}"))).unwrap_or_default();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
-fn the_example_for_web_servers_shows_its_address_in_no_list_of_processes() {
+fn webhook_example_keeps_its_url_out_of_the_process_list() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name);
     fs::write(file("url"), "https://example.org/hook/S3cret\n").unwrap();
@@ -51,18 +51,18 @@ fn the_example_for_web_servers_shows_its_address_in_no_list_of_processes() {
     assert_eq!(fs::read_to_string(file("input")).unwrap(), expected);
 }
 
-const KEEP: &str = "cat >>told-$HASTMON_NODE";
+const RECORD_INPUT: &str = "cat >>told-$HASTMON_NODE";
 
 #[test]
-fn a_failover_is_told_by_the_node_that_takes_over_with_its_reason() {
+fn node_that_takes_over_notifies_of_the_failover_and_its_reason() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
-    script(&lab, KEEP);
+    script(&lab, RECORD_INPUT);
     lab.run_standard();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    wait_for("it is told", || told(&lab, "b").iter().any(|event| event["detail"]["new"] == "primary"));
-    let told = told(&lab, "b");
-    let takeover = told.iter().find(|event| event["detail"]["new"] == "primary").unwrap();
+    wait_for("it is told", || notifications(&lab, "b").iter().any(|event| event["detail"]["new"] == "primary"));
+    let events = notifications(&lab, "b");
+    let takeover = events.iter().find(|event| event["detail"]["new"] == "primary").unwrap();
     assert_eq!(
         (&takeover["kind"], &takeover["resource"], &takeover["node"]),
         (&"role_changed".into(), &"res".into(), &"b".into())
@@ -72,21 +72,25 @@ fn a_failover_is_told_by_the_node_that_takes_over_with_its_reason() {
 }
 
 #[test]
-fn a_stop_that_fails_and_a_lost_majority_are_told() {
+fn failed_stop_and_lost_quorum_are_notified() {
     let lab = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "500ms").loopback();
-    script(&lab, KEEP);
+    script(&lab, RECORD_INPUT);
     lab.run_standard();
-    lab.before("a", "stop", "exit 1");
+    lab.before_hook("a", "stop", "exit 1");
     lab.power_off("b");
     lab.power_off("w");
-    wait_for("the lost majority is told", || told(&lab, "a").iter().any(|event| event["kind"] == "lease_lost"));
-    wait_for("the failed stop is told", || told(&lab, "a").iter().any(|event| event["kind"] == "may_still_run"));
-    lab.as_usual("a", "stop");
+    wait_for("the lost majority is told", || {
+        notifications(&lab, "a").iter().any(|event| event["kind"] == "lease_lost")
+    });
+    wait_for("the failed stop is told", || {
+        notifications(&lab, "a").iter().any(|event| event["kind"] == "may_still_run")
+    });
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
 }
 
 #[test]
-fn a_script_that_hangs_and_fails_is_in_nobodys_way() {
+fn hanging_or_failing_notify_script_blocks_nothing() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     let path = script(&lab, "echo >>hung-$HASTMON_NODE; exec sleep 1000");
     lab.run_standard();
@@ -106,24 +110,24 @@ fn a_script_that_hangs_and_fails_is_in_nobodys_way() {
 }
 
 #[test]
-fn a_script_that_is_named_in_a_reload_is_told_and_no_worker_is_restarted() {
+fn notify_script_added_by_a_reload_is_used_without_a_worker_restart() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     let worker = lab.worker("a", "hastmon: res (primary)");
-    script(&lab, KEEP);
+    script(&lab, RECORD_INPUT);
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
     assert_eq!(lab.worker("a", "hastmon: res (primary)"), worker);
     lab.role("a", "secondary");
-    wait_for("it is told", || told(&lab, "a").iter().any(|event| event["detail"]["new"] == "secondary"));
-    assert!(told(&lab, "a").iter().all(|event| event["detail"]["new"] != "primary"));
+    wait_for("it is told", || notifications(&lab, "a").iter().any(|event| event["detail"]["new"] == "secondary"));
+    assert!(notifications(&lab, "a").iter().all(|event| event["detail"]["new"] != "primary"));
 }
 
 #[test]
-fn a_resource_has_the_script_of_its_own() {
+fn resource_can_have_its_own_notify_script() {
     let lab = Plan::new(&["a"]).resources(["web".to_owned(), "db".to_owned()]).loopback();
-    script(&lab, KEEP);
+    script(&lab, RECORD_INPUT);
     let own = lab.dir().join("own.sh");
     fs::write(&own, format!("#!/bin/sh\ncat >>{}/own\n", lab.dir().display())).unwrap();
     fs::set_permissions(&own, fs::Permissions::from_mode(0o755)).unwrap();
@@ -132,7 +136,7 @@ fn a_resource_has_the_script_of_its_own() {
     lab.start("a");
     lab.role("a", "primary");
     let own = || fs::read_to_string(lab.dir().join("own")).unwrap_or_default();
-    wait_for("both are told", || own().contains("\"resource\":\"db\"") && !told(&lab, "a").is_empty());
-    assert!(told(&lab, "a").iter().all(|event| event["resource"] == "web"));
+    wait_for("both are told", || own().contains("\"resource\":\"db\"") && !notifications(&lab, "a").is_empty());
+    assert!(notifications(&lab, "a").iter().all(|event| event["resource"] == "web"));
     assert!(!own().contains("\"resource\":\"web\""));
 }

@@ -35,7 +35,7 @@ fn json(output: &Output) -> Value {
 }
 
 /// Validates a value against the subset of JSON Schema that the `status` schema uses. An unknown keyword is an error.
-fn violation(schema: &Value, value: &Value, place: &str) -> Option<String> {
+fn violation(schema: &Value, value: &Value, location: &str) -> Option<String> {
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
@@ -46,34 +46,38 @@ fn violation(schema: &Value, value: &Value, place: &str) -> Option<String> {
         Value::Object(_) => "object",
     };
     let fits = |name: &Value| name == kind || (name == "number" && kind == "integer");
-    for (word, rule) in schema.as_object().unwrap() {
-        let broken = match word.as_str() {
+    for (keyword, rule) in schema.as_object().unwrap() {
+        let broken = match keyword.as_str() {
             "$schema" | "title" | "description" => None,
             "type" => {
                 let is_right = rule.as_array().map_or_else(|| fits(rule), |kinds| kinds.iter().any(fits));
-                (!is_right).then(|| format!("{place}: {kind} is not {rule}"))
+                (!is_right).then(|| format!("{location}: {kind} is not {rule}"))
             }
-            "const" => (rule != value).then(|| format!("{place}: {value} is not {rule}")),
-            "enum" => (!rule.as_array().unwrap().contains(value)).then(|| format!("{place}: {value} not in {rule}")),
+            "const" => (rule != value).then(|| format!("{location}: {value} is not {rule}")),
+            "enum" => (!rule.as_array().unwrap().contains(value)).then(|| format!("{location}: {value} not in {rule}")),
             "oneOf" => {
-                let found: Vec<_> = rule.as_array().unwrap().iter().map(|one| violation(one, value, place)).collect();
+                let found: Vec<_> =
+                    rule.as_array().unwrap().iter().map(|one| violation(one, value, location)).collect();
                 (found.iter().filter(|found| found.is_none()).count() != 1).then(|| format!("{found:?}"))
             }
             "required" => rule.as_array().unwrap().iter().find_map(|name| {
                 let object = value.as_object()?;
-                (!object.contains_key(name.as_str().unwrap())).then(|| format!("{place}: no {name}"))
+                (!object.contains_key(name.as_str().unwrap())).then(|| format!("{location}: no {name}"))
             }),
             "additionalProperties" => value.as_object().filter(|_| *rule == Value::Bool(false)).and_then(|object| {
                 let known = schema["properties"].as_object().unwrap();
-                object.keys().find(|name| !known.contains_key(*name)).map(|name| format!("{place}: {name} is unknown"))
+                object
+                    .keys()
+                    .find(|name| !known.contains_key(*name))
+                    .map(|name| format!("{location}: {name} is unknown"))
             }),
             "properties" => rule.as_object().unwrap().iter().find_map(|(name, rule)| {
-                value.get(name).and_then(|value| violation(rule, value, &format!("{place}.{name}")))
+                value.get(name).and_then(|value| violation(rule, value, &format!("{location}.{name}")))
             }),
             "items" => value.as_array().and_then(|items| {
-                items.iter().enumerate().find_map(|(at, item)| violation(rule, item, &format!("{place}[{at}]")))
+                items.iter().enumerate().find_map(|(at, item)| violation(rule, item, &format!("{location}[{at}]")))
             }),
-            other => Some(format!("{place}: the schema has {other}, which the test does not know")),
+            other => Some(format!("{location}: the schema has {other}, which the test does not know")),
         };
         if broken.is_some() {
             return broken;
@@ -83,7 +87,7 @@ fn violation(schema: &Value, value: &Value, place: &str) -> Option<String> {
 }
 
 #[test]
-fn status_for_programs_keeps_to_its_schema_in_every_role() {
+fn json_status_matches_its_schema_in_every_role() {
     let lab = cluster();
     let schema: Value = serde_json::from_str(SCHEMA).unwrap();
     wait_for("all are in reach", || json(&lab.ctl("a", &["status", "--json"]))["resources"][0]["votes"] == 3);
@@ -117,7 +121,7 @@ fn on_terminal(lab: &Lab, node: &str, environment: &str) -> String {
 }
 
 #[test]
-fn who_makes_a_lonely_node_primary_is_told_what_that_waits_for() {
+fn setting_an_isolated_node_to_primary_reports_what_it_waits_for() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     wait_for("it is up", || lab.ctl("a", &["status"]).code == 0);
@@ -132,7 +136,7 @@ fn who_makes_a_lonely_node_primary_is_told_what_that_waits_for() {
 }
 
 #[test]
-fn only_a_terminal_gets_a_summary_and_colours_never_say_more_than_words() {
+fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
     let lab = cluster();
     let piped = lab.ctl("a", &["status"]).stdout;
     assert!(piped.starts_with("res:\n  role: primary\n") && !piped.contains('\u{1b}'), "{piped}");
@@ -161,7 +165,7 @@ fn only_a_terminal_gets_a_summary_and_colours_never_say_more_than_words() {
 }
 
 #[track_caller]
-fn explains(lab: &Lab, node: &str, part: &str) {
+fn wait_explain(lab: &Lab, node: &str, part: &str) {
     wait_for(&format!("{node} explains {part:?}"), || {
         let output = lab.ctl(node, &["explain", "res"]);
         assert_eq!(output.code, 0, "{output:?}");
@@ -170,23 +174,23 @@ fn explains(lab: &Lab, node: &str, part: &str) {
 }
 
 #[test]
-fn explain_says_why_on_every_node_and_what_follows_when_one_is_lost() {
+fn explain_gives_reasons_on_every_node_and_the_effect_of_losing_one() {
     let lab = cluster();
-    explains(&lab, "a", "res runs on a, which is primary, and holds the lease: epoch");
+    wait_explain(&lab, "a", "res runs on a, which is primary, and holds the lease: epoch");
     for node in ["b", "w"] {
-        explains(&lab, node, "res runs on a, which is primary, as a says.");
+        wait_explain(&lab, node, "res runs on a, which is primary, as a says.");
     }
-    explains(&lab, "b", "b takes over when it has heard no primary for");
-    explains(&lab, "b", "as long as it is, b stays secondary");
+    wait_explain(&lab, "b", "b takes over when it has heard no primary for");
+    wait_explain(&lab, "b", "as long as it is, b stays secondary");
     lab.power_off("w");
     lab.power_off("a");
-    explains(&lab, "b", "No takeover is possible: 1 of 3 nodes are in reach, and 2 are needed.");
+    wait_explain(&lab, "b", "No takeover is possible: 1 of 3 nodes are in reach, and 2 are needed.");
     let output = lab.ctl("b", &["explain", "nosuch"]);
     assert!(output.code == REFUSED && output.stderr.contains("no resource nosuch"), "{output:?}");
 }
 
 #[test]
-fn a_pause_is_said_first_wherever_an_operator_looks() {
+fn pause_is_shown_first_in_status_explain_and_check() {
     let lab = cluster();
     wait_for("all votes are there", || json(&lab.ctl("a", &["status", "--json"]))["resources"][0]["votes"] == 3);
     let output = lab.ctl("w", &["pause", "--for", "1h", "res"]);
@@ -220,7 +224,7 @@ fn a_pause_is_said_first_wherever_an_operator_looks() {
 }
 
 #[test]
-fn a_node_with_another_file_is_named_with_the_setting_and_secrets_are_not() {
+fn configuration_mismatch_names_the_node_and_setting_but_no_secret() {
     let lab = plan(&["a", "b", "w"]).set("key", "{ algorithm SHA256 secret \"a secret for tests only\" }").loopback();
     let standard = fs::read_to_string(lab.config()).unwrap();
     lab.start("a");
@@ -244,7 +248,7 @@ fn a_node_with_another_file_is_named_with_the_setting_and_secrets_are_not() {
 }
 
 #[test]
-fn check_says_what_may_fail_now_and_who_is_missing_with_the_reason() {
+fn check_reports_current_fault_tolerance_and_why_a_node_is_missing() {
     let lab = plan(&["a", "b", "w"])
         .on("w", "role_on_start watchdog")
         .set("key", "{ algorithm SHA256 secret \"a secret for tests only\" }")
@@ -279,7 +283,7 @@ fn check_says_what_may_fail_now_and_who_is_missing_with_the_reason() {
 }
 
 #[test]
-fn check_says_when_its_file_is_not_in_force_and_what_to_type() {
+fn check_reports_a_configuration_that_is_not_in_effect_yet() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     wait_for("it is up", || lab.ctl("a", &["status"]).code == 0);
@@ -293,7 +297,7 @@ fn check_says_when_its_file_is_not_in_force_and_what_to_type() {
 }
 
 #[test]
-fn check_needs_no_daemon_and_says_what_follows_from_the_settings() {
+fn check_needs_no_daemon_and_shows_the_effect_of_the_settings() {
     let lab = plan(&["a", "b", "w"]).on("w", "role_on_start watchdog").loopback();
     fs::create_dir_all(lab.state_dir("a")).unwrap();
     let output = lab.ctl("a", &["check"]);
@@ -321,7 +325,7 @@ fn check_needs_no_daemon_and_says_what_follows_from_the_settings() {
 }
 
 #[test]
-fn check_promises_two_hosts_alone_no_failover() {
+fn check_predicts_no_failover_for_two_hosts_without_fencing() {
     let lab = plan(&["a", "b"]).loopback();
     fs::create_dir_all(lab.state_dir("a")).unwrap();
     let shown = lab.ctl("a", &["check"]).stdout;
@@ -332,7 +336,7 @@ fn check_promises_two_hosts_alone_no_failover() {
 }
 
 #[test]
-fn check_finds_what_is_wrong_with_scripts_and_files() {
+fn check_finds_problems_with_scripts_and_files() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let script = lab.script("a");
     let found = |part: &str, arguments: &[&str]| {
@@ -359,7 +363,7 @@ fn check_finds_what_is_wrong_with_scripts_and_files() {
 }
 
 #[test]
-fn a_script_that_keeps_the_contract_passes_and_leaves_nothing_running() {
+fn test_exec_passes_a_correct_script_and_leaves_nothing_running() {
     let lab = plan(&["a", "b", "w"]).set("key", "{ algorithm SHA256 secret \"a secret for tests only\" }").loopback();
     lab.start("a");
     lab.start("b");
@@ -374,7 +378,7 @@ fn a_script_that_keeps_the_contract_passes_and_leaves_nothing_running() {
 }
 
 #[test]
-fn a_script_is_not_tried_by_a_daemon_that_has_just_begun_and_heard_nobody() {
+fn test_exec_is_refused_just_after_a_daemon_restart_if_the_resource_runs() {
     let lab = cluster();
     lab.stop("b");
     lab.start("b");
@@ -387,7 +391,7 @@ fn a_script_is_not_tried_by_a_daemon_that_has_just_begun_and_heard_nobody() {
 }
 
 #[test]
-fn a_script_is_not_tried_while_the_resource_was_left_running_without_hastmon() {
+fn test_exec_is_refused_while_the_resource_runs_without_hastmon() {
     let lab = cluster();
     lab.role("b", "init");
     wait_for("all votes are kept", || {
@@ -403,7 +407,7 @@ fn a_script_is_not_tried_while_the_resource_was_left_running_without_hastmon() {
 }
 
 #[test]
-fn what_breaks_the_contract_is_told_with_the_output_of_the_script() {
+fn test_exec_reports_contract_violations_with_the_scripts_output() {
     let lab = plan(&["a"]).set("hook_timeout", "300ms").loopback();
     let body = |text: &str| {
         fs::write(lab.script("a"), format!("#!/bin/sh\nup={}/up\n{text}\n", lab.dir().display())).unwrap();
@@ -440,7 +444,7 @@ fn what_breaks_the_contract_is_told_with_the_output_of_the_script() {
 }
 
 #[test]
-fn a_script_is_not_tried_while_the_resource_may_run() {
+fn test_exec_is_refused_while_the_resource_may_run() {
     let lab = cluster();
     for (node, part) in [("a", "res runs on a"), ("b", "res runs on a")] {
         wait_for("it is known", || lab.ctl(node, &["status", "--json"]).stdout.contains("\"runs_on\": \"a\""));
@@ -485,7 +489,7 @@ fn pid_in_file(lab: &Lab) -> Option<i32> {
 }
 
 #[test]
-fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interrupt_the_service_for() {
+fn upgrade_is_refused_if_configuration_changes_would_interrupt_the_service() {
     let lab = plan(&["a", "b", "w"]).set("secret", "\"the one that all of them have\"").loopback();
     install_another(&run_by_hand(&lab));
     let config = fs::read_to_string(lab.config()).unwrap();
@@ -505,7 +509,7 @@ fn an_upgrade_is_refused_while_the_file_has_changes_that_a_restart_would_interru
 }
 
 #[test]
-fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
+fn upgrade_without_a_service_manager_keeps_the_resource_running() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let program = run_by_hand(&lab);
     let output = lab.ctl("a", &["upgrade"]);
@@ -522,7 +526,7 @@ fn a_daemon_without_a_service_manager_is_upgraded_under_what_runs() {
 }
 
 #[test]
-fn who_asks_a_daemon_that_was_killed_hears_the_next_one() {
+fn status_waits_for_the_replacement_of_a_killed_daemon() {
     let lab = plan(&["a", "b", "w"]).loopback();
     start_by_hand(&lab, &lab::hastmon());
     // The first restarts are immediate, usually before `status` can ask. Later restarts are delayed.
@@ -542,8 +546,8 @@ fn who_asks_a_daemon_that_was_killed_hears_the_next_one() {
     // Starting another daemon anyway reports that one is already running.
     let other = lab.dir().join("other.pid").display().to_string();
     let output = run(&mut lab.daemon_command("a", &["-P", &other]));
-    let told = format!("hastmon runs here already, pid: {}", pid_in_file(&lab).unwrap());
-    assert!(output.code == 75 && output.stderr.contains(&told), "{output:?}");
+    let expected = format!("hastmon runs here already, pid: {}", pid_in_file(&lab).unwrap());
+    assert!(output.code == 75 && output.stderr.contains(&expected), "{output:?}");
 }
 
 #[test]
@@ -587,7 +591,7 @@ fn bash_completes_commands_options_resources_and_nodes() {
 }
 
 #[test]
-fn every_shell_knows_every_command() {
+fn completion_for_every_shell_lists_every_command() {
     let help = run(Command::new(lab::hastmonctl()).arg("-h")).stdout;
     let commands = help.split("Commands:\n").nth(1).unwrap().lines().take_while(|line| !line.is_empty());
     let commands: Vec<&str> = commands

@@ -19,23 +19,24 @@ use std::time::Duration;
 use crate::support::command::{Output, run};
 use crate::support::hosts::Hosts;
 use crate::support::lab::{self};
-use crate::support::time::{PATIENCE, now_ns, pause};
+use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator follows them.
-const IN_ORDER: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
+const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// A page that needs systemd and a real power loss. packaging/tutorial runs its commands.
-const ON_REAL_HOSTS: &str = "docs/tutorial.md";
+const TUTORIAL_PAGE: &str = "docs/tutorial.md";
 
 /// The prefixes of commands that are not run here, each with the reason.
-const ELSEWHERE: [(&str, &str); 1] =
+const SKIPPED_COMMANDS: [(&str, &str); 1] =
     [("hastmonctl upgrade", "it takes systemd: packaging/check runs it on hosts that have it")];
 
 /// Read-only commands, which are repeated until their output matches the page.
-const LOOKS: [&str; 4] = ["hastmonctl status", "hastmonctl explain", "hastmonctl check", "hastmonctl history"];
+const READ_ONLY_COMMANDS: [&str; 4] =
+    ["hastmonctl status", "hastmonctl explain", "hastmonctl check", "hastmonctl history"];
 
 /// If this variable is set, the pages are updated with the commands' output.
-const WRITE: &str = "HASTMON_WRITE_PAGES";
+const WRITE_PAGES_VAR: &str = "HASTMON_WRITE_PAGES";
 
 /// Stand-ins for what the pages assume: a program to run, and a service manager for hastmon.
 const WEBD: &str =
@@ -51,7 +52,7 @@ fn root() -> PathBuf {
 
 /// Three hosts, each with private state directories. Installed files are shared by all hosts, because the pages say to
 /// copy them.
-struct Site {
+struct DocHosts {
     hosts: Hosts,
     dir: tempfile::TempDir,
     /// For each host, a process that keeps its UTS and mount namespaces alive.
@@ -60,16 +61,16 @@ struct Site {
     cwd: String,
 }
 
-impl Site {
-    fn new() -> Option<Site> {
+impl DocHosts {
+    fn new() -> Option<DocHosts> {
         let addresses =
             [("a", 1), ("b", 2), ("w", 3)].map(|(node, last)| (node.to_owned(), Ipv4Addr::new(192, 0, 2, last)));
         let hosts = Hosts::new(addresses.into())?;
         let dir = tempfile::Builder::new().prefix("hm").tempdir_in("/tmp").unwrap();
-        let mut site = Site { hosts, dir, holders: BTreeMap::new(), cwd: "/".to_owned() };
-        site.fill();
+        let mut site = DocHosts { hosts, dir, holders: BTreeMap::new(), cwd: "/".to_owned() };
+        site.install_files();
         for node in ["a", "b", "w"] {
-            let holder = site.hold(node);
+            let holder = site.start_namespaces(node);
             site.holders.insert(node, holder);
         }
         Some(site)
@@ -77,7 +78,7 @@ impl Site {
 
     /// Creates the files shared by all hosts: those that a package installs, and the directories that the administrator
     /// writes to.
-    fn fill(&self) {
+    fn install_files(&self) {
         let path = |name: &str| self.dir.path().join(name);
         let copied = run(Command::new("cp").args(["-a", "/etc"]).arg(path("etc")));
         assert_eq!(copied.code, 0, "{}", copied.stderr);
@@ -96,7 +97,7 @@ impl Site {
     }
 
     /// Starts the process that gives a host its name and its private directories.
-    fn hold(&self, node: &str) -> Child {
+    fn start_namespaces(&self, node: &str) -> Child {
         let script = "set -e; hostname \"$1\"\n\
             for dir in run lib log; do mkdir -p \"$0/$1/$dir\"; done\n\
             mount --bind \"$0/etc\" /etc; mount --bind \"$0/local\" /usr/local; mount --bind \"$0/doc\" /usr/share/doc\n\
@@ -112,7 +113,7 @@ impl Site {
     }
 
     /// Runs a command on a terminal of a host.
-    fn types(&self, node: &str, command: &str) -> Output {
+    fn run_on_terminal(&self, node: &str, command: &str) -> Output {
         let holder = self.holders.get(node).unwrap_or_else(|| panic!("no host {node}")).id().to_string();
         let mut typed = Command::new("nsenter");
         typed.args(["--target", &holder, "--net", "--uts", "--mount", "script", "-qec"]);
@@ -133,7 +134,7 @@ impl Site {
 }
 
 /// A command in a page and the output shown for it, which begins at line `from`.
-struct Step {
+struct DocStep {
     page: &'static str,
     node: String,
     command: String,
@@ -141,9 +142,9 @@ struct Step {
     shown: Vec<String>,
 }
 
-fn steps(page: &'static str) -> Vec<Step> {
+fn steps(page: &'static str) -> Vec<DocStep> {
     let text = fs::read_to_string(root().join(page)).unwrap();
-    let mut steps: Vec<Step> = Vec::new();
+    let mut steps: Vec<DocStep> = Vec::new();
     let mut inside = false;
     for (at, line) in text.lines().enumerate() {
         let prompt = line.split_once("# ").filter(|(node, _)| ["a", "b", "w"].contains(node));
@@ -152,7 +153,7 @@ fn steps(page: &'static str) -> Vec<Step> {
             ("```", _) => inside = false,
             (_, Some((node, command))) if inside => {
                 let (node, command) = (node.to_owned(), command.to_owned());
-                steps.push(Step { page, node, command, from: at + 1, shown: Vec::new() });
+                steps.push(DocStep { page, node, command, from: at + 1, shown: Vec::new() });
             }
             _ if inside => steps.last_mut().expect("a command before its output").shown.push(line.to_owned()),
             _ => {}
@@ -179,28 +180,29 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// Whether the actual words match those shown in a page.
-fn fits(shown: &[String], have: &[String]) -> bool {
+fn matches_page(shown: &[String], have: &[String]) -> bool {
     match shown.split_first() {
         None => have.is_empty(),
-        Some((first, rest)) if first == "..." => (0..=have.len()).any(|left_out| fits(rest, &have[left_out..])),
-        Some((first, rest)) => have.first() == Some(first) && fits(rest, &have[1..]),
+        Some((first, rest)) if first == "..." => (0..=have.len()).any(|left_out| matches_page(rest, &have[left_out..])),
+        Some((first, rest)) => have.first() == Some(first) && matches_page(rest, &have[1..]),
     }
 }
 
 /// Runs a command from a page. Returns its output, and a description of the failure if it does not match the page.
-fn try_step(site: &Site, step: &Step) -> (String, Option<String>) {
+fn try_step(site: &DocHosts, step: &DocStep) -> (String, Option<String>) {
     let shown = words(&step.shown.join("\n"));
-    let looks = LOOKS.iter().any(|command| step.command.starts_with(command));
+    let is_read_only = READ_ONLY_COMMANDS.iter().any(|command| step.command.starts_with(command));
     let start = now_ns();
     loop {
-        let late = u128::from(now_ns() - start) > PATIENCE.as_nanos();
-        let output = site.types(&step.node, &step.command);
+        let late = u128::from(now_ns() - start) > WAIT_TIMEOUT.as_nanos();
+        let output = site.run_on_terminal(&step.node, &step.command);
         let place = format!("{}:{}: {}# {}", step.page, step.from, step.node, step.command);
-        if output.code == 0 && (shown.is_empty() || fits(&shown, &words(&output.stdout))) {
+        if output.code == 0 && (shown.is_empty() || matches_page(&shown, &words(&output.stdout))) {
             return (output.stdout, None);
         }
         // Retry as an administrator would, because the nodes may not be connected yet.
-        let is_final = if output.code == 0 { !looks || std::env::var_os(WRITE).is_some() } else { false };
+        let is_final =
+            if output.code == 0 { !is_read_only || std::env::var_os(WRITE_PAGES_VAR).is_some() } else { false };
         if is_final || late {
             let fault =
                 format!("{place}\nexit code {}, and it prints\n{}{}", output.code, output.stdout, output.stderr);
@@ -211,17 +213,17 @@ fn try_step(site: &Site, step: &Step) -> (String, Option<String>) {
 }
 
 #[test]
-fn the_commands_of_the_pages_print_what_the_pages_show() {
-    let Some(mut site) = Site::new() else { return };
-    let write = std::env::var_os(WRITE).is_some();
+fn documented_commands_print_the_documented_output() {
+    let Some(mut site) = DocHosts::new() else { return };
+    let write = std::env::var_os(WRITE_PAGES_VAR).is_some();
     let has_commands = pages().into_iter().filter(|(_, text)| text.contains("```console")).map(|(path, _)| path);
-    let tried = IN_ORDER.into_iter().chain([ON_REAL_HOSTS]).map(|page| root().join(page));
+    let tried = TESTED_PAGES.into_iter().chain([TUTORIAL_PAGE]).map(|page| root().join(page));
     assert!(has_commands.eq(tried.collect::<BTreeSet<_>>()), "all pages with commands have their place");
-    for page in IN_ORDER {
+    for page in TESTED_PAGES {
         let mut text: Vec<String> = fs::read_to_string(root().join(page)).unwrap().lines().map(str::to_owned).collect();
         let mut longer = 0_isize;
         for step in steps(page) {
-            if ELSEWHERE.iter().any(|(words, _)| step.command.starts_with(words)) {
+            if SKIPPED_COMMANDS.iter().any(|(words, _)| step.command.starts_with(words)) {
                 continue;
             }
             if let Some(dir) = step.command.strip_prefix("cd ") {
@@ -232,18 +234,18 @@ fn the_commands_of_the_pages_print_what_the_pages_show() {
                 // There is no condition to wait for, so give the cluster time to settle.
                 pause(Duration::from_secs(5));
             }
-            let (came, fault) = try_step(&site, &step);
+            let (printed, fault) = try_step(&site, &step);
             let is_written = write && !step.shown.is_empty() && !step.shown.contains(&"...".to_owned());
             assert!(
                 is_written || fault.is_none(),
-                "{}\n{WRITE}=1 writes that into the page.",
+                "{}\n{WRITE_PAGES_VAR}=1 writes that into the page.",
                 fault.unwrap_or_default()
             );
             if !is_written {
                 continue;
             }
             let from = step.from.checked_add_signed(longer).unwrap();
-            let new: Vec<String> = came.trim_end().lines().map(str::to_owned).collect();
+            let new: Vec<String> = printed.trim_end().lines().map(str::to_owned).collect();
             longer += new.len().cast_signed() - step.shown.len().cast_signed();
             text.splice(from..from + step.shown.len(), new);
         }
@@ -272,7 +274,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_link_of_the_pages_leads_somewhere() {
+fn every_link_in_the_documentation_resolves() {
     let pages = pages();
     let mut faults = String::new();
     for (path, text) in &pages {
@@ -294,7 +296,7 @@ fn every_link_of_the_pages_leads_somewhere() {
 }
 
 #[test]
-fn the_pages_name_no_command_or_option_that_is_not_there() {
+fn documentation_names_only_existing_commands_and_options() {
     let mut faults = String::new();
     let mut count = 0;
     for (path, text) in pages() {

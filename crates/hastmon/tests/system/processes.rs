@@ -26,7 +26,7 @@ fn trio() -> Plan {
 
 /// Three nodes, with a takeover after four complaints. The heartbeat is one second, so that a busy machine is not
 /// mistaken for a dead one.
-fn calm_trio() -> Plan {
+fn slow_trio() -> Plan {
     Plan::new(&["a", "b", "w"]).set("timeout", "1")
 }
 
@@ -34,7 +34,7 @@ fn alone() -> Plan {
     Plan::new(&["a"]).set("heartbeat_interval", "200ms")
 }
 
-fn logged(lab: &Lab, node: &str, text: &str) {
+fn wait_logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
 }
 
@@ -50,7 +50,7 @@ fn number(lab: &Lab, name: &str) -> i32 {
 
 /// Makes a node's hooks slow, and has each log any other hook that runs at the same time. A killed hook takes a moment
 /// to disappear, so the check is made twice.
-fn watch_for_calls_side_by_side(lab: &Lab, node: &str) {
+fn detect_concurrent_hooks(lab: &Lab, node: &str) {
     fs::create_dir_all(lab.node_dir(node).join("calls")).unwrap();
     // An exited process has no `exe` link, even before it is reaped.
     let watch = "for other in $dir/calls/*; do pid=${other##*/}; pid=${pid%.*}; [ -e \"/proc/$pid/exe\" ] || continue; sleep 0.1; \
@@ -58,11 +58,11 @@ fn watch_for_calls_side_by_side(lab: &Lab, node: &str) {
                  : >$dir/calls/$$.$event; trap 'rm -f $dir/calls/$$.$event' EXIT; ";
     for event in ["start", "stop", "status", "role", "connect", "disconnect"] {
         let takes = if matches!(event, "start" | "stop") { "sleep 0.3" } else { "sleep 0.02" };
-        lab.before(node, event, &format!("{watch}{takes}"));
+        lab.before_hook(node, event, &format!("{watch}{takes}"));
     }
 }
 
-fn assert_none_side_by_side(lab: &Lab, node: &str) {
+fn assert_no_concurrent_hooks(lab: &Lab, node: &str) {
     let beside: Vec<_> =
         lab.events().into_iter().filter(|event| event.node == node && event.what == "beside").collect();
     assert!(beside.is_empty(), "calls of the script ran side by side: {beside:?}");
@@ -79,10 +79,10 @@ fn kill_both(lab: &Lab, worker: i32) {
 // The main daemon dies
 
 #[test]
-fn workers_whose_daemon_was_killed_end_within_the_stop_budget_though_stop_hangs() {
+fn worker_of_a_killed_daemon_exits_in_bounded_time_even_if_stop_hangs() {
     let lab = pair().in_resource("stop_timeout 300ms\nstatus_timeout 300ms").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "sleep 1000");
+    lab.before_hook("a", "stop", "sleep 1000");
     let (worker, start) = (worker(&lab), now_ns());
     lab.kill("a");
     wait_for("its worker has ended", || !process::alive(worker));
@@ -91,12 +91,12 @@ fn workers_whose_daemon_was_killed_end_within_the_stop_budget_though_stop_hangs(
     // SIGTERM and 2 s after SIGKILL.
     let budget = 3.0 * (0.3 + 2.0 + 2.0 + 0.3 + 2.0 + 2.0 + 1.0);
     assert!(took < budget, "it took {took:.1} s");
-    logged(&lab, "a", "[WARNING] [res] stop: ended because it ran longer than its limit of 300ms");
-    logged(&lab, "a", "[ERROR] [res] stop did not work: the resource MAY STILL RUN on this node");
+    wait_logged(&lab, "a", "[WARNING] [res] stop: ended because it ran longer than its limit of 300ms");
+    wait_logged(&lab, "a", "[ERROR] [res] stop did not work: the resource MAY STILL RUN on this node");
     assert_eq!(lab.count("a", "stop res"), 3);
 
     // The next daemon finds the leftover resource and stops it.
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.start("a");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
@@ -104,14 +104,14 @@ fn workers_whose_daemon_was_killed_end_within_the_stop_budget_though_stop_hangs(
 }
 
 #[test]
-fn a_daemon_that_is_killed_while_start_runs_leaves_nothing_that_starts_later() {
+fn daemon_killed_during_start_leaves_nothing_that_starts_later() {
     let lab = alone().loopback();
-    lab.before("a", "start", "(trap '' TERM; log hung; sleep 1; log late) & wait; sleep 1000");
+    lab.before_hook("a", "start", "(trap '' TERM; log hung; sleep 1; log late) & wait; sleep 1000");
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "hung", 1);
     lab.kill("a");
-    wait_for("all has ended", || lab.everything("a").is_empty());
+    wait_for("all has ended", || lab.all_processes("a").is_empty());
     let calls = lab.calls("a");
     let at = |call: &str| calls.iter().position(|have| have == call);
     // On a busy machine the child may be killed before it logs anything, which also passes.
@@ -120,10 +120,10 @@ fn a_daemon_that_is_killed_while_start_runs_leaves_nothing_that_starts_later() {
 }
 
 #[test]
-fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits() {
+fn new_daemon_reports_and_waits_for_an_old_worker_that_is_stopping() {
     let lab = pair().loopback();
     lab.run_standard();
-    lab.before("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
+    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
     let old = worker(&lab);
     lab.kill("a");
     lab.start("a");
@@ -131,7 +131,7 @@ fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits(
     let waits = format!(
         "[WARNING] [res] an earlier worker (pid {old}) has not ended and the resource MAY STILL RUN on this node"
     );
-    logged(&lab, "a", &waits);
+    wait_logged(&lab, "a", &waits);
     lab.wait_call("a", "stopping", 1);
     assert_eq!((lab.res("a").role.as_str(), lab.count("a", "start res")), ("primary", 1));
     // The daemon still accepts role changes while it waits.
@@ -146,14 +146,14 @@ fn a_daemon_that_starts_while_the_old_one_is_being_cleaned_up_says_so_and_waits(
 }
 
 #[test]
-fn a_daemon_stops_in_order_although_a_worker_of_the_one_before_does_not_end() {
+fn daemon_shuts_down_cleanly_even_if_an_old_worker_does_not_exit() {
     // Use a longer timeout, because `stop` waits for this test.
     let lab = alone().set("stop_timeout", "3").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     let old = worker(&lab);
-    lab.before("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
+    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
     lab.kill("a");
     lab.wait_call("a", "stopping", 1);
     process::freeze(old);
@@ -161,15 +161,15 @@ fn a_daemon_stops_in_order_although_a_worker_of_the_one_before_does_not_end() {
     lab.wait_stopped("a");
     lab.start("a");
     lab.role("a", "primary");
-    logged(&lab, "a", &format!("an earlier worker (pid {old}) has not ended"));
+    wait_logged(&lab, "a", &format!("an earlier worker (pid {old}) has not ended"));
     assert_eq!(lab.stop("a"), 0);
     assert_eq!(lab.count("a", "start res"), 1);
     process::signal(old, Signal::CONT);
-    wait_for("it has ended", || lab.everything("a").is_empty());
+    wait_for("it has ended", || lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_worker_that_stands_still_when_its_daemon_dies_stops_its_resource_before_it_ends() {
+fn worker_frozen_when_its_daemon_dies_stops_its_resource_before_exiting() {
     let lab = alone().loopback();
     lab.start("a");
     lab.role("a", "primary");
@@ -181,23 +181,23 @@ fn a_worker_that_stands_still_when_its_daemon_dies_stops_its_resource_before_it_
     // containers.
     process::signal(worker, Signal::HUP);
     process::signal(worker, Signal::CONT);
-    wait_for("it has stopped its resource and ended", || lab.everything("a").is_empty());
+    wait_for("it has stopped its resource and ended", || lab.all_processes("a").is_empty());
     assert_eq!(lab.count("a", "down res"), 1);
 }
 
 // A worker dies
 
 #[test]
-fn what_a_killed_worker_leaves_of_its_start_is_ended_before_its_successor_begins() {
+fn start_left_by_a_killed_worker_is_killed_before_the_next_worker_begins() {
     let lab = alone().loopback();
     // The orphaned hook and its child both ignore SIGTERM and never exit by themselves.
     let start = "trap '' TERM; (while :; do sleep 0.05; done) & echo $! >$dir/child; echo $$ >$dir/orphan; while :; do sleep 0.05; done";
-    lab.before("a", "start", start);
+    lab.before_hook("a", "start", start);
     lab.start("a");
     lab.role("a", "primary");
     let (orphan, child) = (number(&lab, "orphan"), number(&lab, "child"));
     let (old, calls) = (worker(&lab), lab.count("a", "status res"));
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     process::signal(old, Signal::KILL);
     wait_for("its successor calls the script", || {
         let alive = process::alive(orphan) || process::alive(child);
@@ -206,7 +206,7 @@ fn what_a_killed_worker_leaves_of_its_start_is_ended_before_its_successor_begins
         called
     });
     lab.wait_status("a", "primary", "run");
-    logged(
+    wait_logged(
         &lab,
         "a",
         "[WARNING] [res] the worker before this one was killed while it called start, which still runs: ending it first",
@@ -215,9 +215,9 @@ fn what_a_killed_worker_leaves_of_its_start_is_ended_before_its_successor_begins
 }
 
 #[test]
-fn a_service_that_the_killed_workers_start_has_begun_in_its_own_session_is_left_alone() {
+fn service_started_in_its_own_session_by_a_killed_worker_is_left_alone() {
     let lab = alone().loopback();
-    lab.before(
+    lab.before_hook(
         "a",
         "start",
         "setsid sleep 100000 >/dev/null 2>&1 </dev/null & echo $! >$dir/service; echo $$ >$dir/orphan; sleep 1000",
@@ -225,7 +225,7 @@ fn a_service_that_the_killed_workers_start_has_begun_in_its_own_session_is_left_
     lab.start("a");
     lab.role("a", "primary");
     let (orphan, service) = (number(&lab, "orphan"), number(&lab, "service"));
-    lab.before("a", "status", "exit 0");
+    lab.before_hook("a", "status", "exit 0");
     process::signal(worker(&lab), Signal::KILL);
     wait_for("the orphan is ended", || !process::alive(orphan));
     lab.wait_status("a", "primary", "run");
@@ -242,14 +242,14 @@ fn assert_started_after_the_unknown_service(lab: &Lab) {
     let service = number(lab, "service");
     assert!(!process::alive(service));
     assert_eq!((lab.count("a", "up res"), lab.count("a", "beside")), (1, 0));
-    let says = "status says stopped, but a start that was cut short before has left process";
-    logged(lab, "a", &format!("[WARNING] [res] {says} {service} running: killing it"));
+    let message = "status says stopped, but a start that was cut short before has left process";
+    wait_logged(lab, "a", &format!("[WARNING] [res] {message} {service} running: killing it"));
 }
 
 #[test]
-fn a_service_that_the_killed_workers_start_has_begun_unknown_to_status_is_killed_before_the_next_start() {
+fn unrecorded_service_of_a_killed_worker_is_killed_before_the_next_start() {
     let lab = alone().loopback();
-    lab.before("a", "start", UNKNOWN_SERVICE);
+    lab.before_hook("a", "start", UNKNOWN_SERVICE);
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "hung", 1);
@@ -258,15 +258,15 @@ fn a_service_that_the_killed_workers_start_has_begun_unknown_to_status_is_killed
 }
 
 #[test]
-fn a_worker_that_is_killed_after_it_has_cut_a_start_short_leaves_its_successor_the_knowledge() {
+fn next_worker_knows_of_a_start_that_its_killed_predecessor_aborted() {
     let lab = alone().in_resource("start_timeout 500ms").loopback();
-    lab.before("a", "start", UNKNOWN_SERVICE);
-    lab.before("a", "status", "[ -e $dir/service ] && log asked && sleep 1000");
+    lab.before_hook("a", "start", UNKNOWN_SERVICE);
+    lab.before_hook("a", "status", "[ -e $dir/service ] && log asked && sleep 1000");
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "asked", 1);
     let old = worker(&lab);
-    lab.as_usual("a", "status");
+    lab.clear_before("a", "status");
     process::signal(old, Signal::KILL);
     assert_started_after_the_unknown_service(&lab);
     assert_eq!(lab.stop("a"), 0);
@@ -274,10 +274,10 @@ fn a_worker_that_is_killed_after_it_has_cut_a_start_short_leaves_its_successor_t
 }
 
 #[test]
-fn what_a_worker_and_its_daemon_leave_of_their_start_is_ended_by_the_next_daemon() {
+fn start_left_by_a_killed_worker_and_daemon_is_killed_by_the_next_daemon() {
     let lab = pair().on("a", "role_on_start secondary").loopback();
     let late = "trap '' TERM; log hung; while [ ! -e $dir/go ]; do sleep 0.02; done";
-    lab.before("a", "start", late);
+    lab.before_hook("a", "start", late);
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
@@ -285,11 +285,11 @@ fn what_a_worker_and_its_daemon_leave_of_their_start_is_ended_by_the_next_daemon
     let old = worker(&lab);
     kill_both(&lab, old);
     assert!(
-        lab.everything("a").iter().any(|pid| process::title(*pid).is_some_and(|title| title.contains("start res")))
+        lab.all_processes("a").iter().any(|pid| process::title(*pid).is_some_and(|title| title.contains("start res")))
     );
     // The node is now secondary and another node may be primary, so the old `start` must not complete.
     lab.start("a");
-    logged(&lab, "a", "was killed while it called start, which still runs: ending it first");
+    wait_logged(&lab, "a", "was killed while it called start, which still runs: ending it first");
     lab.wait_status("a", "secondary", "stopped");
     fs::write(lab.node_dir("a").join("go"), "").unwrap();
     lab.role("b", "primary");
@@ -298,7 +298,7 @@ fn what_a_worker_and_its_daemon_leave_of_their_start_is_ended_by_the_next_daemon
 }
 
 #[test]
-fn a_daemon_in_role_init_says_what_a_killed_worker_may_have_left_running() {
+fn daemon_in_role_init_reports_what_a_killed_worker_may_have_left_running() {
     let lab =
         Plan::new(&["a"]).resources(["res", "calm"].map(str::to_owned)).set("heartbeat_interval", "200ms").loopback();
     lab.start("a");
@@ -307,10 +307,10 @@ fn a_daemon_in_role_init_says_what_a_killed_worker_may_have_left_running() {
     let old = worker(&lab);
     kill_both(&lab, old);
     lab.start("a");
-    let says = format!(
+    let message = format!(
         "[ERROR] [res] its last worker (pid {old}) was killed: the resource MAY STILL RUN on this node, and nobody looks"
     );
-    logged(&lab, "a", &says);
+    wait_logged(&lab, "a", &message);
     assert!(!lab.log_text("a").contains("[calm] its last worker"));
     assert_eq!((lab.res("a").role.as_str(), lab.running("a")), ("init", 1));
     lab.role("a", "secondary");
@@ -331,7 +331,7 @@ fn a_daemon_in_role_init_says_what_a_killed_worker_may_have_left_running() {
 }
 
 #[test]
-fn a_worker_that_is_killed_again_and_again_restarts_nothing() {
+fn repeatedly_killing_the_worker_does_not_restart_the_resource() {
     let lab = pair().loopback();
     lab.run_standard();
     let service = lab.services("a");
@@ -341,54 +341,54 @@ fn a_worker_that_is_killed_again_and_again_restarts_nothing() {
         wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != old));
     }
     lab.wait_status("a", "primary", "run");
-    logged(&lab, "a", "[WARNING] [res] worker was killed by signal 9 (KILL); starting a new one");
+    wait_logged(&lab, "a", "[WARNING] [res] worker was killed by signal 9 (KILL); starting a new one");
     assert_eq!((lab.services("a"), lab.count("a", "start res"), lab.count("a", "stop res")), (service, 1, 0));
 }
 
 // Stopped and continued
 
 #[test]
-fn under_a_main_daemon_that_stands_still_the_service_is_stopped_before_another_node_starts_it() {
-    let lab = calm_trio().loopback();
+fn service_under_a_frozen_daemon_stops_before_another_node_starts_it() {
+    let lab = slow_trio().loopback();
     lab.run_standard();
     process::freeze(lab.pid("a"));
     lab.wait_status("b", "primary", "run");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
     lab.signal("a", Signal::CONT);
-    logged(&lab, "a", "giving up the role primary: no remote was connected and nobody polled");
+    wait_logged(&lab, "a", "giving up the role primary: no remote was connected and nobody polled");
     lab.wait_status("a", "secondary", "stopped");
 }
 
 #[test]
-fn a_worker_that_stands_still_for_a_while_is_told_of_and_goes_on() {
+fn briefly_frozen_worker_is_reported_and_continues() {
     let lab = pair().loopback();
     lab.run_standard();
     let (service, worker) = (lab.services("a"), worker(&lab));
     process::freeze(worker);
-    logged(&lab, "a", "[WARNING] [res] the worker has said nothing for ");
+    wait_logged(&lab, "a", "[WARNING] [res] the worker has said nothing for ");
     // `status` still works while the worker is frozen.
     assert_eq!((lab.res("a").role.as_str(), lab.res("a").worker), ("primary", Some(worker)));
     process::signal(worker, Signal::CONT);
-    logged(&lab, "a", "[INFO] [res] the worker speaks again");
+    wait_logged(&lab, "a", "[INFO] [res] the worker speaks again");
     wait_for("it is connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.services("a"), lab.count("a", "start res"), lab.count("a", "stop res")), (service, 1, 0));
 }
 
 #[test]
-fn a_worker_that_stands_still_for_too_long_is_replaced_and_its_service_goes_on() {
-    let lab = calm_trio().loopback();
+fn worker_frozen_for_too_long_is_replaced_and_its_service_keeps_running() {
+    let lab = slow_trio().loopback();
     lab.run_standard();
     let (service, old) = (lab.services("a"), worker(&lab));
     process::freeze(old);
     wait_for("another worker", || lab.res("a").worker.is_some_and(|new| new != old));
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.services("a"), service);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn workers_of_secondary_and_watchdog_that_stand_still_go_on_where_they_were() {
+fn frozen_workers_of_secondary_and_witness_continue_unchanged() {
     // Both are frozen at once, so the primary has no contact for longer than it normally tolerates.
     let lab = trio().set("complaint_count", "300").loopback();
     lab.run_standard();
@@ -398,9 +398,9 @@ fn workers_of_secondary_and_watchdog_that_stand_still_go_on_where_they_were() {
         process::freeze(worker);
     }
     for (node, worker) in workers {
-        logged(&lab, node, "the worker has said nothing for");
+        wait_logged(&lab, node, "the worker has said nothing for");
         process::signal(worker, Signal::CONT);
-        logged(&lab, node, "the worker speaks again");
+        wait_logged(&lab, node, "the worker speaks again");
         assert_eq!(lab.res(node).worker, Some(worker));
     }
     wait_for("they are connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
@@ -416,7 +416,7 @@ fn workers_of_secondary_and_watchdog_that_stand_still_go_on_where_they_were() {
 /// The default number of kills. To change it or the seed: HASTMON_TEST_ROUNDS=500 HASTMON_TEST_SEED=7.
 const ROUNDS: u64 = 6;
 
-fn set_by_hand(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
@@ -443,7 +443,7 @@ fn service_processes(lab: &Lab, node: &str) -> usize {
 }
 
 #[test]
-fn killed_at_any_moment_nothing_runs_twice_or_side_by_side() {
+fn kills_at_any_moment_cause_no_duplicate_service_or_concurrent_hooks() {
     let lab = Plan::new(&["a", "b"])
         .set("heartbeat_interval", "100ms")
         .set("complaint_count", "1000")
@@ -451,10 +451,10 @@ fn killed_at_any_moment_nothing_runs_twice_or_side_by_side() {
         .on("a", "role_on_start primary")
         .on("b", "role_on_start secondary")
         .loopback();
-    watch_for_calls_side_by_side(&lab, "a");
+    detect_concurrent_hooks(&lab, "a");
     lab.start_all();
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ set_by_hand("HASTMON_TEST_SEED").unwrap_or(0));
-    for round in 0..set_by_hand("HASTMON_TEST_ROUNDS").unwrap_or(ROUNDS) {
+    let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ env_number("HASTMON_TEST_SEED").unwrap_or(0));
+    for round in 0..env_number("HASTMON_TEST_ROUNDS").unwrap_or(ROUNDS) {
         let what = dice.roll(4);
         // In every second round the resource is down, so that the kill may hit its start.
         if round % 2 == 0 && lab.running("a") == 1 {
@@ -479,7 +479,7 @@ fn killed_at_any_moment_nothing_runs_twice_or_side_by_side() {
             lab.running("a") == 1 && lab.res("a").state.as_deref() == Some("run")
         });
     }
-    assert_none_side_by_side(&lab, "a");
+    assert_no_concurrent_hooks(&lab, "a");
     assert_eq!(lab.running("b"), 0);
     // Check that the resource never started while it was already running.
     let mut runs = false;

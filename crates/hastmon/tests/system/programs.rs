@@ -17,7 +17,7 @@ use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 /// A resource that consists of one program.
 struct Program {
     name: String,
-    words: Vec<String>,
+    args: Vec<String>,
     /// Whether control groups are available to the program.
     has_groups: bool,
 }
@@ -26,7 +26,7 @@ impl Program {
     /// A program that is a shell running `script`.
     fn new(name: &str, script: &str) -> Self {
         let name = format!("test-{name}-{}", std::process::id());
-        Self { name, words: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(), has_groups: true }
+        Self { name, args: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(), has_groups: true }
     }
 
     fn call(&self, event: &str) -> Output {
@@ -34,7 +34,7 @@ impl Program {
     }
 
     fn call_on(&self, node: &str, event: &str) -> Output {
-        let parts = serde_json::json!([{ "Process": self.words }]).to_string();
+        let parts = serde_json::json!([{ "Process": self.args }]).to_string();
         let mut command = Command::new(if self.has_groups { hastmon() } else { "unshare".into() });
         if self.has_groups {
             command.arg0("hastmon parts");
@@ -51,7 +51,7 @@ impl Program {
     }
 
     #[track_caller]
-    fn must(&self, event: &str, code: i32) -> String {
+    fn expect_exit(&self, event: &str, code: i32) -> String {
         let done = self.call(event);
         assert_eq!(done.code, code, "{event}: {done:?}");
         done.stdout
@@ -64,11 +64,11 @@ impl Program {
     /// Simulates an emptied /run, without removing the records of other tests.
     fn empty_run(&self) {
         fs::remove_dir_all(self.record().parent().unwrap()).unwrap();
-        forget_search();
+        clear_search_cache();
     }
 
     /// The pid of the program's main process.
-    fn main(&self) -> i32 {
+    fn main_pid(&self) -> i32 {
         let text = fs::read_to_string(self.record()).unwrap();
         text.split(' ').next().unwrap().parse().unwrap()
     }
@@ -78,7 +78,7 @@ impl Program {
     }
 
     /// All processes of the program, identified by its name among their arguments.
-    fn all(&self) -> Vec<i32> {
+    fn processes(&self) -> Vec<i32> {
         let has_name = |pid: &i32| {
             let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             words.split(|byte| *byte == 0).any(|word| word == self.name.as_bytes())
@@ -88,7 +88,7 @@ impl Program {
 }
 
 /// Removes the cached result of the last process search, which lists only the programs that ran then.
-fn forget_search() {
+fn clear_search_cache() {
     // Another test may already have removed it.
     let _ = fs::remove_file("/run/hastmon/programs");
 }
@@ -103,147 +103,155 @@ impl Drop for Program {
 }
 
 /// A program with one child in its own session and one in another session. All have the resource's name as an argument.
-fn family(name: &str) -> Program {
+fn program_with_children(name: &str) -> Program {
     let mut program = Program::new(name, "setsid sh -c 'sleep 1000; :' \"$0\" & sh -c 'sleep 1000; :' \"$0\"; :");
-    program.words.push(program.name.clone());
+    program.args.push(program.name.clone());
     program
 }
 
-fn lives_and_ends_as_a_whole(program: &Program) {
-    program.must("status", 1);
-    program.must("start", 0);
-    wait_for("all of it is there", || program.all().len() == 3);
-    let main = program.main();
-    program.must("start", 0);
-    assert_eq!((program.must("status", 0), program.main()), (String::new(), main), "a second start changes nothing");
+fn check_stops_completely(program: &Program) {
+    program.expect_exit("status", 1);
+    program.expect_exit("start", 0);
+    wait_for("all of it is there", || program.processes().len() == 3);
+    let main = program.main_pid();
+    program.expect_exit("start", 0);
+    assert_eq!(
+        (program.expect_exit("status", 0), program.main_pid()),
+        (String::new(), main),
+        "a second start changes nothing"
+    );
     // Kill the main process. The child in the other session survives.
     signal(main, Signal::KILL);
     wait_for("it has ended", || !alive(main));
-    assert!(program.must("status", 2).contains("has ended, but its process"));
-    program.must("start", 0);
-    wait_for("what was left has made way", || program.all().len() == 3);
-    program.must("stop", 0);
-    assert_eq!(program.all(), [0; 0]);
-    program.must("status", 1);
+    assert!(program.expect_exit("status", 2).contains("has ended, but its process"));
+    program.expect_exit("start", 0);
+    wait_for("what was left has made way", || program.processes().len() == 3);
+    program.expect_exit("stop", 0);
+    assert_eq!(program.processes(), [0; 0]);
+    program.expect_exit("status", 1);
 }
 
 #[test]
-fn a_program_ends_with_all_that_it_has_started_wherever_that_has_gone() {
-    lives_and_ends_as_a_whole(&family("group"));
+fn stop_kills_all_descendants_of_a_program_in_any_session() {
+    check_stops_completely(&program_with_children("group"));
 }
 
 #[test]
-fn without_control_groups_it_does_so_too() {
-    let mut program = family("mark");
+fn stop_kills_all_descendants_without_control_groups() {
+    let mut program = program_with_children("mark");
     program.has_groups = false;
-    lives_and_ends_as_a_whole(&program);
+    check_stops_completely(&program);
 }
 
-fn outlives_its_record(program: &Program) {
-    program.must("start", 0);
-    wait_for("all of it is there", || program.all().len() == 3);
-    let main = program.main();
+fn check_survives_lost_record(program: &Program) {
+    program.expect_exit("start", 0);
+    wait_for("all of it is there", || program.processes().len() == 3);
+    let main = program.main_pid();
     let record = program.record();
     let lose = |how: &dyn Fn()| {
         how();
-        assert_eq!((program.must("status", 0), program.main()), (String::new(), main), "it is on record again");
+        assert_eq!(
+            (program.expect_exit("status", 0), program.main_pid()),
+            (String::new(), main),
+            "it is on record again"
+        );
         how();
-        program.must("start", 0);
-        assert_eq!((program.main(), program.all().len()), (main, 3), "no second one is started");
+        program.expect_exit("start", 0);
+        assert_eq!((program.main_pid(), program.processes().len()), (main, 3), "no second one is started");
     };
     lose(&|| program.empty_run());
     lose(&|| {
         fs::write(&record, "").unwrap();
-        forget_search();
+        clear_search_cache();
     });
     signal(main, Signal::KILL);
     wait_for("it has ended", || !alive(main));
     program.empty_run();
-    assert!(program.must("status", 2).contains("has ended, but its process"));
+    assert!(program.expect_exit("status", 2).contains("has ended, but its process"));
     program.empty_run();
-    program.must("stop", 0);
-    assert_eq!(program.all(), [0; 0]);
-    program.must("status", 1);
+    program.expect_exit("stop", 0);
+    assert_eq!(program.processes(), [0; 0]);
+    program.expect_exit("status", 1);
 }
 
 #[test]
-fn a_program_whose_record_is_gone_runs_on_and_is_stopped_as_a_whole() {
-    outlives_its_record(&family("lost"));
+fn program_whose_record_is_gone_keeps_running_and_is_stopped_completely() {
+    check_survives_lost_record(&program_with_children("lost"));
 }
 
 #[test]
-fn without_control_groups_it_is_found_by_its_environment() {
-    let mut program = family("lost-mark");
+fn program_is_found_by_its_environment_without_control_groups() {
+    let mut program = program_with_children("lost-mark");
     program.has_groups = false;
-    outlives_its_record(&program);
+    check_survives_lost_record(&program);
 }
 
 #[test]
-fn a_program_that_cannot_work_is_a_start_that_has_failed_with_its_exit_code_and_last_words() {
+fn broken_program_fails_start_with_its_exit_code_and_last_output() {
     let program = Program::new("fails", "echo no such option >&2; exit 3");
-    let told = program.must("start", 1);
+    let message = program.expect_exit("start", 1);
     assert!(
-        told.contains("(exit status: 3); its last words: no such option; all of them: /var/log/hastmon/"),
-        "{told}"
+        message.contains("(exit status: 3); its last words: no such option; all of them: /var/log/hastmon/"),
+        "{message}"
     );
-    program.must("status", 1);
+    program.expect_exit("status", 1);
     let mut missing = Program::new("missing", "");
-    missing.words = vec!["/nonexistent/program".to_owned()];
-    assert!(missing.must("start", 1).contains("/nonexistent/program: No such file"));
+    missing.args = vec!["/nonexistent/program".to_owned()];
+    assert!(missing.expect_exit("start", 1).contains("/nonexistent/program: No such file"));
     // A program that daemonizes is refused: it would appear to work, but its exit could not be detected.
     let mut leaves = Program::new("leaves", "setsid sh -c 'sleep 1000; :' \"$0\" & exit 0");
-    leaves.words.push(leaves.name.clone());
-    assert!(leaves.must("start", 1).contains("have it stay in the foreground"));
-    assert_eq!(leaves.all(), [0; 0]);
+    leaves.args.push(leaves.name.clone());
+    assert!(leaves.expect_exit("start", 1).contains("have it stay in the foreground"));
+    assert_eq!(leaves.processes(), [0; 0]);
 }
 
 #[test]
-fn a_server_that_goes_into_the_background_and_writes_over_its_environment_is_found_without_control_groups() {
+fn daemonizing_server_with_cleared_environment_is_found_without_cgroups() {
     let script = "setsid env -i sh -c 'sleep 20; :' \"$0\" & until grep -q ^sh /proc/$!/comm && ! grep -q HASTMON /proc/$!/environ; do :; done";
     let mut program = Program::new("nginx", script);
-    program.words.push(program.name.clone());
+    program.args.push(program.name.clone());
     program.has_groups = false;
     // On a busy machine the program may not have daemonized before `start` returns.
     if program.call("start").code == 0 {
         wait_for("it has gone", || program.call("status").code != 0);
-        program.must("status", 2);
-        program.must("stop", 0);
+        program.expect_exit("status", 2);
+        program.expect_exit("stop", 0);
     }
-    assert_eq!(program.all(), [0; 0]);
+    assert_eq!(program.processes(), [0; 0]);
 }
 
 #[test]
-fn the_number_of_a_program_that_has_ended_may_be_anothers() {
+fn reused_pid_is_not_mistaken_for_the_program() {
     let program = Program::new("reused", "exec sleep 1000");
-    program.must("start", 0);
+    program.expect_exit("start", 0);
     let record = fs::read_to_string(program.record()).unwrap();
-    let main = program.main();
-    program.must("kill", 0);
+    let main = program.main_pid();
+    program.expect_exit("kill", 0);
     wait_for("it has ended", || !alive(main));
     let mut other = Command::new("setsid").args(["sleep", "1000"]).stdin(Stdio::null()).spawn().unwrap();
     let number = i32::try_from(other.id()).unwrap();
     // Omit the control group from the record, so that only the pid identifies the program.
     let reused: Vec<&str> = record.split(' ').skip(1).take(2).collect();
     fs::write(program.record(), format!("{number} {} \n", reused.join(" "))).unwrap();
-    program.must("status", 1);
-    program.must("stop", 0);
+    program.expect_exit("status", 1);
+    program.expect_exit("stop", 0);
     assert!(alive(number));
     other.kill().unwrap();
     other.wait().unwrap();
 }
 
 #[test]
-fn a_program_that_heeds_no_signal_is_killed_in_time_and_what_it_says_at_its_end_is_kept() {
+fn program_that_ignores_sigterm_is_killed_in_time_and_its_output_is_kept() {
     let program = Program::new("deaf", "trap 'echo asked to end' TERM; while :; do sleep 0.1; done");
-    program.must("start", 0);
+    program.expect_exit("start", 0);
     let stopped = program.call("stop");
     assert!(stopped.code == 0 && stopped.stderr.contains("3.4 s after the signal TERM, and is KILLED"), "{stopped:?}");
     assert!(fs::read_to_string(program.log()).unwrap().contains("asked to end"));
-    program.must("status", 1);
+    program.expect_exit("status", 1);
 }
 
 #[test]
-fn check_names_a_program_that_is_missing_or_cannot_be_run_before_anything_is_started() {
+fn check_reports_a_missing_or_non_executable_program() {
     let lab = Plan::new(&["a"]).lease().loopback();
     let file = lab.dir().join("file");
     fs::write(&file, "").unwrap();
@@ -289,9 +297,9 @@ impl Cluster {
         let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
         let program = Program::new(name, script);
         let mut text = format!("secret \"of the laboratory alone\"\nheartbeat_interval {heartbeat}\n");
-        for (word, node) in [("node", "a"), ("node", "b"), ("witness", "w")] {
+        for (keyword, node) in [("node", "a"), ("node", "b"), ("witness", "w")] {
             let (ip, control) = (lab.ip(node), lab.control_socket(node));
-            text += &format!("{word} {node} {ip}\non {node} {{ control {}\nlisten {ip} }}\n", control.display());
+            text += &format!("{keyword} {node} {ip}\non {node} {{ control {}\nlisten {ip} }}\n", control.display());
         }
         lab.write_config(&format!("{text}resource {} {{\nprocess /bin/sh -c \"{script}\"\n}}\n", program.name));
         Self { lab, program }
@@ -314,7 +322,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_program_outlives_the_worker_that_has_started_it_and_moves_with_its_resource() {
+fn program_outlives_its_worker_and_moves_with_its_resource() {
     let cluster = Cluster::start("moves", "while echo alive; do sleep 0.1; done", "1s");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let (first, before) = cluster.first();
@@ -335,7 +343,7 @@ fn a_program_outlives_the_worker_that_has_started_it_and_moves_with_its_resource
 }
 
 #[test]
-fn a_program_whose_record_is_gone_is_started_no_second_time_and_stopped_before_it_runs_elsewhere() {
+fn program_without_record_is_not_started_twice_and_stops_on_switchover() {
     let cluster = Cluster::start("emptied", "while echo alive; do sleep 0.1; done", "1s");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let (first, before) = cluster.first();
@@ -353,7 +361,7 @@ fn a_program_whose_record_is_gone_is_started_no_second_time_and_stopped_before_i
 }
 
 #[test]
-fn a_program_that_is_killed_runs_again_at_once_however_long_a_heartbeat_is() {
+fn killed_program_is_restarted_at_once_regardless_of_the_heartbeat() {
     let cluster = Cluster::start("killed", "echo begun; exec sleep 1000", "10s");
     let (node, _) = cluster.first();
     let mut times: Vec<u64> = (0..4)
@@ -378,7 +386,7 @@ fn a_program_that_is_killed_runs_again_at_once_however_long_a_heartbeat_is() {
 }
 
 #[test]
-fn a_program_outlives_a_full_file_system_below_its_output_and_all_nodes_say_so() {
+fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
     let cluster = Cluster::new("full", "while echo alive; do sleep 0.1; done", "1s");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let small = "mount -t tmpfs -o size=1m none /var/log && exec \"$@\"";
@@ -390,27 +398,27 @@ fn a_program_outlives_a_full_file_system_below_its_output_and_all_nodes_say_so()
     wait_for("it is seen to run", || cluster.is_seen_to_run(first));
     let others = PathBuf::from(format!("/proc/{}/root/var/log/others", lab.pid(first)));
     fs::write(&others, vec![0; 1 << 20]).unwrap_err();
-    let told =
-        format!("process /bin/sh -c \"{}\": the file system of /var/log/hastmon is full", cluster.program.words[2]);
-    let is_told = |node: &str, text: &str| {
+    let message =
+        format!("process /bin/sh -c \"{}\": the file system of /var/log/hastmon is full", cluster.program.args[2]);
+    let is_reported = |node: &str, text: &str| {
         let status = lab.ctl(node, &["status", "--json", name]).stdout;
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-        let troubles = status["resources"][0]["troubles"].as_array().unwrap();
-        troubles.iter().any(|trouble| trouble["text"].as_str().unwrap().starts_with(text))
+        let problems = status["resources"][0]["troubles"].as_array().unwrap();
+        problems.iter().any(|problem| problem["text"].as_str().unwrap().starts_with(text))
     };
-    wait_for("it is told", || is_told(first, &told));
-    wait_for("the other node tells of it", || is_told(other, &format!("on {first}: {told}")));
+    wait_for("it is told", || is_reported(first, &message));
+    wait_for("the other node tells of it", || is_reported(other, &format!("on {first}: {message}")));
     let checked = run(Command::new(hastmonctl()).args(["check", "-n", first, "-c"]).arg(lab.config())).stdout;
-    assert!(checked.contains(&format!("warning: {name}: {told}")), "{checked}");
-    assert!(lab.log_text(first).contains(&told));
+    assert!(checked.contains(&format!("warning: {name}: {message}")), "{checked}");
+    assert!(lab.log_text(first).contains(&message));
     assert_eq!(cluster.runs(first), Some(program));
     fs::remove_file(&others).unwrap();
-    wait_for("it is over", || !is_told(first, &told) && !is_told(other, "on "));
+    wait_for("it is over", || !is_reported(first, &message) && !is_reported(other, "on "));
     assert_eq!(cluster.runs(first), Some(program));
 }
 
 #[test]
-fn with_a_pidfile_the_death_of_a_service_is_seen_and_its_script_left_in_peace_until_then() {
+fn pidfile_detects_the_services_death_without_running_status() {
     let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").loopback();
     let exec = format!("exec {}\n", lab.script("a").display());
     let pidfile = format!("{exec}\t\tpidfile {}\n", lab.node_dir("a").join("run/res").display());

@@ -19,7 +19,7 @@ fn policy(pid: i32) -> Option<u32> {
 /// A single-node lab, and the pid of a `status` hook that is still running.
 fn running(realtime: &str) -> (Lab, i32) {
     let lab = Plan::new(&["a"]).set("realtime", realtime).in_resource("status_timeout 60").loopback();
-    lab.before(
+    lab.before_hook(
         "a",
         "status",
         "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook; while [ ! -e $dir/seen ]; do sleep 0.1; done",
@@ -32,7 +32,7 @@ fn running(realtime: &str) -> (Lab, i32) {
 }
 
 #[test]
-fn daemon_and_worker_are_realtime_and_a_hook_is_not() {
+fn daemon_and_worker_are_realtime_but_hooks_are_not() {
     let (lab, hook) = running("on");
     let worker = wait_some("the worker is there", || lab.worker("a", "hastmon: res (primary)"));
     let log = lab.log_text("a");
@@ -48,7 +48,7 @@ fn daemon_and_worker_are_realtime_and_a_hook_is_not() {
     // Hooks otherwise work as they do without realtime scheduling.
     fs::write(lab.node_dir("a").join("seen"), "").unwrap();
     lab.wait_runs("a");
-    lab.as_usual("a", "status");
+    lab.clear_before("a", "status");
     let config = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&config.replace("realtime on", "realtime off"));
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
@@ -60,7 +60,7 @@ fn daemon_and_worker_are_realtime_and_a_hook_is_not() {
 }
 
 #[test]
-fn without_realtime_nothing_is() {
+fn no_process_is_realtime_with_realtime_off() {
     let (lab, hook) = running("off");
     let worker = wait_some("the worker is there", || lab.worker("a", "hastmon: res (primary)"));
     for pid in [lab.pid("a"), worker, hook] {

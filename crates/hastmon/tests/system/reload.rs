@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use crate::support::command::{Output, run};
 use crate::support::lab::Lab;
 use crate::support::peer::{
-    self, Key, Original, PORT, Received, SECONDARY, STOPPED, Session, Value, Wire, complain, decode, encode, get,
+    self, Key, LegacyNode, PORT, Received, SECONDARY, STOPPED, Session, Value, Wire, complain, decode, encode, get,
     poll_of,
 };
 use crate::support::plan::Plan;
@@ -34,23 +34,23 @@ const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & 
 
 /// The four scopes in which a parameter can be set for node a, from the outermost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Scope {
     Top,
     Node,
     Resource,
-    Own,
+    ResourceOnNode,
 }
 
-use Place::{Node, Own, Resource, Top};
+use Scope::{Node, Resource, ResourceOnNode, Top};
 
 /// A configuration for node a alone, with the test's lines added in their scopes. `@x` stands for the address of node
 /// x.
-fn file(lab: &Lab, lines: &[(Place, &str)]) -> String {
-    let at = |place: Place| -> String {
-        lines.iter().filter(|(have, _)| *have == place).map(|(_, line)| format!("{line}\n")).collect()
+fn config_text(lab: &Lab, lines: &[(Scope, &str)]) -> String {
+    let at = |scope: Scope| -> String {
+        lines.iter().filter(|(have, _)| *have == scope).map(|(_, line)| format!("{line}\n")).collect()
     };
-    let has = |word: &str| lines.iter().any(|(_, line)| line.starts_with(word));
-    let unless = |word: &str, line: String| if has(word) { String::new() } else { line };
+    let has = |keyword: &str| lines.iter().any(|(_, line)| line.starts_with(keyword));
+    let unless = |keyword: &str, line: String| if has(keyword) { String::new() } else { line };
     let text = [
         // An isolated node gives up after `complaint_count` heartbeats. Set it high, because a test may take minutes on
         // a busy machine.
@@ -59,13 +59,13 @@ fn file(lab: &Lab, lines: &[(Place, &str)]) -> String {
         at(Top),
         "on a {\n".to_owned(),
         unless("control", format!("control {}\n", lab.control_socket("a").display())),
-        unless("listen", format!("listen {}\n", lab.listens("a"))),
+        unless("listen", format!("listen {}\n", lab.listen_address("a"))),
         at(Node),
         "}\nresource res {\n".to_owned(),
         at(Resource),
         format!("on a {{\nexec {}\n", lab.script("a").display()),
         unless("remote", "remote none\n".to_owned()),
-        at(Own),
+        at(ResourceOnNode),
         "}\n}\n".to_owned(),
     ]
     .concat();
@@ -78,7 +78,7 @@ fn reload(lab: &Lab, node: &str) -> Output {
 
 /// Reloads the configuration, asserts success, and returns the command's output.
 #[track_caller]
-fn reloaded(lab: &Lab, node: &str) -> String {
+fn reload_ok(lab: &Lab, node: &str) -> String {
     let output = reload(lab, node);
     assert_eq!(output.code, 0, "reload on {node}: {output:?}");
     output.stdout
@@ -98,7 +98,7 @@ fn workers(lab: &Lab, node: &str) -> Vec<(String, i32, BTreeSet<String>)> {
 }
 
 /// Whether a poll from this address gets a reply.
-fn answers(from: Ipv4Addr, to: SocketAddrV4) -> bool {
+fn answers_poll(from: Ipv4Addr, to: SocketAddrV4) -> bool {
     let Ok(mut wire) = Wire::connect(from, to) else { return false };
     wire.send(&encode(&poll_of("res")));
     wire.receive().is_some()
@@ -111,26 +111,26 @@ fn control_answers(path: &Path) -> bool {
 }
 
 #[test]
-fn a_file_that_is_as_before_touches_nothing() {
+fn unchanged_configuration_touches_nothing() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let state = |node: &str| (workers(&lab, node), lab.services(node), lab.res(node).role);
     let before = ["a", "b"].map(state);
-    let watchdog = lab.worker("w", "hastmon: res (watchdog)");
+    let witness = lab.worker("w", "hastmon: res (watchdog)");
     for node in ["a", "b", "w"] {
-        assert!(reloaded(&lab, node).contains("1 as before"));
+        assert!(reload_ok(&lab, node).contains("1 as before"));
         lab.signal(node, Signal::HUP);
         wait_for("the signal is obeyed", || lab.log_text(node).matches("the configuration is in force").count() == 2);
     }
     let heartbeats = lab.count("a", "status res");
     lab.wait_call("a", "status res", heartbeats + 3);
     assert_eq!(["a", "b"].map(state), before);
-    assert_eq!(lab.worker("w", "hastmon: res (watchdog)"), watchdog);
+    assert_eq!(lab.worker("w", "hastmon: res (watchdog)"), witness);
     assert_eq!((lab.count("a", "connect res"), lab.count("a", "start res"), lab.count("w", "complain res")), (1, 1, 0));
 }
 
 #[test]
-fn what_changes_one_resource_does_not_touch_another() {
+fn changing_one_resource_does_not_touch_another() {
     let names = ["one", "two"].map(str::to_owned);
     let lab = Plan::new(&["a", "b"]).resources(names).loopback();
     lab.run_standard();
@@ -140,7 +140,7 @@ fn what_changes_one_resource_does_not_touch_another() {
     let config = lab.standard_config();
     lab.write_config(&config.replace("resource two {", "resource two {\nattempts 77\nhook_timeout 7"));
     for node in ["a", "b"] {
-        let changes = reloaded(&lab, node);
+        let changes = reload_ok(&lab, node);
         assert!(changes.contains("1 changed (two)") && changes.contains("1 as before"), "{changes}");
     }
     wait_for("it is in force", || lab.ctl("a", &["status", "two"]).stdout.contains("from 77"));
@@ -152,14 +152,14 @@ fn what_changes_one_resource_does_not_touch_another() {
 // Invalid configurations.
 
 #[test]
-fn a_file_that_cannot_be_used_changes_nothing_and_says_why() {
+fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let good = lab.standard_config();
     let taken = TcpListener::bind((lab.ip("x"), PORT)).unwrap();
     let state = || (workers(&lab, "a"), lab.services("a"), lab.res("a"));
     let before = state();
-    let listen = |address: &str| good.replacen(&format!("listen tcp4://{}", lab.listens("a")), address, 1);
+    let listen = |address: &str| good.replacen(&format!("listen tcp4://{}", lab.listen_address("a")), address, 1);
     let control = |path: &str| {
         let old = format!("control uds://{}", lab.control_socket("a").display());
         good.replacen(&old, &format!("control {path}"), 1)
@@ -187,8 +187,8 @@ fn a_file_that_cannot_be_used_changes_nothing_and_says_why() {
         assert!(output.stderr.contains(why), "{why}: {}", output.stderr);
         assert!(output.stderr.contains("goes on with the configuration that it had"), "{}", output.stderr);
         lab.signal("a", Signal::HUP);
-        let told = || lab.log_text("a").matches("the configuration stays as it was: ").count();
-        wait_for(&format!("the log tells of {why}"), || told() == times);
+        let expected = || lab.log_text("a").matches("the configuration stays as it was: ").count();
+        wait_for(&format!("the log tells of {why}"), || expected() == times);
         assert!(lab.log_text("a").lines().rev().take(3).any(|line| line.contains(why)), "{why}: {}", lab.log_text("a"));
     };
     for (at, (text, why)) in faults.iter().enumerate() {
@@ -204,7 +204,7 @@ fn a_file_that_cannot_be_used_changes_nothing_and_says_why() {
     lab.write_config(&good);
     assert_eq!(state(), before);
     drop(taken);
-    assert!(reloaded(&lab, "a").contains("1 as before"));
+    assert!(reload_ok(&lab, "a").contains("1 as before"));
     // Without --control, hastmonctl reads the configuration itself and reports the error.
     lab.write_config(&format!("{good}nonsense here\n"));
     let output = reload(&lab, "a");
@@ -219,7 +219,7 @@ fn names(lab: &Lab, node: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped_where_it_ran() {
+fn added_resource_takes_its_role_and_removed_resource_is_stopped() {
     let lab = Plan::new(&["a", "b"]).in_resource("role_on_start secondary").loopback();
     lab.start_all();
     let of = |name: &str, role: &str| {
@@ -232,7 +232,7 @@ fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped
         lab.write_config(&(globals.clone() + &blocks.collect::<String>()));
     };
     config(&[("zero", "init"), ("one", "primary"), ("res", "secondary")]);
-    let changes = reloaded(&lab, "a");
+    let changes = reload_ok(&lab, "a");
     assert!(changes.contains("2 added (zero, one), 1 as before"), "{changes}");
     wait_for("it runs", || lab.services("a").len() == 1);
     assert_eq!(names(&lab, "a"), ["zero", "one", "res"], "in the order of the file");
@@ -241,15 +241,15 @@ fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped
         ["init", "primary", "secondary"]
     );
     config(&[("res", "secondary"), ("zero", "init")]);
-    let changes = reloaded(&lab, "a");
+    let changes = reload_ok(&lab, "a");
     assert!(changes.contains("1 removed (one), 2 as before"), "{changes}");
     lab.wait_call("a", "down one", 1);
     wait_for("it is gone", || names(&lab, "a") == ["res", "zero"]);
     assert_eq!(lab.workers("a"), ["hastmon: res (secondary)"]);
     let output = lab.ctl("a", &["role", "primary", "one"]);
-    let told = "[WARNING] [one] Received error 1 from hastmon.\n\
+    let expected = "[WARNING] [one] Received error 1 from hastmon.\n\
         [ERROR] there is no resource one on this node; there are: res, zero\n";
-    assert_eq!((output.code, output.stderr.as_str()), (1, told));
+    assert_eq!((output.code, output.stderr.as_str()), (1, expected));
     let locks = || {
         fs::read_dir(lab.node_dir("a"))
             .unwrap()
@@ -262,7 +262,7 @@ fn a_resource_that_is_added_takes_up_its_role_and_one_that_is_removed_is_stopped
 }
 
 #[test]
-fn a_stop_that_fails_for_a_removal_or_the_role_init_is_told_by_all_commands_and_tried_until_it_works() {
+fn failed_stop_on_removal_or_init_is_reported_everywhere_and_retried() {
     let lab = Plan::new(&["a"]).lease().resources(["res", "other"].map(str::to_owned)).loopback();
     let config = lab.standard_config();
     let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
@@ -270,23 +270,24 @@ fn a_stop_that_fails_for_a_removal_or_the_role_init_is_told_by_all_commands_and_
     for (times, command) in [&["role", "init", "res"][..], &["reload"]].into_iter().enumerate() {
         lab.ctl("a", &["role", "primary", "res"]);
         wait_for("it runs", || lab.running("a") == 1 && lab.res("a").state.as_deref() == Some("run"));
-        lab.before("a", "stop", "log refused; exit 2");
+        lab.before_hook("a", "stop", "log refused; exit 2");
         if command == ["reload"] {
             lab.write_config(&(config[..head].to_owned() + &config[tail..]));
         }
         lab.ctl("a", command);
-        for (words, told) in [
+        for (args, expected) in [
             (&["explain", "res"][..], "but stop has failed: it MAY STILL RUN there"),
             (&["status", "res"], "  script: stop: "),
             (&["check"], "warning: res: stop has failed, it may still run here"),
             (&["status", "--probe"], "CRITICAL: "),
         ] {
-            let said = || lab.ctl("a", words).stdout;
-            wait_for(told, || {
-                said().contains(told) || said().split_whitespace().collect::<Vec<_>>().join(" ").contains(told)
+            let printed = || lab.ctl("a", args).stdout;
+            wait_for(expected, || {
+                printed().contains(expected)
+                    || printed().split_whitespace().collect::<Vec<_>>().join(" ").contains(expected)
             });
         }
-        lab.as_usual("a", "stop");
+        lab.clear_before("a", "stop");
         lab.wait_call("a", "down res", times + 1);
         wait_for("it is known", || !lab.ctl("a", &["check"]).stdout.contains("stop has failed"));
     }
@@ -294,7 +295,7 @@ fn a_stop_that_fails_for_a_removal_or_the_role_init_is_told_by_all_commands_and_
 }
 
 #[test]
-fn before_a_reload_stops_what_runs_check_says_so_and_how_to_rename_it() {
+fn check_warns_that_a_reload_would_stop_the_resource_and_explains_renaming() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();
     let check = || lab.ctl("a", &["check"]).stdout;
@@ -302,26 +303,26 @@ fn before_a_reload_stops_what_runs_check_says_so_and_how_to_rename_it() {
     let config = lab.standard_config();
     let script = lab.script("a").display().to_string();
     lab.write_config(&config.replace(&script, "/other.sh"));
-    let told = "hastmonctl reload stops it and starts it anew";
-    assert!(check().contains(told), "{}", check());
+    let expected = "hastmonctl reload stops it and starts it anew";
+    assert!(check().contains(expected), "{}", check());
     lab.write_config(&config.replace("resource res {", "resource new {"));
     assert!(check().contains("new is new there and made of the same"), "{}", check());
     assert!(!lab.ctl("b", &["check"]).stdout.contains("it runs here"));
     // Follow the advice in that message.
     assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
-    let changes = reloaded(&lab, "a");
+    let changes = reload_ok(&lab, "a");
     assert!(changes.ends_with("1 added (new), 1 removed (res), 0 as before. Stops here: res.\n"), "{changes}");
     wait_for("it is stopped", || names(&lab, "a") == ["new"]);
     assert_eq!(lab.ctl("a", &["role", "primary", "new"]).code, 0);
     for node in ["w", "b"] {
-        assert!(!reloaded(&lab, node).contains("Stops here"));
+        assert!(!reload_ok(&lab, node).contains("Stops here"));
     }
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("b", "start res"), lab.count("b", "start new")), (0, 0));
 }
 
 #[test]
-fn a_resource_that_comes_back_while_it_ends_is_stopped_first() {
+fn resource_added_again_during_its_removal_is_stopped_first() {
     let lab =
         Plan::new(&["a", "b"]).resources(["res", "other"].map(str::to_owned)).in_resource("stop_timeout 3").loopback();
     let with = |role: &str| {
@@ -333,23 +334,23 @@ fn a_resource_that_comes_back_while_it_ends_is_stopped_first() {
         config[..head].to_owned() + &config[tail..]
     };
     lab.start("a");
-    lab.before("a", "stop", "log stopping; while [ -e $dir/slow ]; do sleep 0.05; done");
+    lab.before_hook("a", "stop", "log stopping; while [ -e $dir/slow ]; do sleep 0.05; done");
     for (times, role) in ["primary", "secondary", "init", "primary"].into_iter().enumerate() {
         lab.ctl("a", &["role", "primary", "res"]);
         wait_for("it runs", || lab.running("a") == 1);
         fs::write(lab.node_dir("a").join("slow"), "").unwrap();
         lab.write_config(&without);
-        let changes = reloaded(&lab, "a");
+        let changes = reload_ok(&lab, "a");
         assert!(changes.contains("1 removed (res)"), "{changes}");
         lab.wait_call("a", "stopping", times + 1);
         // The resource accepts no commands or connections while it is being removed.
         let output = lab.ctl("a", &["role", "secondary", "res"]);
-        let told = "[WARNING] [res] Received error 1 from hastmon.\n\
+        let expected = "[WARNING] [res] Received error 1 from hastmon.\n\
             [ERROR] resource res has left the configuration of this node, which is stopping it\n";
-        assert_eq!((output.code, output.stderr.as_str()), (1, told));
-        assert!(Session::open(lab.ip("b"), lab.listens("a"), "res", 0, None).is_err());
+        assert_eq!((output.code, output.stderr.as_str()), (1, expected));
+        assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
         lab.write_config(&with(role));
-        let changes = reloaded(&lab, "a");
+        let changes = reload_ok(&lab, "a");
         assert!(changes.contains("1 added (res)"), "{changes}");
         fs::remove_file(lab.node_dir("a").join("slow")).unwrap();
         lab.wait_call("a", "down res", times + 1);
@@ -364,7 +365,7 @@ fn a_resource_that_comes_back_while_it_ends_is_stopped_first() {
 }
 
 #[test]
-fn another_node_comes_and_goes_without_a_restart() {
+fn node_is_removed_and_added_without_a_restart() {
     let lab = Plan::new(&["a", "b", "c"]).loopback();
     lab.run_standard();
     let before = (lab.worker("a", "hastmon: res (primary)"), lab.services("a"));
@@ -379,13 +380,13 @@ fn another_node_comes_and_goes_without_a_restart() {
         .collect();
     lab.write_config(&(text.join("\n") + "\n"));
     for node in ["a", "b"] {
-        reloaded(&lab, node);
+        reload_ok(&lab, node);
     }
     wait_for("a has one remote", || lab.res("a").remotes.len() == 1);
     wait_for("c has lost a", || lab.res("c").remotes.iter().all(|(_, state)| state.as_deref() == Some("disconnected")));
     lab.write_config(&config);
     for node in ["a", "b"] {
-        reloaded(&lab, node);
+        reload_ok(&lab, node);
     }
     let connected =
         |node: &str| lab.res(node).remotes.iter().filter(|(_, state)| state.as_deref() == Some("connected")).count();
@@ -396,9 +397,9 @@ fn another_node_comes_and_goes_without_a_restart() {
 // Concurrent reloads.
 
 #[test]
-fn of_two_reloads_the_file_that_was_read_last_is_in_force() {
+fn last_read_configuration_wins_when_reloads_overlap() {
     let lab = Plan::new(&["a"]).loopback();
-    let text = |count: u32| file(&lab, &[(Own, &format!("complaint_count {count}"))]);
+    let text = |count: u32| config_text(&lab, &[(ResourceOnNode, &format!("complaint_count {count}"))]);
     lab.write_config(&text(1));
     lab.start("a");
     // Replace the file with a pipe, so that reading it blocks for as long as the test wants, as on a hung file system.
@@ -438,7 +439,7 @@ fn of_two_reloads_the_file_that_was_read_last_is_in_force() {
 }
 
 #[test]
-fn many_reloads_at_once_are_all_answered() {
+fn many_concurrent_reloads_are_all_answered() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let before = workers(&lab, "a");
@@ -460,10 +461,10 @@ fn many_reloads_at_once_are_all_answered() {
 }
 
 #[test]
-fn a_daemon_that_stops_reads_nothing_again_and_says_so() {
+fn stopping_daemon_refuses_a_reload_and_says_why() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 3").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
+    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
     lab.signal("a", Signal::TERM);
     lab.wait_call("a", "stopping", 1);
     let (old, new) = (lab.control_socket("a"), lab.node_dir("a").join("new-control"));
@@ -477,11 +478,11 @@ fn a_daemon_that_stops_reads_nothing_again_and_says_so() {
     wait_for("the log says so, too", || lab.log_text("a").matches("hastmon is stopping").count() == 2);
     assert!(control_answers(&old) && !new.exists());
     fs::write(lab.node_dir("a").join("go-on"), "").unwrap();
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
 }
 
 #[test]
-fn a_daemon_whose_file_cannot_be_read_to_its_end_stops_all_the_same() {
+fn daemon_shuts_down_even_if_reading_its_configuration_hangs() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     fs::remove_file(lab.config()).unwrap();
@@ -497,11 +498,11 @@ fn a_daemon_whose_file_cannot_be_read_to_its_end_stops_all_the_same() {
 }
 
 #[test]
-fn a_worker_that_is_stuck_meanwhile_gets_its_settings_when_it_is_back() {
+fn stuck_worker_gets_the_new_settings_when_it_continues() {
     let lab = Plan::new(&["a", "w"]).loopback();
-    let lines = |count: &'static str| [(Own, "friends @w"), (Own, count)];
-    lab.write_config(&file(&lab, &lines("attempts 1000")));
-    lab.before("a", "start", "exit 1");
+    let lines = |count: &'static str| [(ResourceOnNode, "friends @w"), (ResourceOnNode, count)];
+    lab.write_config(&config_text(&lab, &lines("attempts 1000")));
+    lab.before_hook("a", "start", "exit 1");
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "start res", 3);
@@ -509,10 +510,10 @@ fn a_worker_that_is_stuck_meanwhile_gets_its_settings_when_it_is_back() {
     process::signal(worker, Signal::STOP);
     // Send more polls than the daemon and the kernel could queue for the worker.
     for _ in 0..800 {
-        assert!(answers(lab.ip("w"), lab.listens("a")));
+        assert!(answers_poll(lab.ip("w"), lab.listen_address("a")));
     }
-    lab.write_config(&file(&lab, &lines("attempts 2")));
-    reloaded(&lab, "a");
+    lab.write_config(&config_text(&lab, &lines("attempts 2")));
+    reload_ok(&lab, "a");
     process::signal(worker, Signal::CONT);
     wait_for("a gives up", || lab.res("a").role == "secondary");
     let log = lab.log_text("a");
@@ -520,7 +521,7 @@ fn a_worker_that_is_stuck_meanwhile_gets_its_settings_when_it_is_back() {
 }
 
 #[test]
-fn a_resource_with_as_many_and_as_long_names_as_there_may_be_is_reloaded_as_well() {
+fn reload_works_with_the_maximum_number_and_length_of_names() {
     let lab = Plan::new(&["a"]).loopback();
     let label = "x".repeat(60);
     let names = |what: &str, count: usize| -> String {
@@ -532,14 +533,19 @@ fn a_resource_with_as_many_and_as_long_names_as_there_may_be_is_reloaded_as_well
     let friends = format!("friends {}", names("f", 256));
     let remotes = format!("remote {}", names("r", 64));
     let lines = |attempts: &'static str| {
-        [(Own, friends.as_str()), (Own, remotes.as_str()), (Own, attempts), (Resource, &others)]
+        [
+            (ResourceOnNode, friends.as_str()),
+            (ResourceOnNode, remotes.as_str()),
+            (ResourceOnNode, attempts),
+            (Resource, &others),
+        ]
     };
-    lab.write_config(&file(&lab, &lines("attempts 1000")));
-    lab.before("a", "start", "exit 1");
+    lab.write_config(&config_text(&lab, &lines("attempts 1000")));
+    lab.before_hook("a", "start", "exit 1");
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "start res", 3);
-    lab.write_config(&file(&lab, &lines("attempts 2")));
-    reloaded(&lab, "a");
+    lab.write_config(&config_text(&lab, &lines("attempts 2")));
+    reload_ok(&lab, "a");
     wait_for("a gives up by its new settings", || lab.log_text("a").contains("the resource does not run after"));
 }

@@ -11,7 +11,7 @@ use crate::support::command::run;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{pause, stays, wait_for, wait_some};
+use crate::support::time::{assert_stays, pause, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
@@ -30,22 +30,22 @@ fn service(lab: &Lab) -> i32 {
 fn assert_undisturbed(lab: &Lab, service_before: i32) {
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
     assert_eq!(service(lab), service_before);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_daemon_that_is_killed_again_and_again_costs_the_service_nothing() {
+fn repeatedly_killing_the_daemon_does_not_affect_the_service() {
     let lab = running();
     let before = service(&lab);
     let old = wait_some("there is a worker", || lab.worker("a", PRIMARY));
-    for away in [0, 300, 1500].map(Duration::from_millis) {
+    for downtime in [0, 300, 1500].map(Duration::from_millis) {
         lab.kill("a");
-        pause(away);
+        pause(downtime);
         lab.start("a");
         lab.wait_status("a", "primary", "run");
         assert_eq!(lab.res("a").worker, Some(old));
         assert!(lab.workers("a").is_empty(), "no second one is started");
-        wait_for("the lease is renewed", || lab.res("a").says("lease").contains("3 of 3 votes"));
+        wait_for("the lease is renewed", || lab.res("a").field("lease").contains("3 of 3 votes"));
     }
     assert_undisturbed(&lab, before);
     assert!(lab.log_text("a").contains("it has run on while hastmon was started again"));
@@ -54,28 +54,28 @@ fn a_daemon_that_is_killed_again_and_again_costs_the_service_nothing() {
     // Failover still works normally.
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 /// The runtime files of a daemon and its workers, which are normally in /run.
-fn found_by(lab: &Lab) -> Vec<PathBuf> {
+fn runtime_files(lab: &Lab) -> Vec<PathBuf> {
     let files = fs::read_dir(lab.node_dir("a")).unwrap().map(|file| file.unwrap().path());
-    let is_found_by = |path: &PathBuf| {
+    let is_runtime_file = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy();
         name == "control" || name == "pid" || name.starts_with("pid.")
     };
-    let mut found: Vec<_> = files.filter(is_found_by).collect();
+    let mut found: Vec<_> = files.filter(is_runtime_file).collect();
     found.sort();
     found
 }
 
 #[test]
-fn a_daemon_whose_files_are_gone_makes_them_again_and_the_next_one_finds_what_runs() {
+fn daemon_recreates_its_runtime_files_and_the_next_one_finds_the_worker() {
     let lab = running();
-    let (before, files) = (service(&lab), found_by(&lab));
+    let (before, files) = (service(&lab), runtime_files(&lab));
     assert!(files.len() >= 4, "{files:?}");
     files.iter().for_each(|file| fs::remove_file(file).unwrap());
-    wait_for("it is found again", || lab.ctl("a", &["status"]).code == 0 && found_by(&lab) == files);
+    wait_for("it is found again", || lab.ctl("a", &["status"]).code == 0 && runtime_files(&lab) == files);
     let log = lab.log_text("a");
     assert_eq!(log.matches("had gone").count(), 1, "{log}");
     lab.kill("a");
@@ -85,44 +85,44 @@ fn a_daemon_whose_files_are_gone_makes_them_again_and_the_next_one_finds_what_ru
 }
 
 #[test]
-fn a_worker_whose_lock_was_removed_a_moment_before_its_daemon_died_is_found_all_the_same() {
+fn worker_is_found_even_if_its_lock_was_removed_just_before_the_daemon_died() {
     let lab = running();
-    let (before, files) = (service(&lab), found_by(&lab));
+    let (before, files) = (service(&lab), runtime_files(&lab));
     files.iter().for_each(|file| fs::remove_file(file).unwrap());
     lab.kill("a");
-    wait_for("the worker waits", || found_by(&lab).iter().any(|file| file.to_string_lossy().ends_with("~next")));
+    wait_for("the worker waits", || runtime_files(&lab).iter().any(|file| file.to_string_lossy().ends_with("~next")));
     lab.start("a");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, before);
 }
 
 #[test]
-fn without_a_daemon_for_good_the_resource_is_stopped_and_runs_elsewhere() {
+fn resource_fails_over_if_no_daemon_returns() {
     let lab = running();
     lab.kill("a");
     lab.wait_status("b", "primary", "run");
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (0, 1));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_daemon_that_is_told_to_leave_ends_and_the_next_one_goes_on() {
+fn leave_exits_the_daemon_and_the_next_one_continues() {
     let lab = running();
     let before = service(&lab);
     let left = lab.ctl("a", &["leave"]);
     assert_eq!(left.code, 0, "{}", left.stderr);
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
     lab.start("a");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, before);
 }
 
 #[test]
-fn a_daemon_that_leaves_is_no_reason_for_a_warning_until_none_follows() {
+fn leave_causes_a_warning_only_if_no_daemon_follows() {
     let lab = running();
     for node in ["b", "a"] {
-        assert_eq!((lab.ctl(node, &["leave"]).code, lab.ended(node)), (0, 0));
-        wait_for("its worker has ended", || lab.everything(node).is_empty());
+        assert_eq!((lab.ctl(node, &["leave"]).code, lab.wait_exit(node)), (0, 0));
+        wait_for("its worker has ended", || lab.all_processes(node).is_empty());
         let log = lab.log_text(node);
         assert!(log.contains("[INFO] [res] the main daemon has left"), "{log}");
         assert_eq!(log.matches("the main daemon is gone").count(), usize::from(node == "a"), "{log}");
@@ -130,7 +130,7 @@ fn a_daemon_that_leaves_is_no_reason_for_a_warning_until_none_follows() {
 }
 
 #[test]
-fn leave_does_nothing_with_a_file_that_the_next_daemon_would_refuse() {
+fn leave_is_refused_with_a_configuration_that_the_next_daemon_would_reject() {
     let lab = running();
     let wrong = lab.pidfile("a").with_extension("conf");
     std::fs::write(&wrong, "resource {").unwrap();
@@ -140,13 +140,13 @@ fn leave_does_nothing_with_a_file_that_the_next_daemon_would_refuse() {
 }
 
 #[test]
-fn leave_without_a_daemon_says_that_there_is_none() {
+fn leave_without_a_daemon_reports_that_there_is_none() {
     let left = Plan::new(&["a", "b", "w"]).lease().loopback().ctl("a", &["leave"]);
     assert!(left.code != 0 && left.stderr.contains("Cannot reach hastmon"), "{left:?}");
 }
 
 #[test]
-fn a_daemon_in_the_background_that_dies_is_started_again_by_itself() {
+fn background_daemon_that_dies_is_restarted_automatically() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
@@ -164,15 +164,15 @@ fn a_daemon_in_the_background_that_dies_is_started_again_by_itself() {
     let second = pid().unwrap();
     process::signal(second, Signal::TERM);
     lab.wait_status("b", "primary", "run");
-    wait_for("all of it has ended", || lab.everything("a").is_empty());
+    wait_for("all of it has ended", || lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_standby_that_leaves_stops_nothing_and_is_back() {
+fn leave_on_a_standby_stops_nothing() {
     let lab = running();
     let before = service(&lab);
     assert_eq!(lab.ctl("b", &["leave"]).code, 0);
-    assert_eq!(lab.ended("b"), 0);
+    assert_eq!(lab.wait_exit("b"), 0);
     lab.start("b");
     lab.role("b", "secondary");
     lab.wait_status("b", "secondary", "stopped");
@@ -180,26 +180,26 @@ fn a_standby_that_leaves_stops_nothing_and_is_back() {
 }
 
 #[test]
-fn a_start_that_is_under_way_when_the_daemon_dies_is_let_end() {
+fn start_that_is_running_when_the_daemon_dies_may_finish() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
-    lab.before("a", "start", "log begun; while [ ! -e $dir/go ]; do sleep 0.1; done");
+    lab.before_hook("a", "start", "log begun; while [ ! -e $dir/go ]; do sleep 0.1; done");
     lab.start_all();
     lab.standard_roles();
     lab.wait_call("a", "begun", 1);
     lab.kill("a");
     lab.start("a");
     let is_silent = || lab.log_text("a").contains("the worker has said nothing");
-    stays(Duration::from_secs(6), "it starts for longer than the lease lasts", || !is_silent());
+    assert_stays(Duration::from_secs(6), "it starts for longer than the lease lasts", || !is_silent());
     std::fs::write(lab.node_dir("a").join("go"), "").unwrap();
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "begun"), lab.count("a", "stop res")), (1, 0));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 /// A lab in which `start` hangs on `a` and the daemon has been restarted.
-fn restarted_in_a_start() -> Lab {
+fn restarted_during_start() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).lease().set("start_timeout", "600").loopback();
-    lab.before("a", "start", "log begun; sleep 600");
+    lab.before_hook("a", "start", "log begun; sleep 600");
     lab.start_all();
     lab.standard_roles();
     lab.wait_call("a", "begun", 1);
@@ -210,45 +210,45 @@ fn restarted_in_a_start() -> Lab {
 }
 
 #[test]
-fn such_a_start_is_cut_short_for_a_switchover() {
-    let lab = restarted_in_a_start();
+fn adopted_start_is_aborted_for_a_switchover() {
+    let lab = restarted_during_start();
     let refused = lab.ctl("a", &["switchover", "res", "w"]);
     assert_eq!((refused.code, lab.count("a", "stop res")), (1, 0), "{refused:?}");
     wait_for("b is connected again, and gets it", || lab.ctl("a", &["switchover", "res"]).code == 0);
     assert_eq!((lab.running("b"), lab.count("a", "begun")), (1, 1));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn such_a_start_is_cut_short_for_another_role_and_for_the_end_of_the_daemon() {
-    let lab = restarted_in_a_start();
+fn adopted_start_is_aborted_for_a_role_change_or_shutdown() {
+    let lab = restarted_during_start();
     lab.role("a", "secondary");
     lab.wait_status("b", "primary", "run");
-    lab.assert_never_two();
-    let lab = restarted_in_a_start();
+    lab.assert_no_overlap();
+    let lab = restarted_during_start();
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
     assert!(lab.log_text("b").contains("the lease was given back"), "{}", lab.log_text("b"));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn such_a_start_holds_up_no_end_of_the_daemon_during_a_pause() {
-    let lab = restarted_in_a_start();
+fn adopted_start_does_not_block_shutdown_during_a_pause() {
+    let lab = restarted_during_start();
     lab.ctl("a", &["pause", "res"]);
     assert!(lab.ctl("a", &["status"]).stdout.contains("paused"));
     lab.stop("a");
 }
 
 #[test]
-fn a_primary_that_is_stopped_is_heard_by_a_standby_that_was_restarted_a_moment_before() {
+fn just_restarted_standby_learns_of_the_primarys_shutdown() {
     // Use an interval so long that no heartbeat occurs during the test.
     let lab = Plan::new(&["a", "b"]).lease().set("heartbeat_interval", "20").loopback();
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
-    wait_for("a has both votes", || lab.running("a") == 1 && lab.res("a").says("lease").contains("2 of 2"));
-    assert_eq!((lab.ctl("b", &["leave"]).code, lab.ended("b")), (0, 0));
+    wait_for("a has both votes", || lab.running("a") == 1 && lab.res("a").field("lease").contains("2 of 2"));
+    assert_eq!((lab.ctl("b", &["leave"]).code, lab.wait_exit("b")), (0, 0));
     lab.start("b");
     lab.wait_status("b", "secondary", "stopped");
     lab.stop("a");
@@ -256,7 +256,7 @@ fn a_primary_that_is_stopped_is_heard_by_a_standby_that_was_restarted_a_moment_b
 }
 
 #[test]
-fn a_new_script_is_started_where_the_old_one_was_stopped() {
+fn new_script_is_started_on_the_node_where_the_old_one_was_stopped() {
     let lab = running();
     let config = std::fs::read_to_string(lab.config()).unwrap();
     for number in 1..4 {
@@ -268,11 +268,11 @@ fn a_new_script_is_started_where_the_old_one_was_stopped() {
         lab.wait_status("a", "primary", "run");
     }
     assert_eq!(lab.count("b", "start res"), 0, "nobody else has taken it");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_reload_with_a_script_that_cannot_be_started_changes_nothing() {
+fn reload_with_an_unusable_script_changes_nothing() {
     let lab = running();
     let (config, old) = (std::fs::read_to_string(lab.config()).unwrap(), lab.script("a"));
     let file = |name| lab.node_dir("a").join(name);
@@ -291,7 +291,7 @@ fn a_reload_with_a_script_that_cannot_be_started_changes_nothing() {
 }
 
 #[test]
-fn what_another_script_has_started_is_stopped_by_that_one() {
+fn resource_is_stopped_by_the_script_that_started_it() {
     let lab = running();
     lab.kill("a");
     let config = std::fs::read_to_string(lab.config()).unwrap();
@@ -302,11 +302,11 @@ fn what_another_script_has_started_is_stopped_by_that_one() {
     wait_for("the old script has stopped it", || lab.count("a", "stop res") == 1);
     assert!(lab.ctl_history("a", &[]).contains("another script or other parts"), "it is said why");
     wait_for("one of them runs it", || lab.running("a") + lab.running("b") == 1);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once() {
+fn resource_removed_while_no_daemon_ran_is_stopped_at_once_by_the_next() {
     // With this lease, the worker alone would wait longer than the test does.
     let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "600s").loopback();
     lab.run_standard();
@@ -318,11 +318,11 @@ fn what_has_left_the_file_while_no_daemon_ran_is_stopped_by_the_next_one_at_once
     lab.wait_status("b", "primary", "run");
     let log = lab.log_text("a");
     assert!(log.contains("[res] the file has it no more") && !log.contains("type on a:"), "{log}");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_worker_that_is_killed_while_it_waits_leaves_nothing_that_runs_twice() {
+fn killing_a_worker_that_awaits_adoption_causes_no_overlap() {
     let lab = running();
     let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
     lab.kill("a");
@@ -330,30 +330,30 @@ fn a_worker_that_is_killed_while_it_waits_leaves_nothing_that_runs_twice() {
     lab.start("a");
     lab.role("a", "secondary");
     wait_for("one of them runs it", || lab.running("a") + lab.running("b") == 1);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_witness_that_was_restarted_a_moment_before_delays_no_takeover() {
+fn just_restarted_witness_delays_no_takeover() {
     let lab = running();
     lab.kill("w");
     lab.start("w");
     lab.role("w", "watchdog");
     // At this point b is connected to the witness, but a is not yet.
-    wait_for("b would take over", || lab.res("b").says("standby").starts_with("would take over in about"));
+    wait_for("b would take over", || lab.res("b").field("standby").starts_with("would take over in about"));
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
     let refused = "no majority votes for this node (a: it is being stopped; w: its vote is bound to a";
     let log = lab.log_text("b");
     let waits = log.lines().find(|line| line.contains(refused)).is_some_and(|line| !line.ends_with("ms"));
     assert!(!waits, "{log}");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn the_next_daemon_goes_on_with_the_lease_and_nobody_writes_a_vote() {
+fn next_daemon_continues_the_lease_without_writing_a_vote() {
     let lab = running();
-    let all_vote = || lab.res("a").says("lease").contains("3 of 3 votes");
+    let all_vote = || lab.res("a").field("lease").contains("3 of 3 votes");
     let votes = || ["a", "b", "w"].map(|node| std::fs::read_to_string(lab.state_dir(node).join("vote.res")).unwrap());
     wait_for("all vote for it", all_vote);
     let before = (service(&lab), votes());
@@ -366,7 +366,7 @@ fn the_next_daemon_goes_on_with_the_lease_and_nobody_writes_a_vote() {
 }
 
 #[test]
-fn what_is_left_when_daemon_worker_and_record_are_gone_is_killed_and_not_stopped_at_leisure() {
+fn resource_left_without_daemon_worker_and_record_is_killed_not_stopped() {
     let plan = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").on("a", "role_on_start secondary");
     let lab = plan.loopback();
     lab.run_standard();
@@ -380,7 +380,7 @@ fn what_is_left_when_daemon_worker_and_record_are_gone_is_killed_and_not_stopped
 }
 
 #[test]
-fn what_is_left_of_a_resource_that_the_file_has_no_more_is_killed_if_its_own_file_has_said_so() {
+fn removed_leftover_resource_is_killed_if_its_old_settings_had_kill() {
     let lab = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").loopback();
     lab.run_standard();
     let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
@@ -393,22 +393,22 @@ fn what_is_left_of_a_resource_that_the_file_has_no_more_is_killed_if_its_own_fil
 }
 
 #[test]
-fn a_stop_is_told_the_time_that_the_voters_have_promised_and_not_that_of_a_later_file() {
+fn stop_gets_the_budget_that_voters_promised_not_that_of_a_later_reload() {
     let lab = running();
-    let told = lab.dir().join("told");
-    lab.before("a", "stop", &format!("echo $HASTMON_TIMEOUT >>{}", told.display()));
+    let report = lab.dir().join("told");
+    lab.before_hook("a", "stop", &format!("echo $HASTMON_TIMEOUT >>{}", report.display()));
     ["b", "w"].into_iter().for_each(|node| lab.power_off(node));
     lab.write_config(&format!("lease 9 stop_timeout 9\n{}", lab.standard_config()));
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
     lab.wait_call("a", "down res", 1);
-    assert_eq!(std::fs::read_to_string(told).unwrap().lines().next(), Some("1"));
+    assert_eq!(std::fs::read_to_string(report).unwrap().lines().next(), Some("1"));
 }
 
 #[test]
-fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
+fn standby_keeps_its_role_after_leave_but_not_after_a_shutdown() {
     let lab = running();
     assert_eq!(lab.ctl("b", &["leave"]).code, 0);
-    lab.ended("b");
+    lab.wait_exit("b");
     lab.start("b");
     lab.wait_status("b", "secondary", "stopped");
     lab.stop("b");
@@ -417,31 +417,31 @@ fn a_standby_has_its_role_after_a_restart_and_that_of_the_file_after_a_stop() {
 }
 
 #[test]
-fn a_standby_has_its_role_after_a_crash_too() {
+fn standby_keeps_its_role_after_a_crash() {
     let lab = running();
-    let note = lab.node_dir("b").join("pid~roles");
-    wait_for("it is noted", || fs::read_to_string(&note).is_ok_and(|text| text.contains("secondary init res")));
+    let state_file = lab.node_dir("b").join("pid~roles");
+    wait_for("it is noted", || fs::read_to_string(&state_file).is_ok_and(|text| text.contains("secondary init res")));
     lab.kill("b");
     lab.start("b");
     assert_eq!(lab.res("b").role, "secondary");
 }
 
 #[test]
-fn a_daemon_that_has_never_had_a_worker_is_started_again_too() {
+fn daemon_that_never_had_a_worker_is_also_restarted() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
     let pid = || fs::read_to_string(lab.pidfile("a")).ok()?.parse::<i32>().ok();
     let first = pid().unwrap();
-    wait_for("somebody is there for that", || lab.everything("a").len() > 1);
+    wait_for("somebody is there for that", || lab.all_processes("a").len() > 1);
     process::signal(first, Signal::KILL);
     let second = wait_some("another daemon is there", || pid().filter(|pid| *pid != first && process::alive(*pid)));
     wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
     process::signal(second, Signal::TERM);
-    wait_for("all of it has ended", || lab.everything("a").is_empty());
+    wait_for("all of it has ended", || lab.all_processes("a").is_empty());
 }
 
 /// Restarts the daemon while the old worker is running a `stop` that then fails.
-fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab)) -> Lab {
+fn restarted_during_failing_stop(trigger_stop: impl FnOnce(&Lab)) -> Lab {
     let lab = Plan::new(&["a"])
         .lease()
         .set("lease", "10")
@@ -453,10 +453,10 @@ fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab))
     wait_for("it runs", || lab.res("a").state.as_deref() == Some("run"));
     let slow = lab.node_dir("a").join("slow");
     fs::write(&slow, "").unwrap();
-    lab.before("a", "stop", "log refused; while [ -e $dir/slow ]; do sleep 0.05; done; exit 2");
-    order(&lab);
+    lab.before_hook("a", "stop", "log refused; while [ -e $dir/slow ]; do sleep 0.05; done; exit 2");
+    trigger_stop(&lab);
     assert_eq!(lab.ctl("a", &["leave"]).code, 0);
-    lab.ended("a");
+    lab.wait_exit("a");
     lab.start("a");
     lab.wait_call("a", "refused", 1);
     // Once it answers, the new daemon has searched for leftover resources.
@@ -467,33 +467,33 @@ fn is_stopped_after_a_restart_in_the_midst_of_its_stop(order: impl FnOnce(&Lab))
 }
 
 #[test]
-fn a_stop_for_the_role_init_that_fails_during_a_restart_is_tried_by_the_next_daemon() {
-    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+fn stop_for_role_init_that_fails_during_a_restart_is_retried() {
+    let lab = restarted_during_failing_stop(|lab| {
         lab.role("a", "init");
         lab.wait_call("a", "refused", 1);
     });
     let rounds = lab.count("a", "refused");
     lab.wait_call("a", "refused", rounds + 6);
     assert_eq!(lab.log_text("a").matches("stop did not work").count(), 2, "by each daemon, and not in each round");
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
 }
 
 #[test]
-fn a_stop_for_a_removal_that_fails_during_a_restart_is_tried_by_the_next_daemon() {
-    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+fn stop_for_a_removal_that_fails_during_a_restart_is_retried() {
+    let lab = restarted_during_failing_stop(|lab| {
         let config = lab.standard_config();
         let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
         lab.write_config(&(config[..head].to_owned() + &config[tail..]));
     });
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
     wait_for("it is gone", || lab.status("a").len() == 1);
 }
 
 #[test]
-fn a_new_script_starts_nothing_beside_what_the_old_one_could_not_stop_during_a_restart() {
-    let lab = is_stopped_after_a_restart_in_the_midst_of_its_stop(|lab| {
+fn new_script_starts_nothing_if_the_old_stop_failed_during_a_restart() {
+    let lab = restarted_during_failing_stop(|lab| {
         let new = lab.dir().join("new.sh");
         fs::write(&new, format!("#!/bin/sh\necho $1 >>{}/new.calls\nexit 1\n", lab.dir().display())).unwrap();
         fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -505,15 +505,15 @@ fn a_new_script_starts_nothing_beside_what_the_old_one_could_not_stop_during_a_r
 }
 
 #[test]
-fn the_other_nodes_tell_of_a_stop_that_has_failed() {
+fn other_nodes_report_a_failed_stop() {
     let lab = running();
-    lab.may_overlap();
-    lab.before("a", "stop", "exit 2");
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", "exit 2");
     lab.role("a", "init");
     for node in ["b", "w"] {
-        let told = || lab.ctl(node, &["status", "--probe"]);
-        wait_for("it is told", || told().stdout.contains("on a: stop has failed, it may still run there"));
+        let report = || lab.ctl(node, &["status", "--probe"]);
+        wait_for("it is told", || report().stdout.contains("on a: stop has failed, it may still run there"));
     }
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     wait_for("it is over", || !lab.ctl("b", &["check"]).stdout.contains("stop has failed"));
 }

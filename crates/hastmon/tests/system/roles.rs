@@ -3,7 +3,7 @@
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::recorded;
-use crate::support::time::{PATIENCE, now_ns, pause, wait_for};
+use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
 
 /// Waits until a command prints exactly this text. On timeout, panics with the actual output.
 #[track_caller]
@@ -14,7 +14,7 @@ fn wait_prints(lab: &Lab, node: &str, arguments: &[&str], expected: &str) {
         if printed == expected {
             return;
         }
-        let late = u128::from(now_ns() - start) > PATIENCE.as_nanos();
+        let late = u128::from(now_ns() - start) > WAIT_TIMEOUT.as_nanos();
         assert!(!late, "{arguments:?} on {node} prints\n{printed}and not\n{expected}");
         pause(std::time::Duration::from_millis(50));
     }
@@ -54,7 +54,7 @@ fn recorded_cluster() -> Lab {
 }
 
 #[test]
-fn status_prints_what_an_original_prints() {
+fn status_prints_the_same_as_a_legacy_node() {
     let lab = recorded_cluster();
     let command = "hastmonctl status";
     wait_prints(&lab, "a", &["status"], &as_recorded(&lab, "a", command, "hastmon: res (primary)"));
@@ -66,7 +66,7 @@ fn status_prints_what_an_original_prints() {
 }
 
 #[test]
-fn a_resource_that_does_not_exist_is_said_so_with_exit_1() {
+fn unknown_resource_is_reported_with_exit_code_1() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("a");
     let expected = recorded::printed(&recorded::load("nokey.json"), "a", "hastmonctl status nosuch");
@@ -79,19 +79,19 @@ fn a_resource_that_does_not_exist_is_said_so_with_exit_1() {
 }
 
 #[test]
-fn of_several_names_the_good_ones_are_done_and_the_bad_one_is_an_error() {
+fn unknown_name_is_an_error_but_the_other_names_are_processed() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("a");
     let output = lab.ctl("a", &["role", "secondary", "nosuch", "res"]);
-    let told = "[WARNING] [nosuch] Received error 1 from hastmon.\n\
+    let message = "[WARNING] [nosuch] Received error 1 from hastmon.\n\
         [ERROR] there is no resource nosuch on this node; there is: res\n";
-    let expected = (1, "", told);
+    let expected = (1, "", message);
     assert_eq!((output.code, output.stdout.as_str(), output.stderr.as_str()), expected);
     assert_eq!(lab.res("a").role, "secondary");
 }
 
 #[test]
-fn a_resource_in_init_has_no_worker_and_no_state() {
+fn resource_in_init_has_no_worker_and_no_state() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.start("a");
     let expected = format!(
@@ -105,7 +105,7 @@ fn a_resource_in_init_has_no_worker_and_no_state() {
 }
 
 #[test]
-fn a_role_is_set_without_a_word_for_all_resources_or_for_some() {
+fn role_is_set_silently_for_all_or_some_resources() {
     let names = ["one", "two", "three"].map(str::to_owned);
     let lab = Plan::new(&["a", "b"]).resources(names).loopback();
     lab.start("a");
@@ -120,7 +120,7 @@ fn a_role_is_set_without_a_word_for_all_resources_or_for_some() {
 }
 
 #[test]
-fn the_role_at_the_start_comes_from_the_nearest_section() {
+fn role_on_start_comes_from_the_innermost_section() {
     let lab =
         Plan::new(&["a", "b", "w"]).set("role_on_start", "secondary").on("w", "role_on_start watchdog").loopback();
     let config = lab.standard_config();
@@ -134,7 +134,7 @@ fn the_role_at_the_start_comes_from_the_nearest_section() {
 }
 
 #[test]
-fn the_role_hook_comes_first_and_knows_the_old_role_and_the_new() {
+fn role_hook_runs_first_and_gets_the_old_and_new_role() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     for (node, role) in [("a", "primary"), ("b", "secondary"), ("w", "watchdog")] {
@@ -144,7 +144,7 @@ fn the_role_hook_comes_first_and_knows_the_old_role_and_the_new() {
 }
 
 #[test]
-fn a_role_that_is_set_again_changes_nothing() {
+fn setting_the_same_role_again_changes_nothing() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let before = (lab.res("a"), lab.services("a"));
@@ -162,7 +162,7 @@ fn every_role_can_follow_every_other() {
     let lab = Plan::new(&["a", "b"]).set("complaint_count", "100").loopback();
     lab.start("a");
     // This sequence makes each of the twelve possible role changes once.
-    let way = [
+    let sequence = [
         "primary",
         "init",
         "secondary",
@@ -177,7 +177,7 @@ fn every_role_can_follow_every_other() {
         "init",
     ];
     let mut old = "init";
-    for new in way {
+    for new in sequence {
         lab.role("a", new);
         assert_eq!(lab.res("a").role, new);
         lab.wait_call("a", &format!("role res {old} {new}"), 1);

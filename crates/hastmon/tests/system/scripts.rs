@@ -25,7 +25,7 @@ fn pair() -> Plan {
     Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "300")
 }
 
-fn logged(lab: &Lab, node: &str, text: &str) {
+fn wait_logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
 }
 
@@ -62,7 +62,7 @@ fn with_own_scripts(lab: &Lab, names: &[&str]) {
 }
 
 #[test]
-fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
+fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
     // Each case, with the text that the log shows after the script's path.
     let cases = [
         ("missing", "No such file or directory (os error 2); does it exist?"),
@@ -101,8 +101,8 @@ fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
     wait_for("all are failed", failed);
     for (name, why) in cases {
         let line = format!("[WARNING] [{name}] start: could not be started: {}: {why}", path(name).display());
-        logged(&lab, "a", &line);
-        logged(&lab, "a", &format!("[ERROR] [{name}] stop did not work: the resource MAY STILL RUN on this node"));
+        wait_logged(&lab, "a", &line);
+        wait_logged(&lab, "a", &format!("[ERROR] [{name}] stop did not work: the resource MAY STILL RUN on this node"));
     }
     assert!(lab.is_up("a"));
 
@@ -116,13 +116,13 @@ fn a_script_that_cannot_be_started_is_named_with_the_reason_and_what_to_do() {
 }
 
 #[test]
-fn a_script_that_vanishes_while_its_resource_runs_costs_the_service_nothing() {
+fn script_that_vanishes_does_not_affect_the_running_service() {
     let lab = Plan::new(&["a", "b", "w"]).set("attempts", "2").loopback();
     lab.run_standard();
     let (service, script) = (lab.services("a"), fs::read_to_string(lab.script("a")).unwrap());
     fs::remove_file(lab.script("a")).unwrap();
-    logged(&lab, "a", "[WARNING] [res] status: could not be started: ");
-    logged(
+    wait_logged(&lab, "a", "[WARNING] [res] status: could not be started: ");
+    wait_logged(
         &lab,
         "a",
         "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
@@ -132,8 +132,8 @@ fn a_script_that_vanishes_while_its_resource_runs_costs_the_service_nothing() {
     wait_for("the watchdog complains", || lab.res("w").complaints > 4);
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("primary", "secondary"));
     assert_eq!((lab.res("a").state.as_deref(), lab.res("a").attempts), (Some("unknown"), Some(0)));
-    let told = lab.log_text("a").matches("could not be started").count();
-    assert_eq!(told, 1, "the same trouble is told once");
+    let times_logged = lab.log_text("a").matches("could not be started").count();
+    assert_eq!(times_logged, 1, "the same trouble is told once");
 
     replace(&lab.script("a"), &script, 0o755);
     lab.wait_status("a", "primary", "run");
@@ -142,7 +142,7 @@ fn a_script_that_vanishes_while_its_resource_runs_costs_the_service_nothing() {
 }
 
 #[test]
-fn a_secondary_whose_script_cannot_be_started_does_not_cry_wolf_and_goes_on() {
+fn secondary_whose_script_cannot_be_started_raises_no_false_alarm() {
     let lab = pair().loopback();
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
@@ -151,7 +151,7 @@ fn a_secondary_whose_script_cannot_be_started_does_not_cry_wolf_and_goes_on() {
     // "stopped". With a missing file it would report "unknown".
     replace(&lab.script("b"), "#!/no/such/interpreter\nexit 1\n", 0o755);
     lab.wait_status("b", "secondary", "unknown");
-    logged(&lab, "b", "[WARNING] [res] status: could not be started: ");
+    wait_logged(&lab, "b", "[WARNING] [res] status: could not be started: ");
     replace(&lab.script("b"), &script, 0o755);
     lab.wait_status("b", "secondary", "stopped");
     assert!(!lab.log_text("b").contains("MAY STILL RUN"), "it was seen stopped, and nobody has started it");
@@ -159,9 +159,9 @@ fn a_secondary_whose_script_cannot_be_started_does_not_cry_wolf_and_goes_on() {
 }
 
 #[test]
-fn a_script_that_is_replaced_while_it_runs_ends_as_it_began_and_the_next_call_is_the_new_one() {
+fn replacing_a_running_script_affects_only_the_next_hook_run() {
     let lab = alone().loopback();
-    lab.before("a", "start", "log old; while [ ! -e $dir/go ]; do sleep 0.02; done; log end start");
+    lab.before_hook("a", "start", "log old; while [ ! -e $dir/go ]; do sleep 0.02; done; log end start");
     start_primary(&lab);
     lab.wait_call("a", "old", 1);
     let script = fs::read_to_string(lab.script("a")).unwrap();
@@ -175,20 +175,24 @@ fn a_script_that_is_replaced_while_it_runs_ends_as_it_began_and_the_next_call_is
 // Scripts that hang or leave processes behind
 
 #[test]
-fn every_hook_that_hangs_and_ignores_term_is_ended_at_its_limit_and_said_so() {
+fn every_hook_that_ignores_sigterm_is_killed_at_its_timeout_and_logged() {
     let limits = "start_timeout 1\nstop_timeout 1\nstatus_timeout 1\nhook_timeout 1";
     let events = ["role", "start", "connect", "status", "stop"];
     // For each resource, the hook with the same name hangs.
     let lab = pair().set("attempts", "1000").in_resource(limits).resources(events.map(str::to_owned)).loopback();
     for event in events {
-        lab.before("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 0.05; done; }");
+        lab.before_hook("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 0.05; done; }");
     }
     let state = |name: &str| {
         let blocks = lab.status("a");
         blocks.into_iter().find(|block| block.name == name).and_then(|block| block.state).unwrap_or_default()
     };
     let ended = |event: &str| {
-        logged(&lab, "a", &format!("[WARNING] [{event}] {event}: ended because it ran longer than its limit of 1s"));
+        wait_logged(
+            &lab,
+            "a",
+            &format!("[WARNING] [{event}] {event}: ended because it ran longer than its limit of 1s"),
+        );
     };
     lab.start_all();
     lab.role("b", "secondary");
@@ -197,33 +201,33 @@ fn every_hook_that_hangs_and_ignores_term_is_ended_at_its_limit_and_said_so() {
     ["role", "connect", "start", "status"].into_iter().for_each(ended);
     // A `status` timeout makes the state unknown, so `start` is tried. A notification hook that times out changes
     // nothing.
-    logged(&lab, "a", "[INFO] [status] state changed from unknown to starting");
+    wait_logged(&lab, "a", "[INFO] [status] state changed from unknown to starting");
     lab.wait_call("a", "up status", 1);
     for name in ["role", "connect", "stop"] {
         wait_for(&format!("{name} runs"), || state(name) == "run");
     }
-    lab.as_usual("a", "start");
-    lab.as_usual("a", "status");
+    lab.clear_before("a", "start");
+    lab.clear_before("a", "status");
     wait_for("it can be started after all", || state("start") == "run" && state("status") == "run");
 
     assert_eq!(lab.ctl("a", &["role", "secondary", "stop"]).code, 0);
     ended("stop");
     assert_eq!(lab.running("a"), events.len(), "nothing was stopped");
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     wait_for("it is stopped after all", || state("stop") == "stopped");
     assert!(lab.is_up("a"));
 }
 
 #[test]
-fn a_child_that_outlives_a_hook_that_was_ended_is_ended_before_the_next_hook_begins() {
+fn child_of_a_terminated_hook_is_killed_before_the_next_hook_begins() {
     let lab = alone().in_resource("start_timeout 500ms").loopback();
     // The script exits on SIGTERM, but its child ignores it and could start the service unnoticed.
     let late = "(trap '' TERM; sleep 1000) & echo $! >$dir/child; sleep 1000";
-    lab.before("a", "start", late);
+    lab.before_hook("a", "start", late);
     start_primary(&lab);
     let child = number(&lab, "child");
     let calls = lab.count("a", "status res");
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     wait_for("the next hook runs", || {
         let alive = process::alive(child);
         let next = lab.count("a", "status res") > calls;
@@ -234,13 +238,13 @@ fn a_child_that_outlives_a_hook_that_was_ended_is_ended_before_the_next_hook_beg
 }
 
 #[test]
-fn a_start_that_is_cut_short_starts_nothing_behind_the_stop() {
+fn aborted_start_starts_nothing_after_the_stop() {
     let lab = alone().loopback();
     let late = "(trap '' TERM; sleep 1; log late; cd $dir/run; setsid sleep 100000 >/dev/null 2>&1 & echo $! >$run) & echo $! >$dir/child; log hung; sleep 1000";
-    lab.before("a", "start", late);
+    lab.before_hook("a", "start", late);
     start_primary(&lab);
     lab.wait_call("a", "hung", 1);
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     // End the primary role. `stop` does not wait for `start` to finish, but must run after all of its processes are
     // gone.
     lab.role("a", "secondary");
@@ -255,19 +259,19 @@ fn a_start_that_is_cut_short_starts_nothing_behind_the_stop() {
 }
 
 #[test]
-fn what_a_start_that_is_cut_short_has_left_unknown_to_the_stop_is_killed() {
+fn leftovers_of_an_aborted_start_that_stop_misses_are_killed() {
     // Leave enough time to search for leftover processes during the stop, even on a busy machine.
     let lab = alone().in_resource("stop_timeout 10").loopback();
     let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
-    lab.before("a", "start", unknown);
+    lab.before_hook("a", "start", unknown);
     start_primary(&lab);
     lab.wait_call("a", "hung", 1);
     let service = number(&lab, "service");
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
     assert!(!process::alive(service), "the stop was told to be over before nothing ran");
-    logged(
+    wait_logged(
         &lab,
         "a",
         &format!(
@@ -278,26 +282,26 @@ fn what_a_start_that_is_cut_short_has_left_unknown_to_the_stop_is_killed() {
 
 /// Checks that the leftovers of an aborted `start` are killed even if `stop` fails. `status` then reports "stopped",
 /// which lets another node start the resource.
-fn gone_before_another_node_starts(stop: &str) {
+fn check_leftovers_killed(stop: &str) {
     // Give b the better priority, so that it ends up with the lease even if a wins the free votes first.
     let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 1);
     let lab = plan.lease().set("lease", "5").set("stop_timeout", "2").loopback();
     let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
-    lab.before("a", "start", unknown);
-    lab.before("a", "stop", stop);
+    lab.before_hook("a", "start", unknown);
+    lab.before_hook("a", "stop", stop);
     lab.start_all();
     lab.standard_roles();
     lab.wait_call("a", "hung", 1);
     let service = number(&lab, "service");
     // An exited process has no `exe` link, even before it is reaped.
-    lab.before("b", "start", &format!("[ -e /proc/{service}/exe ] && log beside"));
-    lab.as_usual("a", "start");
+    lab.before_hook("b", "start", &format!("[ -e /proc/{service}/exe ] && log beside"));
+    lab.clear_before("a", "start");
     lab.role("a", "secondary");
     lab.role("b", "primary");
     lab.wait_status("b", "primary", "run");
     assert!(!process::alive(service));
     assert_eq!(lab.count("b", "beside"), 0, "it was started beside what the other node had left running");
-    logged(
+    wait_logged(
         &lab,
         "a",
         &format!(
@@ -307,21 +311,21 @@ fn gone_before_another_node_starts(stop: &str) {
 }
 
 #[test]
-fn what_a_start_has_left_is_gone_before_another_node_starts_though_stop_fails() {
-    gone_before_another_node_starts("exit 1");
+fn leftovers_of_start_are_gone_before_takeover_even_if_stop_fails() {
+    check_leftovers_killed("exit 1");
 }
 
 #[test]
-fn what_a_start_has_left_is_gone_before_another_node_starts_though_stop_hangs() {
-    gone_before_another_node_starts("sleep 1000");
+fn leftovers_of_start_are_gone_before_takeover_even_if_stop_hangs() {
+    check_leftovers_killed("sleep 1000");
 }
 
 #[test]
-fn what_a_start_over_its_limit_has_left_is_gone_before_the_next_attempt() {
+fn leftovers_of_a_timed_out_start_are_gone_before_the_next_attempt() {
     let lab = alone().in_resource("start_timeout 500ms").loopback();
     let unknown = "if read -r old 2>/dev/null <$dir/service; then [ -e /proc/$old/exe ] && log beside; else \
                    setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; sleep 1000; fi";
-    lab.before("a", "start", unknown);
+    lab.before_hook("a", "start", unknown);
     start_primary(&lab);
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "start res"), lab.count("a", "beside")), (2, 0));
@@ -329,25 +333,25 @@ fn what_a_start_over_its_limit_has_left_is_gone_before_the_next_attempt() {
 }
 
 #[test]
-fn a_hook_that_stands_still_is_ended_by_kill_at_its_limit() {
+fn frozen_hook_gets_sigkill_at_its_timeout() {
     let lab = alone().in_resource("start_timeout 500ms").loopback();
-    lab.before("a", "start", "echo $$ >$dir/hook; sleep 1000");
+    lab.before_hook("a", "start", "echo $$ >$dir/hook; sleep 1000");
     start_primary(&lab);
     let hook = number(&lab, "hook");
     // A stopped process handles SIGTERM only when it continues.
     process::freeze(hook);
-    lab.as_usual("a", "start");
+    lab.clear_before("a", "start");
     wait_for("it is killed", || !process::alive(hook));
     lab.wait_status("a", "primary", "run");
-    logged(&lab, "a", "start: ended because it ran longer than its limit of 500ms");
+    wait_logged(&lab, "a", "start: ended because it ran longer than its limit of 500ms");
 }
 
 #[test]
-fn a_child_that_outlives_its_hook_and_holds_its_output_is_left_alone_and_heard() {
+fn child_that_holds_its_hooks_output_is_left_alone_and_logged() {
     let lab = alone().loopback();
     let service = "(while [ ! -e $dir/speak ]; do sleep 0.05; done; echo 'the service speaks'; \
                    sleep 1000) & echo $! >$dir/child";
-    lab.before("a", "start", service);
+    lab.before_hook("a", "start", service);
     start_primary(&lab);
     // A hook is finished when its process exits, even if a child holds its output open.
     lab.wait_status("a", "primary", "run");
@@ -356,20 +360,20 @@ fn a_child_that_outlives_its_hook_and_holds_its_output_is_left_alone_and_heard()
     lab.wait_call("a", "status res", calls + 3);
     assert!(process::alive(child));
     fs::write(lab.node_dir("a").join("speak"), "").unwrap();
-    logged(&lab, "a", "[INFO] [res] start: the service speaks");
+    wait_logged(&lab, "a", "[INFO] [res] start: the service speaks");
 }
 
 #[test]
-fn children_of_every_call_that_hold_its_output_do_not_use_up_the_descriptors() {
+fn children_holding_hook_output_do_not_exhaust_the_descriptors() {
     let lab = alone().set("heartbeat_interval", "50ms").loopback();
-    lab.before("a", "status", "sleep 1000 &");
+    lab.before_hook("a", "status", "sleep 1000 &");
     start_primary(&lab);
     lab.wait_status("a", "primary", "run");
     lab.wait_call("a", "status res", 60);
     let worker = lab.worker("a", PRIMARY).unwrap();
     // A few more descriptors are open briefly while a hook starts.
     wait_for("less than 50 descriptors are open after 60 calls", || process::descriptors(worker).len() < 50);
-    logged(
+    wait_logged(
         &lab,
         "a",
         "of the script have left processes behind that hold its output open: what it prints is not logged",
@@ -381,7 +385,7 @@ fn children_of_every_call_that_hold_its_output_do_not_use_up_the_descriptors() {
 // Scripts that print output
 
 #[test]
-fn a_hundred_megabytes_of_output_cost_no_heartbeat_no_memory_and_no_log() {
+fn huge_output_does_not_delay_heartbeats_or_grow_memory_or_the_log() {
     // A heartbeat counts as missed after two seconds, but the hook itself may take long.
     let lab = pair().set("heartbeat_interval", "1").in_resource("status_timeout 60").loopback();
     lab.run_standard();
@@ -395,27 +399,27 @@ fn a_hundred_megabytes_of_output_cost_no_heartbeat_no_memory_and_no_log() {
     // Half of the output is in short lines and half in one long line. Only one run prints it.
     let flood = "[ -e $dir/told ] && exit 0; : >$dir/told; yes 'all work and no play' | head -c 50000000; \
                  head -c 50000000 /dev/zero | tr '\\0' x; log end status";
-    lab.before("a", "status", flood);
+    lab.before_hook("a", "status", flood);
     lab.wait_call("a", "end status", 1);
-    logged(&lab, "a", "[WARNING] [res] status: has printed 100 lines; what follows is not logged");
-    logged(&lab, "a", "[WARNING] [res] status: 2380853 more lines were not logged");
-    let (grown, told) = (memory() - before, lab.log_text("a").len());
+    wait_logged(&lab, "a", "[WARNING] [res] status: has printed 100 lines; what follows is not logged");
+    wait_logged(&lab, "a", "[WARNING] [res] status: 2380853 more lines were not logged");
+    let (grown, log_size) = (memory() - before, lab.log_text("a").len());
     assert!(grown < 4096, "its memory has grown by {grown} KiB");
-    assert!(told < 64 << 10, "the log has grown to {told} bytes");
+    assert!(log_size < 64 << 10, "the log has grown to {log_size} bytes");
     lab.wait_status("a", "primary", "run");
     assert!(!lab.log_text("b").contains("lost"), "no heartbeat was missed: {}", lab.log_text("b"));
     assert_eq!((lab.count("a", "start res"), lab.worker("a", PRIMARY)), (1, Some(worker)));
 }
 
 #[test]
-fn output_that_is_no_text_becomes_lines_of_text() {
+fn binary_output_is_logged_as_escaped_text() {
     let lab = alone().loopback();
-    lab.before("a", "start", "printf 'a\\000b\\033[31mred\\r\\377\\376\\nsecond\\n'; printf '\\342\\200\\256evil\\n'; head -c 5000 /dev/urandom");
+    lab.before_hook("a", "start", "printf 'a\\000b\\033[31mred\\r\\377\\376\\nsecond\\n'; printf '\\342\\200\\256evil\\n'; head -c 5000 /dev/urandom");
     start_primary(&lab);
     lab.wait_status("a", "primary", "run");
-    logged(&lab, "a", "start: second");
-    logged(&lab, "a", "start: a\\u{0}bred\\r\u{fffd}\u{fffd}");
-    logged(&lab, "a", "start: \\u{202e}evil");
+    wait_logged(&lab, "a", "start: second");
+    wait_logged(&lab, "a", "start: a\\u{0}bred\\r\u{fffd}\u{fffd}");
+    wait_logged(&lab, "a", "start: \\u{202e}evil");
     let bytes = fs::read(lab.log_path("a")).unwrap();
     let text = String::from_utf8(bytes).expect("the log is text, whatever a script prints");
     assert!(!text.chars().any(|c| c.is_control() && c != '\n'), "no control character gets through");
@@ -425,7 +429,7 @@ fn output_that_is_no_text_becomes_lines_of_text() {
 #[test]
 fn a_nul_in_the_output_of_a_failed_start_does_not_hide_the_failure() {
     let lab = alone().set("attempts", "1000").loopback();
-    lab.before("a", "start", "printf 'bad magic \\000 in header\\n'; exit 1");
+    lab.before_hook("a", "start", "printf 'bad magic \\000 in header\\n'; exit 1");
     start_primary(&lab);
     wait_for("status shows the output", || lab.ctl("a", &["status", "--json"]).stdout.contains("in header"));
     let probe = lab.ctl("a", &["status", "--probe"]);
@@ -437,7 +441,7 @@ fn a_nul_in_the_output_of_a_failed_start_does_not_hide_the_failure() {
 fn a_script_has_the_locale_of_the_daemon_unless_inherit_locale_is_off() {
     for (plan, expected) in [(alone(), "POSIX\n"), (alone().set("inherit_locale", "off"), "C\n")] {
         let lab = plan.loopback();
-        lab.before("a", "start", "echo $LC_ALL >$dir/locale");
+        lab.before_hook("a", "start", "echo $LC_ALL >$dir/locale");
         lab.start_under("a", &["env", "LC_ALL=POSIX"]);
         lab.role("a", "primary");
         lab.wait_status("a", "primary", "run");
@@ -448,36 +452,36 @@ fn a_script_has_the_locale_of_the_daemon_unless_inherit_locale_is_off() {
 // Scripts that die
 
 #[test]
-fn a_hook_that_dies_by_a_signal_is_said_so_and_means_no_success() {
+fn hook_killed_by_a_signal_is_logged_and_counts_as_failed() {
     let lab = alone().set("attempts", "5").loopback();
     let die = "[ -e $dir/died.$event ] || { : >$dir/died.$event; kill -$sig $$; }";
-    lab.before("a", "start", &die.replace("$sig", "SEGV"));
+    lab.before_hook("a", "start", &die.replace("$sig", "SEGV"));
     start_primary(&lab);
-    logged(&lab, "a", "[WARNING] [res] start: ended by signal 11");
+    wait_logged(&lab, "a", "[WARNING] [res] start: ended by signal 11");
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.count("a", "start res"), 2);
 
     // A killed `status` makes the state unknown. `start` is then tried and finds the resource running.
-    lab.before("a", "status", &die.replace("$sig", "KILL"));
-    logged(&lab, "a", "[WARNING] [res] status: ended by signal 9");
-    logged(&lab, "a", "state changed from run to unknown");
+    lab.before_hook("a", "status", &die.replace("$sig", "KILL"));
+    wait_logged(&lab, "a", "[WARNING] [res] status: ended by signal 9");
+    wait_logged(&lab, "a", "state changed from run to unknown");
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.count("a", "up res"), 1, "the resource was not started a second time");
 
     // A killed `stop` counts as failed and is retried.
-    lab.before("a", "stop", &die.replace("$sig", "TERM"));
+    lab.before_hook("a", "stop", &die.replace("$sig", "TERM"));
     lab.role("a", "secondary");
-    logged(&lab, "a", "[WARNING] [res] stop: ended by signal 15");
+    wait_logged(&lab, "a", "[WARNING] [res] stop: ended by signal 15");
     lab.wait_status("a", "secondary", "stopped");
     assert_eq!(lab.running("a"), 0);
 }
 
 #[test]
-fn calls_of_status_that_are_killed_leave_the_service_running() {
+fn killed_status_hooks_leave_the_service_running() {
     let lab = pair().loopback();
     lab.run_standard();
     let service = lab.services("a");
-    lab.before("a", "status", "echo $$ >$dir/hook; sleep 0.3");
+    lab.before_hook("a", "status", "echo $$ >$dir/hook; sleep 0.3");
     for _ in 0..5 {
         let hook = wait_some("a hook runs", || {
             let pid: i32 = fs::read_to_string(lab.node_dir("a").join("hook")).ok()?.trim().parse().ok()?;
@@ -486,7 +490,7 @@ fn calls_of_status_that_are_killed_leave_the_service_running() {
         process::signal(hook, Signal::KILL);
         wait_for("it has died", || !process::alive(hook));
     }
-    lab.as_usual("a", "status");
+    lab.clear_before("a", "status");
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.services("a"), lab.count("a", "stop res")), (service, 0));
     assert_eq!(lab.res("b").role, "secondary");
@@ -497,10 +501,10 @@ fn calls_of_status_that_are_killed_leave_the_service_running() {
 /// The environment, umask, limits and signal state inside a hook, for a daemon started through `wrapper`.
 fn inside_a_hook(wrapper: &[&str]) -> (Lab, String) {
     let lab = alone().loopback();
-    let look = "{ echo umask $(umask); echo soft $(ulimit -Sn) hard $(ulimit -Hn); echo directory $(pwd); \
+    let dump_script = "{ echo umask $(umask); echo soft $(ulimit -Sn) hard $(ulimit -Hn); echo directory $(pwd); \
                 grep Sig /proc/self/status; grep -v '^Max open files' /proc/self/limits; tr '\\0' '\\n' </proc/self/environ; } \
                 >$dir/inside.new; mv $dir/inside.new $dir/inside";
-    lab.before("a", "start", look);
+    lab.before_hook("a", "start", dump_script);
     lab.start_under("a", wrapper);
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
@@ -509,7 +513,7 @@ fn inside_a_hook(wrapper: &[&str]) -> (Lab, String) {
 }
 
 #[test]
-fn a_hook_has_the_limits_the_umask_and_the_directory_that_the_daemon_was_started_with() {
+fn hook_inherits_the_daemons_limits_umask_and_directory() {
     let (_lab, inside) =
         inside_a_hook(&["sh", "-c", "umask 027; ulimit -Sn 300; ulimit -Sc 0; cd /usr; exec \"$@\"", "sh"]);
     let has = |line: &str| inside.lines().any(|have| have == line);
@@ -522,7 +526,7 @@ fn a_hook_has_the_limits_the_umask_and_the_directory_that_the_daemon_was_started
 }
 
 #[test]
-fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
+fn hook_has_the_daemons_environment_plus_its_own_variables() {
     // If the daemon was started by another hook, that hook's variables are replaced.
     let clean = "exec env -i PATH=/usr/bin:/bin $0=\"$HASTMON_LAB\" GREETING=hello HASTMON_RESOURCE=other HASTMON_REASON=no \"$@\"";
     let wrapper = ["sh", "-c", clean, process::MARK];
@@ -558,7 +562,7 @@ fn a_hook_has_the_environment_of_the_daemon_and_variables_of_its_own() {
 }
 
 #[test]
-fn a_hook_ignores_and_blocks_no_signal_whatever_the_daemon_was_started_with() {
+fn hook_has_no_ignored_or_blocked_signals_however_the_daemon_started() {
     // `nohup`, a shell's `&`, and a parent that does not reap its children all leave signals ignored like this.
     let wrapper = ["env", "--ignore-signal=HUP,INT,QUIT,USR1,PIPE,CHLD", "--block-signal=USR2,WINCH"];
     let (lab, inside) = inside_a_hook(&wrapper);

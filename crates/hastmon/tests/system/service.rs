@@ -5,16 +5,16 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 
 use crate::support::plan::Plan;
-use crate::support::time::{PATIENCE, wait_some};
+use crate::support::time::{WAIT_TIMEOUT, wait_some};
 
 #[test]
-fn the_service_manager_hears_what_the_daemon_does_and_scripts_do_not_know_of_it() {
+fn service_manager_is_notified_and_its_variables_are_hidden_from_scripts() {
     let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").loopback();
-    lab.before("a", "status", "env >$dir/environment.new && mv $dir/environment.new $dir/environment");
+    lab.before_hook("a", "status", "env >$dir/environment.new && mv $dir/environment.new $dir/environment");
     let path = lab.dir().join("manager");
     let manager = UnixDatagram::bind(&path).unwrap();
-    manager.set_read_timeout(Some(PATIENCE)).unwrap();
-    let hears = |wanted: &str| {
+    manager.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let expect_message = |wanted: &str| {
         let mut buffer = [0; 1000];
         loop {
             let length = manager.recv(&mut buffer).unwrap_or_else(|error| panic!("{wanted}: {error}"));
@@ -24,17 +24,17 @@ fn the_service_manager_hears_what_the_daemon_does_and_scripts_do_not_know_of_it(
         }
     };
     lab.start_under("a", &["env", &format!("NOTIFY_SOCKET={}", path.display()), "WATCHDOG_USEC=300000"]);
-    hears("READY=1");
-    hears("STATUS=off: res");
+    expect_message("READY=1");
+    expect_message("STATUS=off: res");
     lab.role("a", "primary");
-    hears("STATUS=runs: res");
-    hears("WATCHDOG=1");
-    hears("WATCHDOG=1");
+    expect_message("STATUS=runs: res");
+    expect_message("WATCHDOG=1");
+    expect_message("WATCHDOG=1");
     for text in [lab.standard_config(), "nonsense".to_string()] {
         lab.write_config(&text);
         lab.signal("a", rustix::process::Signal::HUP);
-        hears("RELOADING=1");
-        hears("READY=1");
+        expect_message("RELOADING=1");
+        expect_message("READY=1");
     }
     let environment =
         wait_some("the script was called", || fs::read_to_string(lab.node_dir("a").join("environment")).ok());

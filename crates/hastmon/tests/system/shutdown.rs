@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{now_ns, seconds, stays, wait_for, wait_some};
+use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
 
 /// A hook with a child that runs until it gets SIGTERM, and logs that.
 const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & wait";
@@ -33,43 +33,43 @@ fn stop(lab: &Lab, node: &str) -> (i32, f64) {
 }
 
 /// The time of the first occurrence of an event on a node.
-fn first(lab: &Lab, node: &str, call: &str) -> u64 {
+fn first_time(lab: &Lab, node: &str, call: &str) -> u64 {
     wait_some(&format!("`{call}` on {node}"), || {
         lab.events().into_iter().find(|event| event.node == node && event.call() == call).map(|event| event.at_ns)
     })
 }
 
 #[test]
-fn an_end_stops_what_runs_and_leaves_no_file_and_no_process() {
+fn shutdown_stops_resources_and_leaves_no_file_or_process() {
     let lab = Plan::new(&["a", "b", "w"]).resources(["one", "two"].map(str::to_owned)).loopback();
     lab.run_standard();
     wait_for("both run", || lab.running("a") == 2);
     for (node, signal) in [("a", Signal::TERM), ("w", Signal::INT), ("b", Signal::TERM)] {
         assert!(lab.pidfile(node).exists() && lab.control_socket(node).exists());
         lab.signal(node, signal);
-        assert_eq!(lab.ended(node), 0);
+        assert_eq!(lab.wait_exit(node), 0);
         // No process may be left at the moment the daemon exits.
-        assert_eq!(lab.everything(node), [0; 0], "{node}");
+        assert_eq!(lab.all_processes(node), [0; 0], "{node}");
         assert_clean(&lab, node);
     }
     assert_eq!((lab.count("a", "down one"), lab.count("a", "down two")), (1, 1));
 }
 
 #[test]
-fn the_other_side_sees_the_end_of_a_connection_at_once_and_not_by_silence() {
+fn peer_sees_the_closed_connection_at_once_and_not_by_timeout() {
     // Silence would be noticed after 20 s.
     let lab = Plan::new(&["a", "b"]).set("heartbeat_interval", "10").set("timeout", "30").loopback();
     lab.run_standard();
     // The `disconnect` hook runs after the connection is closed.
-    ["a", "b"].iter().for_each(|node| lab.before(node, "disconnect", "trap 'log noted' EXIT; sleep 3"));
+    ["a", "b"].iter().for_each(|node| lab.before_hook(node, "disconnect", "trap 'log noted' EXIT; sleep 3"));
     assert_eq!(lab.stop("b"), 0);
-    assert!(first(&lab, "a", "disconnect res") < first(&lab, "b", "noted"));
+    assert!(first_time(&lab, "a", "disconnect res") < first_time(&lab, "b", "noted"));
     lab.start("b");
     lab.role("b", "secondary");
     wait_for("connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
     let start = now_ns();
     assert_eq!(lab.stop("a"), 0);
-    let (down, seen) = (first(&lab, "a", "down res"), lab.wait_after(start, "b", "disconnect res"));
+    let (down, seen) = (first_time(&lab, "a", "down res"), lab.wait_after(start, "b", "disconnect res"));
     assert!(seen >= down, "the connection stays until the resource is stopped");
     assert!(seen < lab.wait_after(start, "a", "noted"), "{:.2} s after the resource's end", seconds(seen - down));
 }
@@ -77,46 +77,46 @@ fn the_other_side_sees_the_end_of_a_connection_at_once_and_not_by_silence() {
 /// A cluster in which a takes longer to stop than b tolerates silence and complaints.
 fn slow_to_stop() -> Lab {
     let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "2").in_resource("stop_timeout 10").loopback();
-    lab.before("a", "stop", "sleep 5");
+    lab.before_hook("a", "stop", "sleep 5");
     lab.run_standard();
     lab
 }
 
 /// Asserts that the resource is started again, and only after it has stopped on a.
-fn taken_over_in_time(lab: &Lab) {
+fn assert_orderly_takeover(lab: &Lab) {
     wait_for("it is started a second time", || lab.events().iter().filter(|event| event.what == "up").count() == 2);
     let calls: Vec<String> = lab.events().iter().map(|event| event.what.clone()).collect();
     let changes: Vec<&String> = calls.iter().filter(|call| ["up", "down"].contains(&call.as_str())).collect();
     assert_eq!(changes, ["up", "down", "up"]);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn nobody_takes_over_from_a_daemon_that_is_slow_to_stop() {
+fn no_node_takes_over_from_a_daemon_that_is_slow_to_stop() {
     let lab = slow_to_stop();
     lab.signal("a", Signal::TERM);
-    taken_over_in_time(&lab);
-    assert_eq!(lab.ended("a"), 0);
+    assert_orderly_takeover(&lab);
+    assert_eq!(lab.wait_exit("a"), 0);
 }
 
 #[test]
-fn nobody_takes_over_from_a_node_that_is_slow_to_give_up_its_role() {
+fn no_node_takes_over_from_a_node_that_is_slow_to_give_up_its_role() {
     let lab = slow_to_stop();
     lab.role("a", "secondary");
-    taken_over_in_time(&lab);
+    assert_orderly_takeover(&lab);
 }
 
 #[test]
-fn nobody_takes_over_from_the_worker_of_a_killed_daemon_while_it_stops() {
+fn no_node_takes_over_while_the_worker_of_a_killed_daemon_stops() {
     let lab = slow_to_stop();
     lab.kill("a");
-    taken_over_in_time(&lab);
+    assert_orderly_takeover(&lab);
 }
 
 #[test]
-fn a_second_signal_ends_the_daemon_at_once_and_the_workers_do_the_rest() {
+fn second_signal_exits_the_daemon_at_once_and_the_workers_finish() {
     let lab = Plan::new(&["a", "b", "w"]).in_resource("stop_timeout 3").loopback();
-    lab.before("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
+    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
     lab.run_standard();
     lab.signal("a", Signal::TERM);
     lab.wait_call("a", "stopping", 1);
@@ -131,7 +131,7 @@ fn a_second_signal_ends_the_daemon_at_once_and_the_workers_do_the_rest() {
     lab.start("a");
     lab.role("a", "primary");
     wait_for("it is said", || lab.log_text("a").contains("MAY STILL RUN"));
-    stays(Duration::from_secs(1), "the resource is still being stopped", || lab.count("a", "up res") == 1);
+    assert_stays(Duration::from_secs(1), "the resource is still being stopped", || lab.count("a", "up res") == 1);
     fs::write(lab.node_dir("a").join("go-on"), "").unwrap();
     lab.wait_call("a", "down res", 1);
     // Wait until `start` has finished, because an aborted `start` may leave processes that `stop` does not find.
@@ -142,17 +142,17 @@ fn a_second_signal_ends_the_daemon_at_once_and_the_workers_do_the_rest() {
     lab.signal("a", Signal::INT);
     lab.wait_call("a", "stopping", 2);
     lab.signal("a", Signal::TERM);
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
     fs::write(lab.node_dir("a").join("go-on"), "").unwrap();
-    wait_for("nothing is left", || lab.everything("a").is_empty());
+    wait_for("nothing is left", || lab.all_processes("a").is_empty());
     fs::remove_file(lab.node_dir("a").join("go-on")).unwrap();
     assert_clean(&lab, "a");
 }
 
 #[test]
-fn a_start_that_hangs_does_not_hold_up_the_end() {
+fn hanging_start_does_not_block_shutdown() {
     let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 600").loopback();
-    lab.before("a", "start", &format!("{HANGS}; exit 1"));
+    lab.before_hook("a", "start", &format!("{HANGS}; exit 1"));
     lab.start_all();
     lab.standard_roles();
     lab.wait_call("a", "hung", 1);
@@ -160,16 +160,16 @@ fn a_start_that_hangs_does_not_hold_up_the_end() {
     assert_eq!((code, lab.count("a", "terminated"), lab.count("a", "stop res")), (0, 1, 1));
     // The hook gets SIGTERM, and SIGKILL at most 2 s later. Shutdown does not wait for `start_timeout`.
     assert!(took < 20.0, "it took {took:.1} s");
-    wait_for("nothing is left", || lab.everything("a").is_empty());
+    wait_for("nothing is left", || lab.all_processes("a").is_empty());
     assert_clean(&lab, "a");
 }
 
 #[test]
-fn a_stop_that_hangs_ends_in_a_bounded_time_with_a_loud_word() {
+fn shutdown_with_a_hanging_stop_ends_in_bounded_time_with_an_error() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 500ms").loopback();
-    lab.before("a", "stop", HANGS);
+    lab.before_hook("a", "stop", HANGS);
     lab.run_standard();
-    lab.may_overlap();
+    lab.allow_overlap();
     let (code, took) = stop(&lab, "a");
     assert_eq!(code, 1, "it is a failure for systemd, too");
     // Three attempts, each of the configured `stop_timeout` plus a `status`. Each hook exits on SIGTERM.
@@ -182,7 +182,7 @@ fn a_stop_that_hangs_ends_in_a_bounded_time_with_a_loud_word() {
 }
 
 #[test]
-fn fifty_resources_are_stopped_at_the_same_time() {
+fn fifty_resources_are_stopped_in_parallel() {
     const COUNT: usize = 50;
     let names = (0..COUNT).map(|number| format!("r{number}"));
     let lab = Plan::new(&["a", "b"])
@@ -193,7 +193,7 @@ fn fifty_resources_are_stopped_at_the_same_time() {
         .files()
         .loopback();
     lab.start("a");
-    lab.before("a", "stop", "sleep 2");
+    lab.before_hook("a", "stop", "sleep 2");
     lab.role("a", "primary");
     wait_for("all run", || lab.running("a") == COUNT);
     let (code, took) = stop(&lab, "a");
@@ -203,7 +203,7 @@ fn fifty_resources_are_stopped_at_the_same_time() {
 }
 
 #[test]
-fn fifty_workers_that_have_hardly_begun_end_as_well() {
+fn fifty_workers_that_have_just_started_also_exit() {
     let names = (0..50).map(|number| format!("r{number}"));
     let lab = Plan::new(&["a", "b"]).resources(names).files().loopback();
     lab.start("a");
@@ -211,14 +211,14 @@ fn fifty_workers_that_have_hardly_begun_end_as_well() {
     let (code, took) = stop(&lab, "a");
     assert_eq!((code, lab.running("a")), (0, 0));
     assert!(took < 25.0, "it took {took:.1} s");
-    assert_eq!(lab.everything("a"), [0; 0]);
+    assert_eq!(lab.all_processes("a"), [0; 0]);
     assert_clean(&lab, "a");
 }
 
 #[test]
-fn an_end_in_the_middle_of_a_change_of_role_waits_for_no_script_that_only_takes_note() {
+fn shutdown_during_a_role_change_waits_for_no_notification_hook() {
     let lab = Plan::new(&["a", "b"]).in_resource("hook_timeout 600").loopback();
-    lab.before("a", "disconnect", HANGS);
+    lab.before_hook("a", "disconnect", HANGS);
     lab.run_standard();
     lab.role("a", "secondary");
     lab.wait_call("a", "hung", 1);
@@ -226,42 +226,42 @@ fn an_end_in_the_middle_of_a_change_of_role_waits_for_no_script_that_only_takes_
     assert_eq!((code, lab.running("a")), (0, 0));
     assert!(took < 20.0, "it took {took:.1} s");
     assert_clean(&lab, "a");
-    lab.before("b", "role", HANGS);
+    lab.before_hook("b", "role", HANGS);
     lab.role("b", "primary");
     lab.wait_call("b", "hung", 1);
     let (code, took) = stop(&lab, "b");
     assert_eq!(code, 0);
     assert!(took < 20.0, "it took {took:.1} s");
-    assert_eq!(lab.everything("b"), [0; 0]);
+    assert_eq!(lab.all_processes("b"), [0; 0]);
     assert_clean(&lab, "b");
 }
 
 #[test]
-fn a_worker_that_is_killed_while_it_stops_is_followed_by_one_that_does() {
+fn worker_killed_while_stopping_is_replaced_by_one_that_finishes_the_stop() {
     // Without a lease, only a high `complaint_count` keeps b from taking over in the meantime.
     let lab = Plan::new(&["a", "b", "w"]).in_resource("stop_timeout 3").set("complaint_count", "300").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "[ -e $dir/tried ] || { : >$dir/tried; log hung; exec sleep 1000; }");
+    lab.before_hook("a", "stop", "[ -e $dir/tried ] || { : >$dir/tried; log hung; exec sleep 1000; }");
     lab.signal("a", Signal::TERM);
     lab.wait_call("a", "hung", 1);
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
     process::signal(worker, Signal::KILL);
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
     assert_eq!((lab.running("a"), lab.count("a", "down res")), (0, 1));
     fs::remove_file(lab.node_dir("a").join("tried")).unwrap();
     assert_clean(&lab, "a");
 }
 
 #[test]
-fn what_could_not_be_stopped_is_stopped_in_the_role_init_as_soon_as_that_works() {
+fn failed_stop_is_retried_in_the_role_init_until_it_works() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
-    lab.before("a", "stop", "exit 1");
+    lab.before_hook("a", "stop", "exit 1");
     lab.role("a", "init");
     wait_for("it was tried in vain, and tried again", || lab.count("a", "stop res") > 6);
     assert_eq!(lab.log_text("a").matches("MAY STILL RUN").count(), 1, "`notify` hears of it, too");
     assert_eq!((lab.running("a"), lab.res("a").role.as_str()), (1, "init"));
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.wait_call("a", "down res", 1);
     lab.wait_call("a", "role res primary init", 1);
     wait_for("no worker is left", || lab.workers("a").is_empty());
@@ -270,7 +270,7 @@ fn what_could_not_be_stopped_is_stopped_in_the_role_init_as_soon_as_that_works()
 }
 
 #[test]
-fn what_a_killed_worker_has_left_is_stopped_when_its_role_has_nobody_who_would() {
+fn resource_left_by_a_killed_worker_is_stopped_in_init_and_witness_roles() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     for (times, role) in ["init", "watchdog"].into_iter().enumerate() {
@@ -292,7 +292,7 @@ fn what_a_killed_worker_has_left_is_stopped_when_its_role_has_nobody_who_would()
 }
 
 #[test]
-fn nothing_is_left_of_a_worker_that_was_killed_and_has_no_successor() {
+fn killed_worker_without_a_successor_leaves_nothing_behind() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.start("w");
     lab.role("w", "watchdog");
@@ -304,10 +304,10 @@ fn nothing_is_left_of_a_worker_that_was_killed_and_has_no_successor() {
 }
 
 #[test]
-fn a_secondary_that_is_stopping_what_it_found_is_given_the_time() {
+fn shutdown_waits_for_a_secondary_that_is_stopping_a_stray_resource() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 10").loopback();
     lab.start("b");
-    lab.before("b", "stop", "log stopping; sleep 3");
+    lab.before_hook("b", "stop", "log stopping; sleep 3");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
     assert_eq!(crate::support::command::run(&mut start).code, 0);
@@ -319,15 +319,15 @@ fn a_secondary_that_is_stopping_what_it_found_is_given_the_time() {
 }
 
 #[test]
-fn a_daemon_that_ends_takes_no_more_roles_and_still_answers() {
+fn stopping_daemon_refuses_role_changes_but_still_answers() {
     let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 3").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
+    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
     lab.signal("a", Signal::TERM);
     lab.wait_call("a", "stopping", 1);
     lab.wait_status("a", "primary", "stopping");
     let output = lab.ctl("a", &["role", "secondary", "res"]);
     assert_eq!((output.code, output.stderr.as_str()), (1, "[WARNING] [res] Received error 2 from hastmon.\n"));
     fs::write(lab.node_dir("a").join("go-on"), "").unwrap();
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
 }

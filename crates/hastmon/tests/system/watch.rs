@@ -50,7 +50,7 @@ fn wait_row(terminal: &Terminal, words: &[&str]) -> String {
 }
 
 #[test]
-fn it_shows_what_runs_and_who_is_connected_and_follows_a_switchover() {
+fn watch_shows_resources_and_peers_and_follows_a_switchover() {
     let lab = cluster();
     let mut terminal = watch(&lab, "a");
     wait_row(&terminal, &["res", "primary", "run", "a"]);
@@ -65,12 +65,12 @@ fn it_shows_what_runs_and_who_is_connected_and_follows_a_switchover() {
     wait_row(&terminal, &["b", "primary", "run", "connected"]);
     terminal.wait_text("[res] role changed from primary to secondary");
     terminal.press("q");
-    assert_eq!(terminal.ended(), Some(0));
-    wait_for("the terminal is as before", || terminal.is_as_before());
+    assert_eq!(terminal.wait_exit(), Some(0));
+    wait_for("the terminal is as before", || terminal.is_restored());
 }
 
 #[test]
-fn a_switchover_by_keys_happens_after_a_yes_alone() {
+fn switchover_by_key_needs_confirmation() {
     let lab = cluster();
     let mut terminal = watch(&lab, "a");
     wait_row(&terminal, &["b", "secondary", "stopped", "connected"]);
@@ -92,7 +92,7 @@ fn a_switchover_by_keys_happens_after_a_yes_alone() {
 }
 
 #[test]
-fn a_pause_and_its_end_by_keys() {
+fn pause_and_resume_work_by_key() {
     let lab = cluster();
     let mut terminal = watch(&lab, "a");
     wait_row(&terminal, &["w", "watchdog", "run", "connected"]);
@@ -108,7 +108,7 @@ fn a_pause_and_its_end_by_keys() {
 }
 
 #[test]
-fn a_daemon_that_is_killed_is_said_to_be_silent_and_seen_when_it_is_back() {
+fn killed_daemon_is_shown_as_silent_until_it_returns() {
     let lab = cluster();
     let mut terminal = watch(&lab, "w");
     wait_row(&terminal, &["res", "watchdog", "run", "a"]);
@@ -123,11 +123,11 @@ fn a_daemon_that_is_killed_is_said_to_be_silent_and_seen_when_it_is_back() {
     lab.role("w", "watchdog");
     wait_row(&terminal, &["res", "watchdog", "run"]);
     terminal.press("q");
-    assert_eq!(terminal.ended(), Some(0));
+    assert_eq!(terminal.wait_exit(), Some(0));
 }
 
 #[test]
-fn a_daemon_that_hangs_holds_up_neither_the_screen_nor_the_keys() {
+fn hung_daemon_blocks_neither_the_screen_nor_the_keys() {
     let lab = cluster();
     let mut terminal = watch(&lab, "w");
     wait_row(&terminal, &["res", "watchdog", "run", "a"]);
@@ -136,13 +136,13 @@ fn a_daemon_that_hangs_holds_up_neither_the_screen_nor_the_keys() {
     terminal.press("?");
     terminal.wait_text("Any key goes on.");
     terminal.press("xq");
-    assert_eq!(terminal.ended(), Some(0));
-    wait_for("the terminal is as before", || terminal.is_as_before());
+    assert_eq!(terminal.wait_exit(), Some(0));
+    wait_for("the terminal is as before", || terminal.is_restored());
     lab.signal("w", Signal::CONT);
 }
 
 #[test]
-fn however_it_ends_the_terminal_is_as_before() {
+fn terminal_is_restored_however_watch_exits() {
     let lab = plan().loopback();
     lab.start("a");
     type End = fn(&mut Terminal);
@@ -157,15 +157,15 @@ fn however_it_ends_the_terminal_is_as_before() {
     for (code, end) in ends {
         let mut terminal = watch(&lab, "a");
         wait_row(&terminal, &["res", "init"]);
-        assert!(!terminal.is_as_before(), "the test sees what it looks for");
+        assert!(!terminal.is_restored(), "the test sees what it looks for");
         end(&mut terminal);
-        assert_eq!(terminal.ended(), Some(code));
-        wait_for("the terminal is as before", || terminal.is_as_before());
+        assert_eq!(terminal.wait_exit(), Some(code));
+        wait_for("the terminal is as before", || terminal.is_restored());
     }
 }
 
 #[test]
-fn ctrl_z_gives_the_terminal_to_the_shell_and_fg_takes_it_again() {
+fn ctrl_z_suspends_watch_and_fg_resumes_it() {
     let lab = plan().loopback();
     lab.start("a");
     let words = command(&lab, "a");
@@ -181,16 +181,16 @@ fn ctrl_z_gives_the_terminal_to_the_shell_and_fg_takes_it_again() {
     wait_row(&terminal, &["res", "init"]);
     terminal.press(CTRL_Z);
     terminal.wait_text("stopped 14");
-    wait_for("the terminal is as before", || terminal.is_as_before());
+    wait_for("the terminal is as before", || terminal.is_restored());
     terminal.press("\n");
     wait_row(&terminal, &["res", "init"]);
     terminal.press("q");
     terminal.wait_text("over 0");
-    wait_for("the terminal is as before", || terminal.is_as_before());
+    wait_for("the terminal is as before", || terminal.is_restored());
 }
 
 #[test]
-fn it_fits_itself_to_the_window() {
+fn watch_adapts_to_the_window_size() {
     let lab = plan().loopback();
     lab.start("a");
     let mut terminal = watch(&lab, "a");
@@ -205,7 +205,7 @@ fn it_fits_itself_to_the_window() {
 }
 
 #[test]
-fn without_a_history_it_shows_the_rest_and_says_so_in_colours_or_without() {
+fn watch_reports_a_missing_history_and_honours_no_color() {
     let lab = plan().loopback();
     let nowhere = format!("statedir {}\non a {{", lab.dir().join("nothing").display());
     lab.write_config(&lab.standard_config().replacen("on a {", &nowhere, 1));
@@ -224,14 +224,14 @@ fn without_a_history_it_shows_the_rest_and_says_so_in_colours_or_without() {
 }
 
 #[test]
-fn without_a_terminal_it_says_what_else_there_is() {
+fn watch_without_a_terminal_is_a_usage_error() {
     let lab = plan().loopback();
     let output = run(&mut command(&lab, "a"));
     assert_eq!((output.code, output.stdout.as_str()), (USAGE, ""), "{output:?}");
     assert!(output.stderr.contains("watch needs a terminal"), "{output:?}");
     let mut command = command(&lab, "a");
     let mut terminal = Terminal::run(command.env("TERM", "dumb"), 80, 24);
-    assert_eq!(terminal.ended(), Some(USAGE));
+    assert_eq!(terminal.wait_exit(), Some(USAGE));
     terminal.wait_text("watch needs a terminal");
     assert!(!terminal.bytes().contains('\u{1b}'));
 }

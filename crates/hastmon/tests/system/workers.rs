@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{FORKER, Lab};
+use crate::support::lab::{FORK_SERVER_TITLE, Lab};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 #[test]
-fn a_worker_is_titled_by_its_resource_and_its_role_exactly() {
+fn worker_title_is_exactly_its_resource_and_role() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     for (node, title) in
@@ -24,7 +24,7 @@ fn a_worker_is_titled_by_its_resource_and_its_role_exactly() {
 }
 
 #[test]
-fn every_resource_has_a_worker_of_its_own() {
+fn every_resource_has_its_own_worker() {
     let names = ["one", "two", "three"].map(str::to_owned);
     let lab = Plan::new(&["a", "b"]).resources(names).loopback();
     lab.start("a");
@@ -35,7 +35,7 @@ fn every_resource_has_a_worker_of_its_own() {
 }
 
 #[test]
-fn a_secondary_checks_and_stops_from_the_moment_its_role_is_set() {
+fn secondary_stops_a_running_resource_as_soon_as_its_role_is_set() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("b");
     let mut start = std::process::Command::new(lab.script("b"));
@@ -48,7 +48,7 @@ fn a_secondary_checks_and_stops_from_the_moment_its_role_is_set() {
 }
 
 #[test]
-fn a_worker_that_is_killed_comes_back_after_a_second_and_leaves_the_resource_running() {
+fn killed_worker_is_replaced_after_a_second_and_the_resource_keeps_running() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let service = lab.services("a");
@@ -68,7 +68,7 @@ fn a_worker_that_is_killed_comes_back_after_a_second_and_leaves_the_resource_run
 }
 
 /// Cycles through the four roles, ending in `init`.
-fn round_of_roles(lab: &Lab) {
+fn cycle_roles(lab: &Lab) {
     for role in ["primary", "secondary", "watchdog", "init"] {
         lab.role("a", role);
         let state = if role == "primary" { "run" } else { "stopped" };
@@ -81,7 +81,7 @@ fn round_of_roles(lab: &Lab) {
 }
 
 /// The descriptors of a's daemon once they have stopped changing, so that no client is being served.
-fn settled(lab: &Lab) -> Vec<(i32, String)> {
+fn settled_descriptors(lab: &Lab) -> Vec<(i32, String)> {
     wait_some("the descriptors are settled", || {
         let first = process::descriptors(lab.pid("a"));
         pause(Duration::from_millis(300));
@@ -97,14 +97,14 @@ fn kinds(descriptors: &[(i32, String)]) -> Vec<&str> {
 }
 
 #[test]
-fn after_twenty_changes_of_role_no_descriptor_and_no_zombie_is_left() {
+fn twenty_role_changes_leak_no_descriptor_or_zombie() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start_all();
     lab.role("b", "secondary");
-    round_of_roles(&lab);
-    let before = settled(&lab);
-    (0..5).for_each(|_| round_of_roles(&lab));
-    let after = settled(&lab);
+    cycle_roles(&lab);
+    let before = settled_descriptors(&lab);
+    (0..5).for_each(|_| cycle_roles(&lab));
+    let after = settled_descriptors(&lab);
     assert_eq!(kinds(&after), kinds(&before), "before: {before:?}\nafter: {after:?}");
     wait_for("it has waited for its children", || process::zombies(lab.pid("a")).is_empty());
     assert_eq!(lab.workers("a"), [""; 0]);
@@ -115,7 +115,7 @@ fn killed_workers_leave_no_zombie_and_no_descriptor() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let title = "hastmon: res (primary)";
-    let before = settled(&lab);
+    let before = settled_descriptors(&lab);
     for _ in 0..3 {
         let old = lab.worker("a", title).unwrap();
         process::signal(old, Signal::KILL);
@@ -124,19 +124,19 @@ fn killed_workers_leave_no_zombie_and_no_descriptor() {
     lab.wait_status("a", "primary", "run");
     let connected = || lab.res("a").remotes[0].1.as_deref() == Some("connected");
     wait_for("connected again", connected);
-    let after = settled(&lab);
+    let after = settled_descriptors(&lab);
     assert_eq!(kinds(&after), kinds(&before), "before: {before:?}\nafter: {after:?}");
     wait_for("it has waited for its children", || process::zombies(lab.pid("a")).is_empty());
 }
 
 #[test]
-fn when_what_starts_workers_dies_or_hangs_they_go_on_and_another_one_starts_the_next() {
+fn dead_or_hung_fork_server_is_replaced_and_workers_continue() {
     for signal in [Signal::KILL, Signal::STOP] {
         let lab = Plan::new(&["a", "b"]).loopback();
         lab.run_standard();
-        let forker = lab.worker("a", FORKER).unwrap();
+        let fork_server = lab.worker("a", FORK_SERVER_TITLE).unwrap();
         let primary = lab.worker("a", "hastmon: res (primary)").unwrap();
-        process::signal(forker, signal);
+        process::signal(fork_server, signal);
         let calls = lab.count("a", "status res");
         lab.wait_call("a", "status res", calls + 4);
         assert!(process::alive(primary) && lab.count("a", "stop res") == 0);
@@ -145,8 +145,8 @@ fn when_what_starts_workers_dies_or_hangs_they_go_on_and_another_one_starts_the_
         lab.wait_status("a", "secondary", "stopped");
         lab.role("a", "primary");
         lab.wait_status("a", "primary", "run");
-        let new = lab.worker("a", FORKER).unwrap();
-        assert!(new != forker && !process::alive(forker) && !process::alive(primary));
+        let new = lab.worker("a", FORK_SERVER_TITLE).unwrap();
+        assert!(new != fork_server && !process::alive(fork_server) && !process::alive(primary));
         // The old worker reported its exit reason itself, although its exit status was lost with the fork server.
         let log = lab.log_text("a");
         assert!(log.contains("the process that starts workers"), "{log}");
@@ -155,7 +155,7 @@ fn when_what_starts_workers_dies_or_hangs_they_go_on_and_another_one_starts_the_
 }
 
 #[test]
-fn a_worker_collects_its_hooks() {
+fn worker_reaps_its_hooks() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let calls = lab.count("a", "status res");
@@ -165,32 +165,32 @@ fn a_worker_collects_its_hooks() {
 }
 
 #[test]
-fn nothing_is_left_when_a_daemon_has_ended() {
+fn nothing_is_left_after_a_daemon_shuts_down() {
     let names = ["one", "two", "three"].map(str::to_owned);
     let lab = Plan::new(&["a", "b", "w"]).resources(names).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == 3);
     for node in ["w", "b", "a"] {
         assert_eq!(lab.stop(node), 0);
-        assert!(lab.everything(node).is_empty(), "{node}: {:?}", lab.everything(node));
+        assert!(lab.all_processes(node).is_empty(), "{node}: {:?}", lab.all_processes(node));
     }
 }
 
 #[test]
-fn nothing_is_left_when_a_daemon_was_killed() {
+fn nothing_is_left_after_a_daemon_is_killed() {
     let names = ["one", "two"].map(str::to_owned);
     let lab = Plan::new(&["a", "b", "w"]).resources(names).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == 2);
     for node in ["w", "b", "a"] {
         lab.kill(node);
-        wait_for("its workers have gone, and what they ran", || lab.everything(node).is_empty());
+        wait_for("its workers have gone, and what they ran", || lab.all_processes(node).is_empty());
     }
 }
 
 /// Kills a node's daemon while its workers are suspended, so that they find both pending work and their daemon's death
 /// when they continue. The kernel sends SIGHUP and SIGCONT to suspended processes whose parent dies.
-fn kill_behind_the_workers_backs(lab: &Lab, node: &str, meanwhile: impl FnOnce()) {
+fn kill_while_workers_suspended(lab: &Lab, node: &str, meanwhile: impl FnOnce()) {
     let workers = lab.started(node);
     workers.iter().for_each(|worker| process::signal(*worker, Signal::STOP));
     meanwhile();
@@ -202,32 +202,32 @@ fn kill_behind_the_workers_backs(lab: &Lab, node: &str, meanwhile: impl FnOnce()
 const SIX: [&str; 6] = ["one", "two", "three", "four", "five", "six"];
 
 #[test]
-fn workers_that_were_stopped_when_their_daemon_died_still_stop_what_they_run() {
+fn workers_suspended_when_their_daemon_died_still_stop_their_resources() {
     let lab = Plan::new(&["a", "b"]).resources(SIX.map(str::to_owned)).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == SIX.len());
     for node in ["b", "a"] {
-        kill_behind_the_workers_backs(&lab, node, || {});
-        wait_for("the workers have gone, and what they ran", || lab.everything(node).is_empty());
+        kill_while_workers_suspended(&lab, node, || {});
+        wait_for("the workers have gone, and what they ran", || lab.all_processes(node).is_empty());
     }
 }
 
 #[test]
-fn workers_that_have_something_to_say_to_a_daemon_that_is_gone_end_all_the_same() {
+fn workers_with_reports_for_a_dead_daemon_still_exit() {
     let lab = Plan::new(&["a", "b"]).resources(SIX.map(str::to_owned)).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == SIX.len());
     // When the workers continue, most find both a `status` result that changes the state and a dead daemon. The order
     // in which they handle the two must not matter.
-    lab.before("a", "status", "sleep 0.7");
+    lab.before_hook("a", "status", "sleep 0.7");
     let calls = lab.calls("a").len();
     wait_for("status takes its time", || lab.calls("a").len() > calls + SIX.len());
-    kill_behind_the_workers_backs(&lab, "a", || SIX.iter().for_each(|name| lab.kill_service("a", name)));
-    wait_for("the workers have gone", || lab.everything("a").is_empty());
+    kill_while_workers_suspended(&lab, "a", || SIX.iter().for_each(|name| lab.kill_service("a", name)));
+    wait_for("the workers have gone", || lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_daemon_and_its_worker_killed_at_once_leave_a_house_that_the_next_one_puts_in_order() {
+fn next_daemon_stops_the_resource_after_daemon_and_worker_were_killed() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.run_standard();
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();

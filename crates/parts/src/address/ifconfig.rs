@@ -8,13 +8,13 @@ use std::process::Command;
 
 use rustix::event::{Timespec, poll};
 
-use super::link::{Held, Link};
+use super::link::{AssignedAddress, Link};
 use super::listing::{self, Inet};
 
 /// How many times to poll for the end of duplicate address detection of a new IPv6 address. Detection takes one second,
 /// and up to one more before it begins.
-const LOOKS: usize = 30;
-const BETWEEN_LOOKS: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const MAX_POLLS: usize = 30;
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// All interfaces, with their addresses of the family of `ip`.
 pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
@@ -24,7 +24,7 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
         has_carrier: interface.has_carrier,
         is_loopback: interface.has_flag("LOOPBACK"),
         is_point_to_point: interface.has_flag("POINTOPOINT"),
-        held: interface.addresses.iter().filter(|inet| inet.ip.is_ipv4() == ip.is_ipv4()).map(held).collect(),
+        addresses: interface.addresses.iter().filter(|inet| inet.ip.is_ipv4() == ip.is_ipv4()).map(assigned).collect(),
         name: interface.name,
     });
     Ok(links.collect())
@@ -35,8 +35,8 @@ pub(super) fn find<'a>(links: &'a [Link], name: &str) -> Option<&'a Link> {
     links.iter().find(|link| link.name == name)
 }
 
-fn held(inet: &Inet) -> Held {
-    Held {
+fn assigned_address(inet: &Inet) -> AssignedAddress {
+    AssignedAddress {
         ip: inet.ip,
         prefix: inet.prefix,
         is_duplicate: inet.has_word("duplicated"),
@@ -58,19 +58,22 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     }
     arguments.push("alias");
     ifconfig(&arguments)?;
-    for _ in 0..LOOKS {
-        let is_tentative = links(ip)?.iter().flat_map(|link| &link.held).any(|held| held.ip == ip && held.is_tentative);
+    for _ in 0..MAX_POLLS {
+        let is_tentative = links(ip)?
+            .iter()
+            .flat_map(|link| &link.addresses)
+            .any(|assigned| assigned.ip == ip && assigned.is_tentative);
         if !is_tentative {
             break;
         }
-        poll(&mut [], Some(&BETWEEN_LOOKS))?;
+        poll(&mut [], Some(&POLL_INTERVAL))?;
     }
     Ok(())
 }
 
 /// Removes this address and no other.
-pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
-    ifconfig(&[&link.name, family(held.ip), &scoped(link, held.ip), "-alias"]).map(drop)
+pub(super) fn remove(link: &Link, assigned: &AssignedAddress) -> io::Result<()> {
+    ifconfig(&[&link.name, family(assigned.ip), &scoped(link, assigned.ip), "-alias"]).map(drop)
 }
 
 /// Does nothing: the kernel has already announced the address.

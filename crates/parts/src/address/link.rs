@@ -17,7 +17,7 @@ pub(super) struct Link {
     pub(super) has_carrier: bool,
     pub(super) is_loopback: bool,
     /// The interface's addresses of the requested family.
-    pub(super) held: Vec<Held>,
+    pub(super) addresses: Vec<AssignedAddress>,
     /// A tunnel or another link with a single peer. Its carrier says nothing about the network below it.
     pub(super) is_point_to_point: bool,
     /// The kernel's index of the interface.
@@ -33,7 +33,7 @@ pub(super) struct Link {
 
 impl Link {
     /// Why the interface cannot carry traffic, if it cannot.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn problem(&self) -> Option<String> {
         let name = &self.name;
         if !self.is_up {
             let command = if cfg!(target_os = "linux") { "ip link set" } else { "ifconfig" };
@@ -45,7 +45,7 @@ impl Link {
 }
 
 /// An address that is assigned to an interface.
-pub(super) struct Held {
+pub(super) struct AssignedAddress {
     pub(super) ip: IpAddr,
     pub(super) prefix: u8,
     /// Another host had the address when it was added, so the system does not use it.

@@ -12,7 +12,7 @@ use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use rustix::event::{Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::link::{Held, Link};
+use super::link::{AssignedAddress, Link};
 pub(super) use changes::{changes, changes_of_links, may_concern};
 pub(super) use neighbours::{announce, other_holder};
 use netlink::Change;
@@ -32,8 +32,8 @@ const FOREVER: u32 = u32::MAX;
 /// How many times to poll until a new IPv6 address is usable. The kernel needs under 1 ms, or longer during other
 /// network changes. After 100 ms the address is announced anyway, because waiting longer would cost clients more than a
 /// retry.
-const LOOKS: usize = 100;
-const BETWEEN_LOOKS: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
+const MAX_POLLS: usize = 100;
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
 
 /// All interfaces, with their addresses of the family of `ip`.
 pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
@@ -56,7 +56,7 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
             // The first flag is set at once. The second also reflects a switch port that does not admit traffic yet.
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_LOWER_UP | InterfaceFlags::IFF_RUNNING),
             is_loopback: entry.flags.contains(InterfaceFlags::IFF_LOOPBACK),
-            held: own.filter_map(|message| held(message, keeps_marks)).collect(),
+            addresses: own.filter_map(|message| assigned_address(message, keeps_marks)).collect(),
             is_point_to_point: entry.flags.contains(InterfaceFlags::IFF_POINTOPOINT),
             index,
             hardware,
@@ -97,7 +97,7 @@ fn mark(message: &AddressMessage) -> Option<AddressProtocol> {
     message.attributes.iter().find_map(|a| if let AddressAttribute::Protocol(mark) = a { Some(*mark) } else { None })
 }
 
-fn held(message: &AddressMessage, keeps_marks: bool) -> Option<Held> {
+fn assigned_address(message: &AddressMessage, keeps_marks: bool) -> Option<AssignedAddress> {
     let attributes = &message.attributes;
     // On a point-to-point link, "address" is the remote end.
     let local = attributes.iter().find_map(|a| if let AddressAttribute::Local(ip) = a { Some(*ip) } else { None });
@@ -106,7 +106,7 @@ fn held(message: &AddressMessage, keeps_marks: bool) -> Option<Held> {
     let flags = message.header.flags;
     let created =
         attributes.iter().find_map(|a| if let AddressAttribute::CacheInfo(c) = a { Some(c.cstamp) } else { None });
-    Some(Held {
+    Some(AssignedAddress {
         ip: local.or_else(address)?,
         prefix: message.header.prefix_len,
         is_duplicate: flags.contains(AddressHeaderFlags::Dadfailed),
@@ -158,20 +158,20 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
     if let IpAddr::V6(ip) = ip {
         // The kernel installs the local route a little later. A client that arrived before that would retry only after
         // a second.
-        for _ in 0..LOOKS {
-            if netlink::ends_here(ip)? {
+        for _ in 0..MAX_POLLS {
+            if netlink::is_local(ip)? {
                 break;
             }
-            poll(&mut [], Some(&BETWEEN_LOOKS))?;
+            poll(&mut [], Some(&POLL_INTERVAL))?;
         }
     }
     Ok(())
 }
 
 /// Removes this address and no other. Succeeds if it is already gone.
-pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
-    let _kept = promotion::keep_others(link, held)?;
-    match netlink::change(Change::Remove, &held.handle) {
+pub(super) fn remove(link: &Link, assigned: &AssignedAddress) -> io::Result<()> {
+    let _promotion = promotion::keep_others(link, assigned)?;
+    match netlink::change(Change::Remove, &assigned.handle) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
         result => result,
     }
@@ -180,7 +180,7 @@ pub(super) fn remove(link: &Link, held: &Held) -> io::Result<()> {
 /// Formats an error with a hint about its likely cause.
 pub(super) fn explain(error: &io::Error) -> String {
     match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
-        Some(rustix::io::Errno::PERM) => format!("{error}: {RIGHTS}"),
+        Some(rustix::io::Errno::PERM) => format!("{error}: {CAPABILITIES_HINT}"),
         Some(rustix::io::Errno::ACCESS) => {
             format!("{error}: IPv6 is switched off there (sysctl net.ipv6.conf.INTERFACE.disable_ipv6)")
         }
@@ -188,7 +188,7 @@ pub(super) fn explain(error: &io::Error) -> String {
     }
 }
 
-const RIGHTS: &str = "hastmon needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW";
+const CAPABILITIES_HINT: &str = "hastmon needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW";
 
 /// Checks that root has the needed capabilities, which a unit or a container can drop. Other users pass, so that they
 /// can check a configuration that they cannot run.
@@ -200,7 +200,7 @@ pub(super) fn check_permission() -> Result<(), String> {
     }
     match crate::proc::bits("CapEff") {
         Some(bits) if bits & NEEDED != NEEDED => Err(format!(
-            "{RIGHTS}: root lacks one here; look at CapabilityBoundingSet of its unit, or at the container"
+            "{CAPABILITIES_HINT}: root lacks one here; look at CapabilityBoundingSet of its unit, or at the container"
         )),
         _ => Ok(()),
     }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_age_is_right_when_the_count_of_the_kernel_begins_again_and_when_its_clocks_differ() {
+    fn age_handles_wraparound_and_clock_skew() {
         let second = 100;
         for (created, now, expected) in [
             (10 * second, 12 * second, 2),

@@ -89,12 +89,12 @@ lo0: flags=8049<UP,LOOPBACK,RUNNING,MULTICAST> metric 0 mtu 16384
 ";
 
     #[test]
-    fn interfaces_come_with_their_addresses_and_what_is_said_of_them() {
+    fn interfaces_are_parsed_with_flags_and_addresses() {
         let list = read(LIST);
-        let told = |interface: &Interface| (interface.name.clone(), interface.has_flag("UP"), interface.has_carrier);
+        let summary = |interface: &Interface| (interface.name.clone(), interface.has_flag("UP"), interface.has_carrier);
         let names = [("em0", true, true), ("em1", false, false), ("lo0", true, true)];
         assert_eq!(
-            list.iter().map(told).collect::<Vec<_>>(),
+            list.iter().map(summary).collect::<Vec<_>>(),
             names.map(|(name, up, link)| (name.to_owned(), up, link))
         );
         let addresses: Vec<String> =

@@ -11,7 +11,7 @@ pub(super) struct Subnet {
 
 impl Subnet {
     /// The prefix length of a single address.
-    pub(super) fn longest(&self) -> u8 {
+    pub(super) fn max_prefix(&self) -> u8 {
         if self.ip.is_ipv4() { 32 } else { 128 }
     }
 
@@ -36,7 +36,7 @@ impl Subnet {
     }
 
     /// Whether the address is link-local, so that the subnet does not identify an interface.
-    pub(super) fn is_of_each_link(&self) -> bool {
+    pub(super) fn is_link_local(&self) -> bool {
         match self.ip {
             IpAddr::V4(ip) => ip.is_link_local(),
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -45,7 +45,7 @@ impl Subnet {
 
     /// Checks that the address and prefix length are valid for a host.
     pub(super) fn check(&self) -> Result<(), String> {
-        let longest = self.longest();
+        let longest = self.max_prefix();
         if self.prefix == 0 || self.prefix > longest {
             return Err(format!("the length after the / must be 1 to {longest}, as in {}", self.example()));
         }

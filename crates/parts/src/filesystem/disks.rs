@@ -9,7 +9,7 @@ const LINKS: &str = "/dev/disk";
 
 /// Whether a mounted disk may be the device at `path`, which does not currently exist.
 pub(super) fn may_be(disk: (u32, u32), path: &Path) -> bool {
-    let Some(names) = Names::of(disk) else {
+    let Some(names) = DiskNames::of(disk) else {
         // The mounted disk is gone too, so it may be the same one.
         return true;
     };
@@ -31,7 +31,7 @@ fn kernel_name((major, minor): (u32, u32)) -> Option<PathBuf> {
 }
 
 /// The names of one disk.
-struct Names {
+struct DiskNames {
     kernel: PathBuf,
     /// The device-mapper name, such as `vg0-home` for a logical volume.
     mapper: Option<String>,
@@ -39,12 +39,13 @@ struct Names {
     links: Option<Vec<String>>,
 }
 
-impl Names {
+impl DiskNames {
     fn of((major, minor): (u32, u32)) -> Option<Self> {
         let kernel = kernel_name((major, minor))?;
         let mapper = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/dm/name")).ok();
-        let noted = fs::read_to_string(format!("/run/udev/data/b{major}:{minor}")).ok();
-        let links = noted.map(|text| text.lines().filter_map(|line| line.strip_prefix("S:")).map(Into::into).collect());
+        let udev_data = fs::read_to_string(format!("/run/udev/data/b{major}:{minor}")).ok();
+        let links =
+            udev_data.map(|text| text.lines().filter_map(|line| line.strip_prefix("S:")).map(Into::into).collect());
         Some(Self { kernel, mapper: mapper.map(|name| name.trim_end().to_owned()), links })
     }
 
@@ -72,13 +73,13 @@ fn is_mapped(name: &Path, mapper: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn names(links: Option<&[&str]>) -> Names {
+    fn names(links: Option<&[&str]>) -> DiskNames {
         let links = links.map(|links| links.iter().map(|link| (*link).to_owned()).collect());
-        Names { kernel: "dm-3".into(), mapper: Some("vg0-my--home".to_owned()), links }
+        DiskNames { kernel: "dm-3".into(), mapper: Some("vg0-my--home".to_owned()), links }
     }
 
     #[test]
-    fn a_disk_is_known_by_each_of_its_names_and_by_no_other() {
+    fn disk_matches_only_its_own_names() {
         let names = names(Some(&["disk/by-uuid/12-ab", "vg0/my-home"]));
         for path in ["/dev/dm-3", "/dev/mapper/vg0-my--home", "/dev/vg0/my-home", "/dev/disk/by-uuid/12-ab"] {
             assert!(names.has(Path::new(path)), "{path}");
@@ -89,14 +90,14 @@ mod tests {
     }
 
     #[test]
-    fn without_udev_a_link_of_udev_may_be_any_disk_and_other_names_are_as_plain_as_ever() {
+    fn without_udev_only_udev_links_match_any_disk() {
         let names = names(None);
         assert!(names.has(Path::new("/dev/disk/by-label/www")) && names.has(Path::new("/dev/vg0/my-home")));
         assert!(!names.has(Path::new("/dev/vg1/www")));
     }
 
     #[test]
-    fn a_disk_that_is_gone_may_have_been_any() {
+    fn missing_disk_may_be_any_device() {
         assert!(may_be((4095, 1), Path::new("/dev/vg0/home")));
     }
 }

@@ -6,18 +6,18 @@ use std::process::Command;
 
 use rustix::process::{Pid, getpid, getppid};
 
-use super::note::Noted;
+use super::note::RecordedMount;
 use super::table::{Mount, has_option, unescaped};
 use crate::program::{PATH, run};
 
 /// All mounts, each with its line number as its id.
 pub(super) fn table() -> io::Result<Vec<Mount>> {
-    let ended = run(Command::new("mount").arg("-p").env("PATH", PATH), None)?;
-    if !ended.succeeded() {
-        return Err(io::Error::other(ended.words()));
+    let result = run(Command::new("mount").arg("-p").env("PATH", PATH), None)?;
+    if !result.succeeded() {
+        return Err(io::Error::other(result.words()));
     }
     let mut table: Vec<Mount> = Vec::new();
-    for (number, line) in (1..).zip(ended.output.lines()) {
+    for (number, line) in (1..).zip(result.output.lines()) {
         let mut fields = line.split_ascii_whitespace();
         let (Some(source), Some(directory), Some(kind)) = (fields.next(), fields.next(), fields.next()) else {
             continue;
@@ -83,14 +83,14 @@ pub(super) fn mounted_here(device: &str) -> Option<String> {
 }
 
 /// How the device is still in use. Jails share the host's mount table, so that table is enough.
-pub(super) fn still_used(device: &str, _noted: Option<&Noted>) -> Option<String> {
+pub(super) fn still_used(device: &str, _noted: Option<&RecordedMount>) -> Option<String> {
     mounted_here(device)
 }
 
 /// The processes that a stop may terminate because they use one of these mounts, each with its PID and name.
 pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
     let output =
-        |command: &mut Command| run(command.env("PATH", PATH), None).map(|ended| ended.output).unwrap_or_default();
+        |command: &mut Command| run(command.env("PATH", PATH), None).map(|result| result.output).unwrap_or_default();
     // fuser(1) selects by file system, so for nullfs it could name users of the original directory.
     let own = mounts.iter().filter(|mount| mount.kind != "nullfs");
     // It prints the process ids to standard output, and everything else to standard error.
@@ -107,7 +107,7 @@ pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
 }
 
 /// Always empty: a mount stays in the table for as long as it is used.
-pub(super) fn hidden_users(_device: &str, _noted: &Noted) -> Vec<(Pid, String)> {
+pub(super) fn hidden_users(_device: &str, _noted: &RecordedMount) -> Vec<(Pid, String)> {
     Vec::new()
 }
 
@@ -133,9 +133,9 @@ pub(super) fn repair(device: &str, kind: Option<&str>) -> Result<(), String> {
         return Ok(());
     }
     match run(Command::new("fsck").args(["-t", "ufs", "-p", device]).env("PATH", PATH), None) {
-        Ok(ended) if ended.succeeded() => Ok(()),
-        Ok(ended) => {
-            Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", ended.words()))
+        Ok(result) if result.succeeded() => Ok(()),
+        Ok(result) => {
+            Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", result.words()))
         }
         Err(error) => Err(format!("{device} cannot be checked: the program fsck cannot be run: {error}")),
     }

@@ -11,7 +11,7 @@ use super::table::{has_option, unescaped};
 ///
 /// # Errors
 /// If a line mounts that device, or anything on that directory.
-pub(super) fn mounts_at_boot(fstab: &Path, device: &str, directory: &Path) -> Result<(), String> {
+pub(super) fn check_not_mounted_at_boot(fstab: &Path, device: &str, directory: &Path) -> Result<(), String> {
     // A container may have no fstab.
     let table = fs::read(fstab).unwrap_or_default();
     let wanted = node_and_disk(device);
@@ -24,8 +24,8 @@ pub(super) fn mounts_at_boot(fstab: &Path, device: &str, directory: &Path) -> Re
         let options = options.unwrap_or_default().to_string_lossy().into_owned();
         // `noauto` is not fully safe: systemd still mounts it for a unit with RequiresMountsFor=. Such a line is never
         // recommended, but it is common, so it is tolerated.
-        let waits = has_option(&options, &["noauto"]) && !has_option(&options, &["x-systemd.automount"]);
-        if source.as_bytes().starts_with(b"#") || waits {
+        let is_manual = has_option(&options, &["noauto"]) && !has_option(&options, &["x-systemd.automount"]);
+        if source.as_bytes().starts_with(b"#") || is_manual {
             continue;
         }
         let (node, disk) = node_and_disk(&source.to_string_lossy());
@@ -53,17 +53,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_mounts_it_at_boot_is_found_by_device_or_directory_unless_it_has_noauto() {
+    fn fstab_line_is_found_by_device_or_directory_unless_noauto() {
         let directory = tempfile::tempdir().unwrap();
         let fstab = directory.path().join("fstab");
         let found = |table: &str| {
             fs::write(&fstab, format!("# a comment\n\n{table}\n")).unwrap();
-            mounts_at_boot(&fstab, "/dev/vg0/www", Path::new("/srv/my www")).err()
+            check_not_mounted_at_boot(&fstab, "/dev/vg0/www", Path::new("/srv/my www")).err()
         };
-        let told = found("/dev/vg0/www /mnt ext4 defaults 0 2").unwrap();
+        let error = found("/dev/vg0/www /mnt ext4 defaults 0 2").unwrap();
         assert!(
-            told.contains("line 3 of ") && told.contains(": remove the line, ") && !told.contains("noauto"),
-            "{told}"
+            error.contains("line 3 of ") && error.contains(": remove the line, ") && !error.contains("noauto"),
+            "{error}"
         );
         assert!(found("UUID=1-2\t/srv/my\\040www/\text4\tdefaults").is_some());
         assert!(found("/dev/vg0/www /mnt").is_some());
@@ -74,9 +74,9 @@ mod tests {
             assert_eq!(found(harmless), None, "{harmless}");
         }
         fs::write(&fstab, "tmpfs /tmp tmpfs defaults\n/srv /mnt none bind\n").unwrap();
-        assert_eq!(mounts_at_boot(&fstab, "tmpfs", Path::new("/srv/www")), Ok(()));
-        assert_eq!(mounts_at_boot(&fstab, "/srv", Path::new("/srv/www")), Ok(()));
+        assert_eq!(check_not_mounted_at_boot(&fstab, "tmpfs", Path::new("/srv/www")), Ok(()));
+        assert_eq!(check_not_mounted_at_boot(&fstab, "/srv", Path::new("/srv/www")), Ok(()));
         fs::remove_file(&fstab).unwrap();
-        assert_eq!(mounts_at_boot(&fstab, "/dev/vg0/www", Path::new("/srv/www")), Ok(()));
+        assert_eq!(check_not_mounted_at_boot(&fstab, "/dev/vg0/www", Path::new("/srv/www")), Ok(()));
     }
 }

@@ -12,18 +12,18 @@ use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::process::Pid;
 
 use super::disks;
-use super::note::{Note, Noted};
+use super::note::{MountRecord, RecordedMount};
 use super::table::{Mount, has_option, unescaped};
 use super::users::{self, name, processes};
 
 pub(super) use super::users::unfinished_command;
 
 /// The maximum number of users of a mount listed in a message, which is one log line.
-const MOST_NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 /// The major number of loop devices.
-const LOOP: u32 = 7;
+const LOOP_MAJOR: u32 = 7;
 /// Local file systems that the kernel shuts down after an error. Network and cluster file systems are left out: asking them can hang.
-const SHUTTING_DOWN: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "f2fs"];
+const SHUTDOWN_TYPES: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "f2fs"];
 
 /// All mounts that this process sees.
 pub(super) fn table() -> io::Result<Vec<Mount>> {
@@ -61,7 +61,7 @@ pub(super) fn node(device: &str) -> PathBuf {
         [("UUID", "by-uuid"), ("LABEL", "by-label"), ("PARTUUID", "by-partuuid"), ("PARTLABEL", "by-partlabel")];
     let tag = device.split_once('=').and_then(|(tag, value)| {
         let (_, directory) = kinds.iter().find(|(name, _)| *name == tag)?;
-        Some(Path::new("/dev/disk").join(directory).join(as_udev_writes(value.trim_matches('"'))))
+        Some(Path::new("/dev/disk").join(directory).join(udev_escape(value.trim_matches('"'))))
     });
     tag.unwrap_or_else(|| device.into())
 }
@@ -72,7 +72,7 @@ pub(super) fn is_tag(device: &str) -> bool {
 }
 
 /// Escapes a label as udev does: characters unsuitable for a file name become `\x20` and the like.
-fn as_udev_writes(label: &str) -> String {
+fn udev_escape(label: &str) -> String {
     let plain =
         |character: char| character.is_ascii_alphanumeric() || "#+-.:=@_/".contains(character) && character != '/';
     let mut name = String::new();
@@ -122,7 +122,7 @@ pub(super) fn is_other(mount: &Mount, device: &str, table: &[Mount]) -> bool {
         Ok(file) if file.is_file() => match image {
             Some(image) => fs::canonicalize(device).is_ok_and(|device| device != image),
             // Either not on a loop device, or /sys is missing and the image cannot be determined.
-            None => mount.disk.0 != LOOP && !mount.source.starts_with("/dev/loop"),
+            None => mount.disk.0 != LOOP_MAJOR && !mount.source.starts_with("/dev/loop"),
         },
         Ok(file) if file.is_dir() => !is_bound(mount, Path::new(device), table),
         // A mount without a disk may show a different source than was requested, unless the device is the path of an
@@ -146,7 +146,8 @@ fn is_other_btrfs(mount: &Mount, device: (u32, u32)) -> bool {
 /// The backing file of a mount on a loop device.
 fn image(mount: &Mount) -> Option<PathBuf> {
     let (major, minor) = mount.disk;
-    let file = (major == LOOP).then(|| fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")));
+    let file =
+        (major == LOOP_MAJOR).then(|| fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")));
     Some(file?.ok()?.trim_end_matches('\n').into())
 }
 
@@ -171,7 +172,7 @@ pub(super) fn keeps_busy(mount: &Mount) -> String {
         return "no process has a file there: look for a loop device, swap space or an NFS server that uses it"
             .to_owned();
     }
-    in_words(named)
+    short_list(named)
 }
 
 /// The ids of these mounts and of their copies in other mount namespaces, which many services have.
@@ -197,13 +198,13 @@ pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
 
 /// The users of a disk that has left our mount table: processes in a container, or users of a lazily unmounted file
 /// system.
-pub(super) fn hidden_users(device: &str, noted: &Noted) -> Vec<(Pid, String)> {
-    let is_ours = nodes(device, Some(noted)).iter().any(|node| node.to_str().and_then(disk) == Some(noted.disk));
+pub(super) fn hidden_users(device: &str, recorded: &RecordedMount) -> Vec<(Pid, String)> {
+    let is_ours = nodes(device, Some(recorded)).iter().any(|node| node.to_str().and_then(disk) == Some(recorded.disk));
     // A mount on another directory belongs to an administrator or to another resource, and so do its users.
-    if !is_ours || table().map_or(true, |table| table.iter().any(|mount| mount.disk == noted.disk)) {
+    if !is_ours || table().map_or(true, |table| table.iter().any(|mount| mount.disk == recorded.disk)) {
         return Vec::new();
     }
-    users::to_end(|file| file.disk == Some(noted.disk))
+    users::to_end(|file| file.disk == Some(recorded.disk))
 }
 
 /// Keeps unmounts inside a tree from reaching the originals of its bind mounts: after `mount --rbind /dev`, they would unmount the host's /dev/pts.
@@ -227,7 +228,7 @@ pub(super) fn isolate(tree: &[Mount], table: &[Mount]) -> Result<(), String> {
 
 /// Whether the kernel shuts this type of file system down after an error and leaves it mounted.
 pub(super) fn can_shut_down(mount: &Mount) -> bool {
-    SHUTTING_DOWN.contains(&mount.kind.as_str())
+    SHUTDOWN_TYPES.contains(&mount.kind.as_str())
 }
 
 /// Whether the kernel has shut a mounted file system down. XFS never shows that in the table of mounts, and ext4 only since Linux 6.15. Both refuse
@@ -237,9 +238,9 @@ pub(super) fn is_shut_down(mount: &Mount) -> bool {
 }
 
 /// Lists the first few entries and counts the rest.
-fn in_words(mut named: Vec<String>) -> String {
-    let more = named.len().saturating_sub(MOST_NAMED);
-    named.truncate(MOST_NAMED);
+fn short_list(mut named: Vec<String>) -> String {
+    let more = named.len().saturating_sub(MAX_LISTED);
+    named.truncate(MAX_LISTED);
     if more > 0 {
         named.push(format!("and {more} more"));
     }
@@ -248,7 +249,7 @@ fn in_words(mut named: Vec<String>) -> String {
 
 /// Describes where this process sees the device's disk mounted.
 pub(super) fn mounted_here(device: &str) -> Option<String> {
-    place(&table().ok()?, device, disk(device)).map(|place| format!("{place}: unmount it there"))
+    describe_mount(&table().ok()?, device, disk(device)).map(|location| format!("{location}: unmount it there"))
 }
 
 /// Describes how the device's disk is still in use on this host.
@@ -256,24 +257,25 @@ pub(super) fn mounted_here(device: &str) -> Option<String> {
 /// The mount table is not enough: a container keeps its own copy of a mount, and a lazily unmounted file system is in
 /// no table but keeps writing. However, the kernel refuses an exclusive open of a disk while it has a file system on
 /// it.
-pub(super) fn still_used(device: &str, noted: Option<&Noted>) -> Option<String> {
-    let used = nodes(device, noted).into_iter().find(|node| is_claimed(node))?;
-    if let Some(place) = mounted_here(device).or_else(|| mounted_in_namespace(device)) {
-        return Some(place);
+pub(super) fn still_used(device: &str, recorded: Option<&RecordedMount>) -> Option<String> {
+    let used = nodes(device, recorded).into_iter().find(|node| is_claimed(node))?;
+    if let Some(location) = mounted_here(device).or_else(|| mounted_in_namespace(device)) {
+        return Some(location);
     }
     let used = disk(used.to_str()?)?;
     // On btrfs, other subvolumes of the disk are separate parts.
     let is_shared = |mount: &Mount| mount.disk.0 == 0 && disk(&mount.source) == Some(used);
     if table().unwrap_or_default().iter().any(is_shared) {
-        let noted = noted?;
+        let recorded = recorded?;
         let is_inside =
-            |root: &Path| root == noted.root || noted.root != Path::new("/") && root.starts_with(&noted.root);
-        let is_of_other_part = |mount: &Mount| mount.root != noted.root && Note::of(&mount.directory).exists();
+            |root: &Path| root == recorded.root || recorded.root != Path::new("/") && root.starts_with(&recorded.root);
+        let is_of_other_part =
+            |mount: &Mount| mount.root != recorded.root && MountRecord::of(&mount.directory).exists();
         let copy = all_mounts().find(|mount| is_shared(mount) && is_inside(&mount.root) && !is_of_other_part(mount))?;
         return Some(format!("mounted on {}, here or in a container: unmount it there", copy.directory.display()));
     }
     let holders = users::describe(|file| file.disk == Some(used));
-    let who = if holders.is_empty() { "no process has a file of it".to_owned() } else { in_words(holders) };
+    let who = if holders.is_empty() { "no process has a file of it".to_owned() } else { short_list(holders) };
     Some(format!(
         "in use, though it is mounted nowhere, as during write-back, after `umount -l` or while fsck runs: {who}"
     ))
@@ -284,21 +286,22 @@ fn is_claimed(node: &Path) -> bool {
     // The kernel lists these file systems until they are closed. Reading the list works even if the disk cannot be opened.
     let name = fs::canonicalize(node).ok().and_then(|node| node.file_name().map(PathBuf::from));
     let is_listed =
-        |name: PathBuf| SHUTTING_DOWN.iter().any(|kind| Path::new("/sys/fs").join(kind).join(&name).exists());
+        |name: PathBuf| SHUTDOWN_TYPES.iter().any(|kind| Path::new("/sys/fs").join(kind).join(&name).exists());
     let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::NONBLOCK | OFlags::CLOEXEC;
     name.is_some_and(is_listed) || rustix::fs::open(node, flags, Mode::empty()).is_err_and(|error| error == Errno::BUSY)
 }
 
 /// The block devices of a device: itself, the disk that was mounted under a name which no longer resolves, or the loop
 /// devices of an image file.
-fn nodes(device: &str, noted: Option<&Noted>) -> Vec<PathBuf> {
+fn nodes(device: &str, recorded: Option<&RecordedMount>) -> Vec<PathBuf> {
     if disk(device).is_some() {
         return vec![node(device)];
     }
     if node(device).starts_with("/dev") && !node(device).exists() {
-        let is_unchanged =
-            |noted: &&Noted| disk(&noted.source).is_some_and(|disk| noted.disk.0 == 0 || disk == noted.disk);
-        return noted.filter(is_unchanged).map(|noted| PathBuf::from(&noted.source)).into_iter().collect();
+        let is_unchanged = |recorded: &&RecordedMount| {
+            disk(&recorded.source).is_some_and(|disk| recorded.disk.0 == 0 || disk == recorded.disk)
+        };
+        return recorded.filter(is_unchanged).map(|recorded| PathBuf::from(&recorded.source)).into_iter().collect();
     }
     let Ok(image) = fs::canonicalize(device) else { return Vec::new() };
     let shows_it = |disk: &PathBuf| {
@@ -312,12 +315,12 @@ fn nodes(device: &str, noted: Option<&Noted>) -> Vec<PathBuf> {
 fn mounted_in_namespace(device: &str) -> Option<String> {
     let disk = disk(device);
     namespaces().iter().find_map(|process| {
-        let place = place(&table_of(process).ok()?, device, disk)?;
-        Some(format!("{place} in the mount namespace of process {}", name(process)))
+        let location = describe_mount(&table_of(process).ok()?, device, disk)?;
+        Some(format!("{location} in the mount namespace of process {}", name(process)))
     })
 }
 
-fn place(table: &[Mount], device: &str, disk: Option<(u32, u32)>) -> Option<String> {
+fn describe_mount(table: &[Mount], device: &str, disk: Option<(u32, u32)>) -> Option<String> {
     let device = Path::new(device);
     let is_image = |image: PathBuf| image == device || device.canonicalize().is_ok_and(|device| device == image);
     let found = table.iter().find(|mount| disk == Some(mount.disk) || image(mount).is_some_and(is_image))?;
@@ -335,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_table_is_read_with_its_escapes_and_any_number_of_optional_fields() {
+    fn mountinfo_line_is_parsed_with_escapes_and_optional_fields() {
         let line =
             br"36 35 98:5 / /srv/my\040www rw,noatime shared:1 master:2 - ext4 /dev/vg0/www rw,errors=remount-ro";
         let mount = read_line(line).unwrap();
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_that_an_error_has_made_read_only_is_seen_in_either_way_of_the_kernel() {
+    fn read_only_after_error_is_detected_in_each_form() {
         for (options, expected) in
             [("ro", true), ("rw,emergency_ro", true), ("rw,shutdown", true), ("rw,errors=remount-ro", false)]
         {
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_looked_for_where_udev_puts_them() {
+    fn labels_map_to_udev_symlinks() {
         assert_eq!(node("LABEL=my disk"), Path::new(r"/dev/disk/by-label/my\x20disk"));
         assert_eq!(node("UUID=12-ab"), Path::new("/dev/disk/by-uuid/12-ab"));
         assert_eq!(node("/dev/x=y"), Path::new("/dev/x=y"));

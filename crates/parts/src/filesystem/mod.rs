@@ -16,11 +16,11 @@ use std::process::Command;
 use std::time::Duration;
 
 #[cfg(target_os = "linux")]
-use crate::watch::{ENOUGH_FOR, Sign, Watch};
-use crate::{Part, State};
+use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
+use crate::{Part, PartState};
 
 use crate::program::{PATH, run};
-use note::{InUse, Note};
+use note::{InUse, MountRecord};
 use stop::Stop;
 use table::{Mount, has_option, stack};
 
@@ -40,7 +40,7 @@ mod users;
 /// that begin with `x-`.
 const WRITE_CHECK: &str = "x-hastmon.write";
 /// The temporary file for the write check.
-const WRITTEN: &str = ".hastmon-writes";
+const WRITE_CHECK_FILE: &str = ".hastmon-writes";
 /// The mount option that keeps a stop from signalling the users of the file system and from unmounting mounts inside it.
 const KEEP_USERS: &str = "x-hastmon.keep-users";
 /// Mount options with this prefix are for hastmon, and are not passed to `mount`.
@@ -59,7 +59,7 @@ pub struct Filesystem {
     kind: Option<String>,
     options: Option<String>,
     /// Each status check writes to the file system.
-    is_written: bool,
+    checks_writes: bool,
     /// A stop leaves the users of the file system alone, and fails while there are any.
     keeps_users: bool,
     /// An option with our prefix that this version does not know.
@@ -84,7 +84,7 @@ impl Filesystem {
             kind,
             // Not every `mount` ignores options that begin with `x-`.
             options: (!others.is_empty()).then(|| others.join(",")),
-            is_written: own.contains(&WRITE_CHECK),
+            checks_writes: own.contains(&WRITE_CHECK),
             keeps_users: own.contains(&KEEP_USERS),
             unknown_option: own
                 .iter()
@@ -108,57 +108,60 @@ impl Filesystem {
     /// The mounts on the directory, lowest first, each with whether it is ours.
     fn mounts(&self) -> Result<Vec<(Mount, bool)>, String> {
         let table = system::table().map_err(|error| format!("the table of mounts cannot be read: {error}"))?;
-        let note = Note::of(&self.directory);
+        let record = MountRecord::of(&self.directory);
         let with_owner = |mount: Mount| {
-            let ours = !system::is_other(&mount, &self.device, &table) || note.has(&self.device, &mount);
+            let ours = !system::is_other(&mount, &self.device, &table) || record.has(&self.device, &mount);
             (mount, ours)
         };
         Ok(stack(&table, &self.directory).into_iter().map(with_owner).collect())
     }
 
     /// Records the top mount as ours while it can still be identified.
-    fn note(&self, mounts: &[(Mount, bool)], is_sure: impl Fn(&Mount) -> bool) {
+    fn record_mount(&self, mounts: &[(Mount, bool)], is_sure: impl Fn(&Mount) -> bool) {
         if let Some((mount, _)) = mounts.last().filter(|(mount, ours)| *ours && is_sure(mount)) {
-            Note::of(&self.directory).write(&self.device, mount);
+            MountRecord::of(&self.directory).write(&self.device, mount);
         }
     }
 
     /// The state that these mounts on the directory imply.
-    fn state(&self, mounts: &[(Mount, bool)]) -> State {
+    fn state(&self, mounts: &[(Mount, bool)]) -> PartState {
         let directory = self.directory.display();
         match mounts.last() {
             Some((mount, true)) if mount.read_only && !self.has_option(&["ro"]) => {
-                State::Unclear(format!("{directory} has become read-only: see dmesg, and check the file system"))
+                PartState::Unclear(format!("{directory} has become read-only: see dmesg, and check the file system"))
             }
-            Some((_, true)) => State::Runs,
-            Some((mount, false)) if mounts.iter().any(|(_, ours)| *ours) => {
-                State::Unclear(format!("{} is mounted over {} on {directory}: unmount it", mount.source, self.device))
-            }
-            _ => State::Stopped,
+            Some((_, true)) => PartState::Running,
+            Some((mount, false)) if mounts.iter().any(|(_, ours)| *ours) => PartState::Unclear(format!(
+                "{} is mounted over {} on {directory}: unmount it",
+                mount.source, self.device
+            )),
+            _ => PartState::Stopped,
         }
     }
 
     /// The state according to the mount table alone. Touches no disk, so a worker may call it.
-    fn look(&self) -> State {
+    fn table_state(&self) -> PartState {
         let mounts = self.mounts();
-        mounts.iter().for_each(|mounts| self.note(mounts, |mount| system::is_same(mount, &self.device)));
+        mounts.iter().for_each(|mounts| self.record_mount(mounts, |mount| system::is_same(mount, &self.device)));
         match mounts {
             Ok(mounts) => match self.state(&mounts) {
-                State::Stopped if !self.is_held_by_earlier_part() => system::mounted_here(&self.device)
-                    .map_or(State::Stopped, |place| State::Unclear(format!("{} is still {place}", self.device))),
+                PartState::Stopped if !self.is_held_by_earlier_part() => system::mounted_here(&self.device)
+                    .map_or(PartState::Stopped, |place| {
+                        PartState::Unclear(format!("{} is still {place}", self.device))
+                    }),
                 state => state,
             },
-            Err(why) => State::Unclear(why),
+            Err(why) => PartState::Unclear(why),
         }
     }
 
     /// Whether an earlier part of the resource has the same device mounted. That part stops later, and waits for the device then.
     fn is_held_by_earlier_part(&self) -> bool {
-        let holds = |directory: &PathBuf| {
+        let matches = |directory: &PathBuf| {
             let table = system::table().unwrap_or_default();
             stack(&table, directory).iter().any(|mount| system::is_same(mount, &self.device))
         };
-        self.earlier.iter().any(holds)
+        self.earlier.iter().any(matches)
     }
 
     /// How this host still uses the file system after it has left its directory. `stop` and `status` both rest on this.
@@ -172,8 +175,8 @@ impl Filesystem {
         if self.is_held_by_earlier_part() {
             return None;
         }
-        let noted = Note::of(&self.directory).read(&self.device);
-        system::still_used(&self.device, noted.as_ref()).map(|how| format!("{} is still {how}", self.device))
+        let recorded = MountRecord::of(&self.directory).read(&self.device);
+        system::still_used(&self.device, recorded.as_ref()).map(|how| format!("{} is still {how}", self.device))
     }
 
     fn marker(&self) -> InUse {
@@ -185,21 +188,21 @@ impl Filesystem {
     }
 
     fn mark_released(&self) {
-        Note::of(&self.directory).remove();
+        MountRecord::of(&self.directory).remove();
         self.marker().clear();
     }
 
     /// The state of a file system that is not in the mount table. A node that has not used it does not touch the
     /// device.
-    fn confirm_stopped(&self) -> State {
+    fn confirm_stopped(&self) -> PartState {
         if !self.marker().may_be_set() {
-            return State::Stopped;
+            return PartState::Stopped;
         }
         if let Some(why) = self.remaining_use() {
-            return State::Unclear(why);
+            return PartState::Unclear(why);
         }
         self.mark_released();
-        State::Stopped
+        PartState::Stopped
     }
 
     /// Whether our mount is the visible one, and the kernel has shut it down.
@@ -208,8 +211,8 @@ impl Filesystem {
     }
 
     /// Tests whether the disk accepts a write.
-    fn try_to_write(&self) -> State {
-        let path = self.directory.join(WRITTEN);
+    fn try_to_write(&self) -> PartState {
+        let path = self.directory.join(WRITE_CHECK_FILE);
         // Remove a file left by an interrupted check, or a symlink placed by a user of the service, which must not be
         // followed.
         let _ = fs::remove_file(&path);
@@ -220,12 +223,12 @@ impl Filesystem {
         let _ = fs::remove_file(&path);
         let directory = self.directory.display();
         match written {
-            Ok(()) => State::Runs,
+            Ok(()) => PartState::Running,
             // A full disk would be full on any other node too, so this is only a warning.
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                State::Troubled(format!("{directory} is full: make room there"))
+                PartState::Degraded(format!("{directory} is full: make room there"))
             }
-            Err(error) => State::Unclear(format!("{directory} takes no writes: {error}: see dmesg")),
+            Err(error) => PartState::Unclear(format!("{directory} takes no writes: {error}: see dmesg")),
         }
     }
 
@@ -246,8 +249,8 @@ impl Filesystem {
         mount.arg("--").arg(&self.device).arg(&self.directory);
         let what = format!("{} cannot be mounted on {}", self.device, self.directory.display());
         match run(&mut mount, None) {
-            Ok(ended) if ended.succeeded() => Ok(()),
-            Ok(ended) => Err(format!("{what}: {}", ended.words())),
+            Ok(result) if result.succeeded() => Ok(()),
+            Ok(result) => Err(format!("{what}: {}", result.reason())),
             Err(error) => Err(format!("{what}: the program mount cannot be run: {error}")),
         }
     }
@@ -258,7 +261,8 @@ impl Filesystem {
         if system::is_tag(device) {
             // Hosts without udev have no symlinks for labels and UUIDs.
             let found = node.exists()
-                || run(Command::new("findfs").arg(device).env("PATH", PATH), None).is_ok_and(|ended| ended.succeeded());
+                || run(Command::new("findfs").arg(device).env("PATH", PATH), None)
+                    .is_ok_and(|result| result.succeeded());
             let missing = || format!("no disk of this host has {device}: `blkid` lists what there is");
             return found.then_some(()).ok_or_else(missing);
         }
@@ -303,11 +307,11 @@ impl Part for Filesystem {
             self.check_directory()?;
         }
         self.check_device()?;
-        self.take_charge()
+        self.take_control()
     }
 
-    fn take_charge(&self) -> Result<(), String> {
-        fstab::mounts_at_boot(Path::new("/etc/fstab"), &self.device, &self.directory)
+    fn take_control(&self) -> Result<(), String> {
+        fstab::check_not_mounted_at_boot(Path::new("/etc/fstab"), &self.device, &self.directory)
     }
 
     fn start(&self) -> Result<(), String> {
@@ -318,22 +322,22 @@ impl Part for Filesystem {
         self.mark_in_use();
         let mounts = self.mounts()?;
         match (self.state(&mounts), mounts.last()) {
-            (State::Runs | State::Troubled(_), _) => return Ok(()),
-            (State::Unclear(why), _) => return Err(why),
-            (State::Stopped, Some((mount, _))) => {
+            (PartState::Running | PartState::Degraded(_), _) => return Ok(()),
+            (PartState::Unclear(why), _) => return Err(why),
+            (PartState::Stopped, Some((mount, _))) => {
                 let (directory, source) = (self.directory.display(), &mount.source);
                 return Err(format!("{source} is mounted on {directory}, where {} should be: unmount it", self.device));
             }
-            (State::Stopped, None) => self.mount()?,
+            (PartState::Stopped, None) => self.mount()?,
         }
         let mounts = self.mounts()?;
         match self.state(&mounts) {
-            State::Runs | State::Troubled(_) => {
-                self.note(&mounts, |_| true);
+            PartState::Running | PartState::Degraded(_) => {
+                self.record_mount(&mounts, |_| true);
                 Ok(())
             }
-            State::Unclear(why) => Err(why),
-            State::Stopped => {
+            PartState::Unclear(why) => Err(why),
+            PartState::Stopped => {
                 let found = mounts.last().map_or("nothing", |(mount, _)| &mount.source);
                 let (device, directory) = (&self.device, self.directory.display());
                 Err(format!(
@@ -343,7 +347,7 @@ impl Part for Filesystem {
         }
     }
 
-    fn carries_others(&self) -> bool {
+    fn has_dependents(&self) -> bool {
         true
     }
 
@@ -360,18 +364,18 @@ impl Part for Filesystem {
     }
 
     /// Also records which mount it has seen.
-    fn status(&self) -> State {
+    fn status(&self) -> PartState {
         let mounts = self.mounts().unwrap_or_default();
         if mounts.iter().any(|(_, ours)| *ours) {
             self.mark_in_use();
         }
-        match self.look() {
-            State::Stopped => self.confirm_stopped(),
-            _ if self.is_shut_down(&mounts) => State::Unclear(format!(
+        match self.table_state() {
+            PartState::Stopped => self.confirm_stopped(),
+            _ if self.is_shut_down(&mounts) => PartState::Unclear(format!(
                 "the kernel has shut down the file system on {} after an error: see dmesg, and check the disk",
                 self.directory.display()
             )),
-            State::Runs if self.is_written => self.try_to_write(),
+            PartState::Running if self.checks_writes => self.try_to_write(),
             state => state,
         }
     }
@@ -380,12 +384,12 @@ impl Part for Filesystem {
     fn watch(&self, runs: bool) -> Watch {
         let Ok(table) = File::open("/proc/self/mountinfo") else { return Watch::default() };
         let filesystem = self.clone();
-        let expected = if runs { State::Runs } else { State::Stopped };
-        let holds = move |_: &OwnedFd| filesystem.look() == expected;
+        let expected = if runs { PartState::Running } else { PartState::Stopped };
+        let matches = move |_: &OwnedFd| filesystem.table_state() == expected;
         let can_shut_down =
             runs && self.mounts().unwrap_or_default().iter().any(|(mount, _)| system::can_shut_down(mount));
-        let enough_for = if can_shut_down { SHUTDOWN_CHECK_INTERVAL } else { ENOUGH_FOR };
-        Watch { signs: vec![Sign::urgent(table.into(), holds)], enough_for }
+        let check_interval = if can_shut_down { SHUTDOWN_CHECK_INTERVAL } else { WATCHED_CHECK_INTERVAL };
+        Watch { triggers: vec![Trigger::urgent(table.into(), matches)], check_interval }
     }
 }
 

@@ -10,21 +10,21 @@ use super::table::Mount;
 use crate::names::{file_name, run_directory};
 
 /// The state file of one mount point.
-pub(super) struct Note(PathBuf);
+pub(super) struct MountRecord(PathBuf);
 
-impl Note {
+impl MountRecord {
     pub(super) fn of(directory: &Path) -> Self {
         Self(path("mounted", directory))
     }
 
     /// The last mount of the device on this directory.
-    pub(super) fn read(&self, device: &str) -> Option<Noted> {
+    pub(super) fn read(&self, device: &str) -> Option<RecordedMount> {
         let text = fs::read_to_string(&self.0).ok()?;
         let mut lines = text.strip_prefix(device)?.strip_prefix('\n')?.lines();
         let source = lines.next()?.to_owned();
         let (disk, root) = lines.next()?.split_once(' ')?;
         let (major, minor) = disk.split_once(':')?;
-        Some(Noted { source, disk: (major.parse().ok()?, minor.parse().ok()?), root: root.into() })
+        Some(RecordedMount { source, disk: (major.parse().ok()?, minor.parse().ok()?), root: root.into() })
     }
 
     /// Whether a part has recorded a mount on this directory.
@@ -35,7 +35,7 @@ impl Note {
 
     /// Whether this mount is the one recorded for the device.
     pub(super) fn has(&self, device: &str, mount: &Mount) -> bool {
-        fs::read_to_string(&self.0).is_ok_and(|noted| noted == text(device, mount))
+        fs::read_to_string(&self.0).is_ok_and(|recorded| recorded == text(device, mount))
     }
 
     /// Records the mount. If that fails, a device that loses its name is identified by the disk's other names.
@@ -52,9 +52,9 @@ impl Note {
     }
 }
 
-/// The fields of a [`Mount`] that a [`Note`] keeps.
+/// The fields of a [`Mount`] that a [`MountRecord`] keeps.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has mounts that are in no table"))]
-pub(super) struct Noted {
+pub(super) struct RecordedMount {
     pub(super) source: String,
     pub(super) disk: (u32, u32),
     pub(super) root: PathBuf,

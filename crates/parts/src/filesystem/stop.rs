@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::note::Note;
+use super::note::MountRecord;
 use super::table::{innermost, subtree};
 use super::{Filesystem, KEEP_USERS, system};
-use crate::program::{PATH, now, pause, run};
+use crate::program::{PATH, now, run, sleep};
 
 /// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it busy.
 const TRYING_PERCENT: u32 = 80;
@@ -53,7 +53,7 @@ impl<'a> Stop<'a> {
             let Some((top, _)) = mounts.last().filter(|_| mounts.iter().any(|(_, ours)| *ours)) else { return Ok(()) };
             // This process may be killed as soon as the mount has left the table.
             filesystem.mark_in_use();
-            filesystem.note(&mounts, |mount| system::is_same(mount, &filesystem.device));
+            filesystem.record_mount(&mounts, |mount| system::is_same(mount, &filesystem.device));
             let table = system::table().map_err(|error| format!("the table of mounts cannot be read: {error}"))?;
             let tree = if filesystem.keeps_users { vec![top.clone()] } else { subtree(&table, top) };
             system::isolate(&tree, &table)?;
@@ -86,7 +86,7 @@ impl<'a> Stop<'a> {
             if now() >= self.deadline {
                 return Err(why);
             }
-            let noted = Note::of(&filesystem.directory).read(&filesystem.device);
+            let noted = MountRecord::of(&filesystem.directory).read(&filesystem.device);
             self.end_users(|| noted.map(|noted| system::hidden_users(&filesystem.device, &noted)).unwrap_or_default());
         }
         filesystem.mark_released();
@@ -106,7 +106,7 @@ impl<'a> Stop<'a> {
                 let _ = writeln!(std::io::stdout(), "sent {name} to process {description}, which uses {directory}");
             }
         }
-        pause(BETWEEN_TRIES);
+        sleep(BETWEEN_TRIES);
     }
 }
 
@@ -127,7 +127,7 @@ fn unmount(directory: &Path, within: Duration) -> Result<(), Refusal> {
             "umount has not ended in time, because the disk or the server is slow or gone: see dmesg".to_owned(),
         )),
         Ok(ended) if ended.errors.to_lowercase().contains("busy") => Err(Refusal::Busy),
-        Ok(ended) => Err(Refusal::Other(ended.words())),
+        Ok(ended) => Err(Refusal::Other(ended.reason())),
         Err(error) => Err(Refusal::Other(format!("the program umount cannot be run: {error}"))),
     }
 }

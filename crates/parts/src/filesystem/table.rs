@@ -28,21 +28,21 @@ pub(super) struct Mount {
 pub(super) fn stack(table: &[Mount], directory: &Path) -> Vec<Mount> {
     // Normalize trailing and doubled slashes.
     let written: PathBuf = directory.components().collect();
-    let found = on(table, &written);
+    let found = mounts_on(table, &written);
     if !found.is_empty() {
         return found;
     }
     let parent = written.parent().and_then(|parent| parent.canonicalize().ok());
     let resolved = parent.zip(written.file_name()).map(|(parent, name)| parent.join(name)).unwrap_or(written);
-    let found = on(table, &resolved);
+    let found = mounts_on(table, &resolved);
     if !found.is_empty() {
         return found;
     }
     // Nothing is mounted under that name, but it may be a symlink.
-    resolved.canonicalize().map(|target| on(table, &target)).unwrap_or_default()
+    resolved.canonicalize().map(|target| mounts_on(table, &target)).unwrap_or_default()
 }
 
-fn on(table: &[Mount], directory: &Path) -> Vec<Mount> {
+fn mounts_on(table: &[Mount], directory: &Path) -> Vec<Mount> {
     let mut found: Vec<Mount> = table.iter().filter(|mount| mount.directory == directory).cloned().collect();
     let all = found.clone();
     // Sort by the number of mounts underneath. A mount that is its own parent is the lowest.
@@ -109,14 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn mounts_on_one_directory_are_told_from_the_lowest_to_the_one_that_is_seen() {
+    fn stacked_mounts_are_ordered_from_lowest_to_visible() {
         let table = [mount(7, 9, "/a"), mount(1, 1, "/"), mount(9, 3, "/a"), mount(3, 1, "/a"), mount(4, 1, "/b")];
         let ids: Vec<_> = stack(&table, Path::new("/a/")).iter().map(|mount| mount.id).collect();
         assert_eq!(ids, [3, 9, 7]);
     }
 
     #[test]
-    fn octal_escapes_are_read_and_other_backslashes_stay() {
+    fn octal_escapes_are_decoded_and_other_backslashes_kept() {
         assert_eq!(unescaped(br"/a\040b\134c\011"), "/a b\\c\t");
         assert_eq!(unescaped(br"/a\9x\04"), r"/a\9x\04");
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use roxmltree::{Document, Node, ParsingOptions};
 
 /// The maximum number of XML nodes: over ten times that of the largest Debian agent.
-const MOST_NODES: u32 = 20_000;
+const MAX_XML_NODES: u32 = 20_000;
 
 /// The metadata of an agent, as far as it is used here.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ impl Metadata {
     /// If it is not valid agent metadata.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         // All Debian agents declare a document type. It is never fetched.
-        let options = ParsingOptions { allow_dtd: true, nodes_limit: MOST_NODES, ..ParsingOptions::default() };
+        let options = ParsingOptions { allow_dtd: true, nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
         let tree = Document::parse_with_options(text.trim_start(), options).map_err(|error| error.to_string())?;
         if !tree.root_element().has_tag_name("resource-agent") {
             return Err("it has no element resource-agent".to_owned());
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_limits_are_read_in_all_units_and_for_the_depth_that_is_used() {
+    fn timeouts_are_parsed_in_all_units_for_depth_zero() {
         for (text, expected) in
             [("20", Some(20_000)), ("20s", Some(20_000)), ("500ms", Some(500)), ("2min", Some(120_000))]
         {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_metadata_is_refused_and_entities_cannot_grow_without_end() {
+    fn invalid_metadata_and_entity_bombs_are_rejected() {
         for text in ["", "usage: agent start|stop", "<html/>"] {
             assert!(Metadata::read(text).is_err(), "{text}");
         }

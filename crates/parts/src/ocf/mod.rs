@@ -10,19 +10,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::program::{Ended, PATH, last_lines, now, run};
-use crate::{Part, State};
+use crate::program::{PATH, RunOutput, last_lines, now, run};
+use crate::{Part, PartState};
 
 use metadata::Metadata;
 
 mod metadata;
 
 /// The root directory of the agents and their shared files.
-const ROOT: &str = if cfg!(target_os = "freebsd") { "/usr/local/lib/ocf" } else { "/usr/lib/ocf" };
+const OCF_ROOT: &str = if cfg!(target_os = "freebsd") { "/usr/local/lib/ocf" } else { "/usr/lib/ocf" };
 /// The directory for agents' state files, which must not survive a reboot.
-const NOTES: &str = if cfg!(target_os = "linux") { "/run/resource-agents" } else { "/var/run/resource-agents" };
+const AGENT_STATE_DIR: &str =
+    if cfg!(target_os = "linux") { "/run/resource-agents" } else { "/var/run/resource-agents" };
 /// The prefix with which agents print the reason for a failure.
-const REASON: &str = "ocf-exit-reason:";
+const REASON_PREFIX: &str = "ocf-exit-reason:";
 /// The agent's share of the stop time, in percent. The rest is for reporting a timeout.
 const STOP_PERCENT: u32 = 95;
 /// Agents reserve up to 10 s of their stop timeout for a forced stop, and round down to seconds. With less than this, pgsql skips the clean shutdown.
@@ -32,9 +33,9 @@ const METADATA_LIMIT: Duration = Duration::from_secs(8);
 /// The time limit of `validate-all`, and of the probe that confirms its result. Both fit into the 10 s that the daemon allows for a check.
 const QUERY_LIMIT: Duration = Duration::from_secs(4);
 /// Reading the metadata may take the stop time divided by this.
-const QUERY_PARTS: u32 = 4;
+const QUERY_DIVISOR: u32 = 4;
 /// The monitor interval reported to agents, in milliseconds. They only check that it is not 0, which means a probe.
-const INTERVAL: &str = "10000";
+const MONITOR_INTERVAL: &str = "10000";
 /// Tracing parameters that every Debian agent accepts but none lists in its metadata.
 const ALWAYS_KNOWN: [&str; 3] = ["trace_ra", "trace_file", "trace_dir"];
 
@@ -119,7 +120,7 @@ impl Ocf {
     }
 
     fn program(&self) -> PathBuf {
-        Path::new(ROOT).join("resource.d").join(&self.provider).join(&self.name)
+        Path::new(OCF_ROOT).join("resource.d").join(&self.provider).join(&self.name)
     }
 
     /// The agent's full name, `ocf:PROVIDER:NAME`.
@@ -132,16 +133,16 @@ impl Ocf {
     }
 
     fn metadata_within(&self, within: Duration) -> Result<&Metadata, String> {
-        self.metadata.get_or_init(|| self.ask_metadata(within)).as_ref().map_err(Clone::clone)
+        self.metadata.get_or_init(|| self.fetch_metadata(within)).as_ref().map_err(Clone::clone)
     }
 
-    fn ask_metadata(&self, within: Duration) -> Result<Metadata, String> {
-        let ended = self.call("meta-data", &[], Some(within))?;
-        if !ended.succeeded() {
-            return Err(self.failure("meta-data", &ended));
+    fn fetch_metadata(&self, within: Duration) -> Result<Metadata, String> {
+        let result = self.run_action("meta-data", &[], Some(within))?;
+        if !result.succeeded() {
+            return Err(self.failure("meta-data", &result));
         }
         let unreadable = |error| format!("{} describes itself in a way that cannot be read: {error}", self.agent());
-        Metadata::read(&ended.output).map_err(unreadable)
+        Metadata::read(&result.output).map_err(unreadable)
     }
 
     fn check_installed(&self) -> Result<(), String> {
@@ -157,10 +158,10 @@ impl Ocf {
     fn validation(&self) -> Option<&(Option<i32>, String)> {
         let validate = || {
             // Level 10 checks the parameters against this host, and not only against each other.
-            let ended = self.call("validate-all", &[("OCF_CHECK_LEVEL", "10")], Some(QUERY_LIMIT)).ok()?;
+            let result = self.run_action("validate-all", &[("OCF_CHECK_LEVEL", "10")], Some(QUERY_LIMIT)).ok()?;
             // Older agents lack the action.
-            let has_passed = matches!(exit_code(&ended), Some(code::SUCCESS | code::UNKNOWN_ACTION));
-            (!has_passed).then(|| (exit_code(&ended), self.failure("validate-all", &ended)))
+            let has_passed = matches!(exit_code(&result), Some(code::SUCCESS | code::UNKNOWN_ACTION));
+            (!has_passed).then(|| (exit_code(&result), self.failure("validate-all", &result)))
         };
         self.validation.get_or_init(validate).as_ref()
     }
@@ -180,17 +181,17 @@ impl Ocf {
         if !self.is_stop_planned || wanted <= limit {
             return limit;
         }
-        let advised = self.metadata_within(limit / QUERY_PARTS).map(|metadata| metadata.limit("stop"));
+        let advised = self.metadata_within(limit / QUERY_DIVISOR).map(|metadata| metadata.limit("stop"));
         advised.ok().flatten().map_or(wanted, |advised| advised.min(wanted)).max(limit)
     }
 
     /// Runs the agent in the environment that it would have from Pacemaker.
-    fn call(&self, action: &str, more: &[(&str, &str)], within: Option<Duration>) -> Result<Ended, String> {
+    fn run_action(&self, action: &str, more: &[(&str, &str)], within: Option<Duration>) -> Result<RunOutput, String> {
         self.check_installed()?;
         let program = self.program();
         // The package creates this directory at boot, but not in containers. An agent that needs it reports if it is
         // missing.
-        let _ = fs::create_dir_all(NOTES);
+        let _ = fs::create_dir_all(AGENT_STATE_DIR);
         let mut command = Command::new(&program);
         for (name, _) in std::env::vars_os() {
             // hastmon may itself have been started by an agent, whose variables must not leak.
@@ -200,14 +201,14 @@ impl Ocf {
         }
         command.arg(action).envs(more.iter().copied()).envs([
             ("PATH", PATH),
-            ("OCF_ROOT", ROOT),
+            ("OCF_ROOT", OCF_ROOT),
             ("OCF_RA_VERSION_MAJOR", "1"),
             ("OCF_RA_VERSION_MINOR", "1"),
             ("OCF_RESOURCE_INSTANCE", &self.instance),
             ("OCF_RESOURCE_TYPE", &self.name),
             ("OCF_RESOURCE_PROVIDER", &self.provider),
-            ("OCF_EXIT_REASON_PREFIX", REASON),
-            ("HA_RSCTMP", NOTES),
+            ("OCF_EXIT_REASON_PREFIX", REASON_PREFIX),
+            ("HA_RSCTMP", AGENT_STATE_DIR),
             ("HA_debug", "0"),
             // Make agents log to standard error, which is captured here.
             ("HA_LOGFACILITY", "none"),
@@ -218,14 +219,14 @@ impl Ocf {
     }
 
     /// Runs `monitor`. An `interval` of 0 makes it a probe, for which missing software or files are not an error.
-    fn look(&self, interval: &str, within: Option<Duration>) -> Result<Ended, String> {
-        self.call("monitor", &[("OCF_CHECK_LEVEL", "0"), ("OCF_RESKEY_CRM_meta_interval", interval)], within)
+    fn monitor(&self, interval: &str, within: Option<Duration>) -> Result<RunOutput, String> {
+        self.run_action("monitor", &[("OCF_CHECK_LEVEL", "0"), ("OCF_RESKEY_CRM_meta_interval", interval)], within)
     }
 
     /// The error message for a failed action, with the reason that the agent gives.
-    fn failure(&self, action: &str, ended: &Ended) -> String {
+    fn failure(&self, action: &str, result: &RunOutput) -> String {
         let name = &self.name;
-        let what = match ended.status.map(|status| status.code()) {
+        let what = match result.status.map(|status| status.code()) {
             None => "it has not ended in time".to_owned(),
             Some(Some(code::ARGUMENTS)) => "a parameter is wrong".to_owned(),
             Some(Some(code::UNKNOWN_ACTION)) => "the agent cannot do that".to_owned(),
@@ -237,8 +238,8 @@ impl Ocf {
             Some(Some(_)) => "it has failed".to_owned(),
             Some(None) => "the agent was ended by a signal".to_owned(),
         };
-        let reasons: Vec<_> = ended.errors.lines().filter_map(|line| line.strip_prefix(REASON)).collect();
-        let reason = if reasons.is_empty() { ended.words() } else { last_lines(&reasons.join("\n")) };
+        let reasons: Vec<_> = result.errors.lines().filter_map(|line| line.strip_prefix(REASON_PREFIX)).collect();
+        let reason = if reasons.is_empty() { result.reason() } else { last_lines(&reasons.join("\n")) };
         format!("{} {action}: {what}: {reason}", self.agent())
     }
 
@@ -259,7 +260,7 @@ impl Ocf {
 
 impl Part for Ocf {
     /// Only `Filesystem` is recognized: it is the most widely used agent that other parts depend on.
-    fn carries_others(&self) -> bool {
+    fn has_dependents(&self) -> bool {
         self.name == "Filesystem"
     }
 
@@ -273,12 +274,12 @@ impl Part for Ocf {
     fn check_can_start(&self) -> Result<(), String> {
         self.check_installed()?;
         let Some(why) = self.not_installed() else { return Ok(()) };
-        let probe = self.look("0", Some(QUERY_LIMIT))?;
+        let probe = self.monitor("0", Some(QUERY_LIMIT))?;
         if exit_code(&probe) == Some(code::NOT_INSTALLED) { Err(why.clone()) } else { Ok(()) }
     }
 
     /// Some agents validate more strictly than they start, and the disk with their files may be on another node.
-    fn doubt(&self) -> Option<String> {
+    fn warning(&self) -> Option<String> {
         let (_, why) = self.validation().filter(|_| self.not_installed().is_none())?;
         Some(format!("{why} (it may start all the same: try it)"))
     }
@@ -305,8 +306,8 @@ impl Part for Ocf {
 
     /// The OCF standard requires `start` to be idempotent and to return only when the service works.
     fn start(&self) -> Result<(), String> {
-        let ended = self.call("start", &[], None)?;
-        if ended.succeeded() { Ok(()) } else { Err(self.failure("start", &ended)) }
+        let result = self.run_action("start", &[], None)?;
+        if result.succeeded() { Ok(()) } else { Err(self.failure("start", &result)) }
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
@@ -314,47 +315,49 @@ impl Part for Ocf {
         // Some agents divide this time between a clean and a forced stop.
         let timeout = self.reported_stop_timeout(limit).as_millis().to_string();
         let left = limit.saturating_sub(now() - began);
-        let ended = self.call("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
+        let result = self.run_action("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
         let is_refused =
-            matches!(exit_code(&ended), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
-        self.refusal.replace(is_refused.then(|| self.failure("stop", &ended)));
-        match exit_code(&ended) {
+            matches!(exit_code(&result), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
+        self.refusal.replace(is_refused.then(|| self.failure("stop", &result)));
+        match exit_code(&result) {
             Some(code::SUCCESS | code::NOT_RUNNING) => Ok(()),
             // Its files may be on a disk that another node has now.
-            Some(code::NOT_INSTALLED) if self.status() == State::Stopped => Ok(()),
-            _ => Err(self.failure("stop", &ended)),
+            Some(code::NOT_INSTALLED) if self.status() == PartState::Stopped => Ok(()),
+            _ => Err(self.failure("stop", &result)),
         }
     }
 
-    fn probe(&self, within: Duration) -> State {
-        match self.look("0", Some(within)) {
-            Ok(ended) => healthy_state(&ended).unwrap_or_else(|| State::Unclear(self.failure("monitor", &ended))),
-            Err(why) => State::Unclear(why),
+    fn probe(&self, within: Duration) -> PartState {
+        match self.monitor("0", Some(within)) {
+            Ok(result) => {
+                healthy_state(&result).unwrap_or_else(|| PartState::Unclear(self.failure("monitor", &result)))
+            }
+            Err(why) => PartState::Unclear(why),
         }
     }
 
     /// Runs a regular monitor first, in which agents tolerate a service that is being reloaded. An error there may only
     /// mean that this node lacks the resource's disk, so a probe follows.
-    fn status(&self) -> State {
-        let ended = match self.look(INTERVAL, None) {
-            Ok(ended) => ended,
-            Err(why) => return State::Unclear(why),
+    fn status(&self) -> PartState {
+        let result = match self.monitor(MONITOR_INTERVAL, None) {
+            Ok(result) => result,
+            Err(why) => return PartState::Unclear(why),
         };
-        if let Some(state) = healthy_state(&ended) {
+        if let Some(state) = healthy_state(&result) {
             return state;
         }
-        match self.look("0", None).map(|again| exit_code(&again)) {
-            Ok(Some(code::NOT_RUNNING | code::NOT_INSTALLED)) => State::Stopped,
-            _ => State::Unclear(self.failure("monitor", &ended)),
+        match self.monitor("0", None).map(|again| exit_code(&again)) {
+            Ok(Some(code::NOT_RUNNING | code::NOT_INSTALLED)) => PartState::Stopped,
+            _ => PartState::Unclear(self.failure("monitor", &result)),
         }
     }
 }
 
 /// The state that a monitor reports, unless it failed.
-fn healthy_state(ended: &Ended) -> Option<State> {
-    match exit_code(ended)? {
-        code::SUCCESS | code::PROMOTED | code::DEGRADED | code::DEGRADED_PROMOTED => Some(State::Runs),
-        code::NOT_RUNNING => Some(State::Stopped),
+fn healthy_state(result: &RunOutput) -> Option<PartState> {
+    match exit_code(result)? {
+        code::SUCCESS | code::PROMOTED | code::DEGRADED | code::DEGRADED_PROMOTED => Some(PartState::Running),
+        code::NOT_RUNNING => Some(PartState::Stopped),
         _ => None,
     }
 }
@@ -366,8 +369,8 @@ fn instance(resource: &str, number: usize) -> String {
     if number > 1 { format!("{resource}--{number}") } else { resource.to_owned() }
 }
 
-fn exit_code(ended: &Ended) -> Option<i32> {
-    ended.status.and_then(|status| status.code())
+fn exit_code(result: &RunOutput) -> Option<i32> {
+    result.status.and_then(|status| status.code())
 }
 
 /// Whether the text is non-empty and has only letters, digits and the characters in `others`.

@@ -5,25 +5,28 @@ use std::process::Command;
 
 use rustix::process::setsid;
 
-use super::lost::RECORD;
-use super::mark::{self, MARK};
-use super::record::Place;
+use super::lost::RECORD_VARIABLE;
+use super::mark::{self, MARK_VARIABLE};
+use super::record::RecordFile;
 
 /// Starts a new session, records this process and executes the program. The arguments are those that
 /// [`Process`](super::Process) added to its launcher. Returns only on failure, with the reason.
-pub fn launch(mut words: impl Iterator<Item = String>) -> String {
-    let (Some(place), Some(program)) = (Place::from_words(&mut words), words.next()) else {
+pub fn launch(mut args: impl Iterator<Item = String>) -> String {
+    let (Some(record_file), Some(program)) = (RecordFile::from_args(&mut args), args.next()) else {
         return "this is a part of hastmon, and not to be started by hand".to_owned();
     };
     // This fails only if the process already has its own session.
     let _ = setsid();
     let printed = rustix::fs::fstat(rustix::stdio::stderr()).map_or(0, |file| u64::try_from(file.st_size).unwrap_or(0));
-    match place.enter(printed) {
+    match record_file.enter(printed) {
         Ok((record, _open)) => {
-            let main = record.first();
+            let main = record.main_entry();
             mark::set(&main);
-            let error =
-                Command::new(&program).args(words).env(MARK, mark::variable(&main)).env(RECORD, &place.record).exec();
+            let error = Command::new(&program)
+                .args(args)
+                .env(MARK_VARIABLE, mark::variable(&main))
+                .env(RECORD_VARIABLE, &record_file.record)
+                .exec();
             format!("{program}: {error}")
         }
         Err(error) => format!("{program} cannot be put on record: {error}"),

@@ -4,22 +4,22 @@
 use std::io;
 use std::path::Path;
 
-use super::Entry;
+use super::ProcessEntry;
 
 /// The environment variable that holds the record's path in a program and all its descendants.
-pub(super) const RECORD: &str = "HASTMON_RECORD";
+pub(super) const RECORD_VARIABLE: &str = "HASTMON_RECORD";
 
 /// The live processes of the program with this record path and control group.
 ///
 /// # Errors
 /// If the control group or the process table cannot be read.
 #[cfg(target_os = "linux")]
-pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<Entry>> {
+pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<ProcessEntry>> {
     use super::table;
     use crate::control_group;
 
-    let near = control_group::place_below_own(group).map_or(Ok(Vec::new()), |group| control_group::all_in(&group))?;
-    let near: Vec<Entry> = near.into_iter().filter_map(table::find).collect();
+    let near = control_group::path_below_own(group).map_or(Ok(Vec::new()), |group| control_group::all_in(&group))?;
+    let near: Vec<ProcessEntry> = near.into_iter().filter_map(table::find).collect();
     if !near.is_empty() {
         return Ok(near);
     }
@@ -32,7 +32,7 @@ pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<Entry>> {
 
 /// Always empty: this system shows neither control groups nor the environment of a process.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn members(_record: &Path, _group: &str) -> io::Result<Vec<Entry>> {
+pub(super) fn members(_record: &Path, _group: &str) -> io::Result<Vec<ProcessEntry>> {
     Ok(Vec::new())
 }
 
@@ -48,34 +48,34 @@ mod search {
     use rustix::fs::{FlockOperation, flock};
     use rustix::process::Pid;
 
-    use super::{Entry, RECORD};
+    use super::{ProcessEntry, RECORD_VARIABLE};
     use crate::process::table;
     use crate::program::now;
 
     /// How long a scan result is reused. Starting a thousand resources takes a minute, and a scan of their host up to a
     /// second.
-    const HOLDS: Duration = Duration::from_secs(10);
+    const CACHE_LIFETIME: Duration = Duration::from_secs(10);
 
     /// A process that belongs to a program.
-    pub(super) struct Found {
+    pub(super) struct FoundProcess {
         pub(super) record: PathBuf,
-        pub(super) entry: Entry,
+        pub(super) entry: ProcessEntry,
     }
 
     /// All live processes of all hastmon programs.
-    pub(super) fn all() -> io::Result<Vec<Found>> {
+    pub(super) fn all() -> io::Result<Vec<FoundProcess>> {
         // Skip other PID namespaces: a container may run its own hastmon with the same names.
         let space = |process: &str| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
         let own = space("self");
-        let found = |entry: Entry| {
-            let record = table::variable(entry.process, RECORD)?.into();
-            (space(&entry.process.to_string()) == own).then_some(Found { record, entry })
+        let found = |entry: ProcessEntry| {
+            let record = table::variable(entry.process, RECORD_VARIABLE)?.into();
+            (space(&entry.process.to_string()) == own).then_some(FoundProcess { record, entry })
         };
         Ok(table::all()?.into_iter().filter_map(found).collect())
     }
 
     /// Like `all`, but reuses a recent result of any process. A caller that arrives during a scan waits for it.
-    pub(super) fn shared(directory: &Path) -> io::Result<Vec<Found>> {
+    pub(super) fn shared(directory: &Path) -> io::Result<Vec<FoundProcess>> {
         let Ok(mut file) = open(directory) else { return all() };
         let mut text = String::new();
         // An unreadable cache is treated like an expired one.
@@ -103,28 +103,28 @@ mod search {
 
     /// One process per line, then the start time of the scan. That comes last, so its presence shows that the list is
     /// complete.
-    fn to_text(all: &[Found], began: Duration) -> String {
+    fn to_text(all: &[FoundProcess], start_time: Duration) -> String {
         let mut text = String::new();
-        for Found { record, entry: Entry { process, session, began } } in all {
+        for FoundProcess { record, entry: ProcessEntry { process, session, start_time } } in all {
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "{process} {session} {began} {}", record.display());
+            let _ = writeln!(text, "{process} {session} {start_time} {}", record.display());
         }
-        let _ = writeln!(text, "{}", began.as_millis());
+        let _ = writeln!(text, "{}", start_time.as_millis());
         text
     }
 
-    fn parse(text: &str, now: Duration) -> Option<Vec<Found>> {
-        let (processes, began) = text.strip_suffix('\n')?.rsplit_once('\n').unwrap_or(("", text.trim_end()));
-        let age = now.checked_sub(Duration::from_millis(began.parse().ok()?))?;
+    fn parse(text: &str, now: Duration) -> Option<Vec<FoundProcess>> {
+        let (processes, start_time) = text.strip_suffix('\n')?.rsplit_once('\n').unwrap_or(("", text.trim_end()));
+        let age = now.checked_sub(Duration::from_millis(start_time.parse().ok()?))?;
         let found = |line: &str| {
             let mut words = line.splitn(4, ' ');
             let process = Pid::from_raw(words.next()?.parse().ok()?)?;
-            let (session, began) = (words.next()?.parse().ok()?, words.next()?.to_owned());
-            Some(Found { record: words.next()?.into(), entry: Entry { process, session, began } })
+            let (session, start_time) = (words.next()?.parse().ok()?, words.next()?.to_owned());
+            Some(FoundProcess { record: words.next()?.into(), entry: ProcessEntry { process, session, start_time } })
         };
         // Skip unparsable lines: a real record path has no line breaks, but another process may set the variable to
         // anything.
-        (age < HOLDS).then(|| processes.lines().filter_map(found).collect())
+        (age < CACHE_LIFETIME).then(|| processes.lines().filter_map(found).collect())
     }
 
     #[cfg(test)]
@@ -132,9 +132,9 @@ mod search {
         use super::*;
 
         #[test]
-        fn what_was_found_is_shared_for_a_moment_and_never_when_some_of_it_is_missing() {
-            let entry = Entry { process: Pid::from_raw(7).unwrap(), session: 5, began: "99".to_owned() };
-            let found = Found { record: "/run/hastmon/resource-a b/process@a".into(), entry: entry.clone() };
+        fn cached_scan_is_used_only_while_fresh_and_complete() {
+            let entry = ProcessEntry { process: Pid::from_raw(7).unwrap(), session: 5, start_time: "99".to_owned() };
+            let found = FoundProcess { record: "/run/hastmon/resource-a b/process@a".into(), entry: entry.clone() };
             let searched = Duration::from_secs(1000);
             let text = to_text(&[found], searched);
             let read = |text: &str, later: Duration| {
@@ -142,8 +142,8 @@ mod search {
                     .map(|all| all.into_iter().map(|found| (found.record, found.entry)).collect())
             };
             let expected = vec![(PathBuf::from("/run/hastmon/resource-a b/process@a"), entry)];
-            assert_eq!(read(&text, HOLDS / 2), Some(expected));
-            assert_eq!(read(&text, HOLDS), None::<Vec<_>>);
+            assert_eq!(read(&text, CACHE_LIFETIME / 2), Some(expected));
+            assert_eq!(read(&text, CACHE_LIFETIME), None::<Vec<_>>);
             assert_eq!(read(&to_text(&[], searched), Duration::ZERO), Some(Vec::new()));
             assert_eq!((0..text.len()).find(|end| read(&text[..*end], Duration::ZERO).is_some()), None);
             assert!(parse(&text, searched - Duration::from_millis(1)).is_none(), "it is of another boot");

@@ -3,14 +3,14 @@
 //! environment may be unreadable. So the second mark is the limit on file locks, which Linux shows to everybody and has
 //! not enforced since 2.4.
 
-use super::{Entry, table};
+use super::{ProcessEntry, table};
 
 /// The environment variable that marks a program's processes.
-pub(super) const MARK: &str = "HASTMON_PROCESS";
+pub(super) const MARK_VARIABLE: &str = "HASTMON_PROCESS";
 
 /// The variable's value: the main process's PID and start time, which are unique together.
-pub(super) fn variable(main: &Entry) -> String {
-    format!("{}-{}", main.process, main.began)
+pub(super) fn variable(main: &ProcessEntry) -> String {
+    format!("{}-{}", main.process, main.start_time)
 }
 
 #[cfg(target_os = "linux")]
@@ -20,41 +20,41 @@ pub(super) use limit::{has, set};
 mod limit {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-    use super::{Entry, MARK, table, variable};
+    use super::{MARK_VARIABLE, ProcessEntry, table, variable};
     use crate::proc;
 
     /// The bits for the start time, in hundredths of a second since boot: enough for 348 years.
-    const BEGAN_BITS: u32 = 40;
+    const START_TIME_BITS: u32 = 40;
 
     /// The limit value that encodes `main`. It is far higher than any program needs.
-    fn of(main: &Entry) -> Option<u64> {
-        Some(u64::try_from(main.process.as_raw_pid()).ok()? << BEGAN_BITS | main.began.parse::<u64>().ok()?)
+    fn limit_value(main: &ProcessEntry) -> Option<u64> {
+        Some(u64::try_from(main.process.as_raw_pid()).ok()? << START_TIME_BITS | main.start_time.parse::<u64>().ok()?)
     }
 
     /// Marks this process, which is `main`.
-    pub(in super::super) fn set(main: &Entry) {
+    pub(in super::super) fn set(main: &ProcessEntry) {
         // This fails if an administrator has set a hard limit. Then only the variable marks the program.
-        let _ = setrlimit(Resource::Locks, Rlimit { current: of(main), ..getrlimit(Resource::Locks) });
+        let _ = setrlimit(Resource::Locks, Rlimit { current: limit_value(main), ..getrlimit(Resource::Locks) });
     }
 
     /// Whether a process has a mark of `main`.
-    pub(in super::super) fn has(entry: &Entry, main: &Entry) -> bool {
+    pub(in super::super) fn has(entry: &ProcessEntry, main: &ProcessEntry) -> bool {
         // Compare start times first: most processes are older than `main`, so nothing more has to be read for them.
-        let began = |entry: &Entry| entry.began.parse::<u64>().ok();
+        let began = |entry: &ProcessEntry| entry.start_time.parse::<u64>().ok();
         let limit = || {
             let text = String::from_utf8(proc::read(entry.process, "limits").ok()??).ok()?;
             text.split_once("Max file locks")?.1.split_whitespace().next()?.parse::<u64>().ok()
         };
         began(entry) >= began(main)
-            && (limit().is_some_and(|limit| Some(limit) == of(main))
-                || table::variable(entry.process, MARK) == Some(variable(main)))
+            && (limit().is_some_and(|limit| Some(limit) == limit_value(main))
+                || table::variable(entry.process, MARK_VARIABLE) == Some(variable(main)))
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) const fn set(_: &Entry) {}
+pub(super) const fn set(_: &ProcessEntry) {}
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn has(entry: &Entry, main: &Entry) -> bool {
-    table::variable(entry.process, MARK) == Some(variable(main))
+pub(super) fn has(entry: &ProcessEntry, main: &ProcessEntry) -> bool {
+    table::variable(entry.process, MARK_VARIABLE) == Some(variable(main))
 }

@@ -23,21 +23,21 @@ use super::{Owner, numbered};
 const DIRECTORY: &str = "/var/log/hastmon";
 /// Above this size, the contents are moved to a second file, replacing its old contents. It holds a few days of a
 /// verbose program.
-const MOST: u64 = 16 << 20;
+const MAX_SIZE: u64 = 16 << 20;
 /// The disk space reserved past the end of the file, so that a full file system does not stop the program. It must last
 /// until the next reservation: 20 s, in which a busy service prints a few thousand lines.
 #[cfg(target_os = "linux")]
-const AHEAD: u64 = 256 << 10;
+const RESERVE: u64 = 256 << 10;
 /// The size to which the file is cut when the file system is full.
-const LEAST: u64 = 64 << 10;
+const TRUNCATED_SIZE: u64 = 64 << 10;
 /// The number of bytes read from the end of the file for error messages.
 const TAIL: u64 = 4096;
 
 /// The log file of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Output(PathBuf);
+pub(super) struct LogFile(PathBuf);
 
-impl Output {
+impl LogFile {
     pub(super) fn of(owner: Owner<'_>) -> Self {
         let name = numbered(&file_name(owner.resource), owner.number);
         Self(Path::new(DIRECTORY).join(format!("{name}.log")))
@@ -82,8 +82,8 @@ impl Output {
             ),
             _ => format!("what it prints is lost: {self}: {error}"),
         })?;
-        self.put_aside(&mut file).map_err(|error| format!("{self} is large and cannot be put aside: {error}"))?;
-        if self.make_room(&mut file) && has_room_left(&file) {
+        self.rotate(&mut file).map_err(|error| format!("{self} is large and cannot be put aside: {error}"))?;
+        if self.make_room(&mut file) && has_free_space(&file) {
             return Ok(());
         }
         let directory = self.0.parent().unwrap_or(&self.0).display();
@@ -93,14 +93,14 @@ impl Output {
     }
 
     /// Rotates the file by copying and truncating it, if it is too large.
-    fn put_aside(&self, file: &mut File) -> io::Result<()> {
-        if file.metadata()?.len() <= MOST {
+    fn rotate(&self, file: &mut File) -> io::Result<()> {
+        if file.metadata()?.len() <= MAX_SIZE {
             return Ok(());
         }
         match fs::copy(&self.0, self.older()) {
             // The program continues to append at the new end.
             Ok(_) => file.set_len(0),
-            Err(error) if is_for_room(&error) => {
+            Err(error) if is_disk_full(&error) => {
                 let _ = fs::remove_file(self.older());
                 shorten(file)
             }
@@ -117,7 +117,7 @@ impl Output {
     }
 
     /// Releases the reserved space after the program has exited.
-    pub(super) fn give_back(&self) {
+    pub(super) fn release_reserve(&self) {
         // Truncating a file to its own length frees the space reserved past its end.
         let cut = || {
             let file = File::options().append(true).open(&self.0)?;
@@ -142,19 +142,19 @@ impl Output {
     }
 }
 
-fn is_for_room(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// Cuts the file down to its last lines.
 fn shorten(file: &mut File) -> io::Result<()> {
     let length = file.metadata()?.len();
-    if length <= LEAST {
+    if length <= TRUNCATED_SIZE {
         return Ok(());
     }
-    file.seek(SeekFrom::Start(length - LEAST))?;
+    file.seek(SeekFrom::Start(length - TRUNCATED_SIZE))?;
     let mut last = Vec::new();
-    file.take(LEAST).read_to_end(&mut last)?;
+    file.take(TRUNCATED_SIZE).read_to_end(&mut last)?;
     file.set_len(0)?;
     file.write_all(&last)
 }
@@ -163,40 +163,40 @@ fn shorten(file: &mut File) -> io::Result<()> {
 #[cfg(target_os = "linux")]
 fn reserve(file: &File) -> bool {
     /// The smallest useful reservation.
-    const LEAST_AHEAD: u64 = 4096;
+    const MIN_RESERVE: u64 = 4096;
     /// The unit of `st_blocks`, on every file system.
     const BLOCK: u64 = 512;
     let (end, taken) = file.metadata().map_or((0, 0), |file| (file.len(), file.blocks() * BLOCK));
     // Reserving modifies the file: it would look as if the program had just printed, and would keep the disk awake.
-    if taken >= end + AHEAD / 2 {
+    if taken >= end + RESERVE / 2 {
         return true;
     }
     let take = |size: u64| fallocate(file, FallocateFlags::KEEP_SIZE, end, size);
-    match take(AHEAD) {
+    match take(RESERVE) {
         Ok(()) => true,
         Err(Errno::NOSPC | Errno::DQUOT) => {
             // Reserve whatever is left before others take it.
-            let mut less = std::iter::successors(Some(AHEAD / 2), |size| Some(size / 2));
-            let _ = less.find(|size| *size < LEAST_AHEAD || take(*size).is_ok());
+            let mut less = std::iter::successors(Some(RESERVE / 2), |size| Some(size / 2));
+            let _ = less.find(|size| *size < MIN_RESERVE || take(*size).is_ok());
             false
         }
         // Not every file system supports reservations.
-        Err(_) => has_room_left(file),
+        Err(_) => has_free_space(file),
     }
 }
 
 #[cfg(not(target_os = "linux"))]
 fn reserve(file: &File) -> bool {
-    has_room_left(file)
+    has_free_space(file)
 }
 
 /// Whether the file system has free space for unprivileged users.
-fn has_room_left(file: &File) -> bool {
+fn has_free_space(file: &File) -> bool {
     // Some file systems report no size.
     rustix::fs::fstatvfs(file).map_or(true, |found| found.f_bavail > 0 || found.f_blocks == 0)
 }
 
-impl fmt::Display for Output {
+impl fmt::Display for LogFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0.display())
     }
@@ -207,9 +207,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_talkative_program_fills_no_disk_and_its_last_words_are_those_of_its_own_run() {
+    fn log_is_rotated_and_last_lines_come_from_the_current_run() {
         let directory = tempfile::tempdir().unwrap();
-        let output = Output(directory.path().join("logs/web.log"));
+        let output = LogFile(directory.path().join("logs/web.log"));
         assert!(output.limit().unwrap_err().contains("is lost"));
         let mut file = output.open().unwrap();
         file.write_all(b"of before\n").unwrap();
@@ -217,9 +217,9 @@ mod tests {
         assert_eq!(output.since(before), "");
         writeln!(file, "no such option").unwrap();
         assert_eq!(output.since(before), "no such option");
-        file.set_len(MOST + 1).unwrap();
+        file.set_len(MAX_SIZE + 1).unwrap();
         output.limit().unwrap();
-        assert_eq!(fs::metadata(directory.path().join("logs/web.log.1")).unwrap().len(), MOST + 1);
+        assert_eq!(fs::metadata(directory.path().join("logs/web.log.1")).unwrap().len(), MAX_SIZE + 1);
         // The program keeps writing to the same file.
         writeln!(file, "the end").unwrap();
         assert_eq!(fs::read_to_string(&output.0).unwrap(), "the end\n");

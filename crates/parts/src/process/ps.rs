@@ -5,11 +5,11 @@ use std::process::Command;
 
 use rustix::process::Pid;
 
-use super::Entry;
+use super::ProcessEntry;
 use crate::program::{PATH, run};
 
 /// The process with this PID; `None` if it has exited.
-pub(super) fn find(process: Pid) -> Option<Entry> {
+pub(super) fn find(process: Pid) -> Option<ProcessEntry> {
     ps(&["-p", &process.to_string()]).ok()?.pop()
 }
 
@@ -17,7 +17,7 @@ pub(super) fn find(process: Pid) -> Option<Entry> {
 ///
 /// # Errors
 /// If `ps` cannot be started.
-pub(super) fn all() -> io::Result<Vec<Entry>> {
+pub(super) fn all() -> io::Result<Vec<ProcessEntry>> {
     ps(&["-ax"])
 }
 
@@ -33,20 +33,20 @@ pub(super) const fn variable(_: Pid, _: &str) -> Option<String> {
     None
 }
 
-fn ps(which: &[&str]) -> io::Result<Vec<Entry>> {
+fn ps(which: &[&str]) -> io::Result<Vec<ProcessEntry>> {
     let mut command = Command::new("ps");
     command.args(which).args(["-o", "pid=", "-o", "sid=", "-o", "state=", "-o", "lstart="]);
-    let ended = run(command.env("PATH", PATH).env("LC_ALL", "C"), None)?;
-    Ok(ended.output.lines().filter_map(parse).collect())
+    let result = run(command.env("PATH", PATH).env("LC_ALL", "C"), None)?;
+    Ok(result.output.lines().filter_map(parse).collect())
 }
 
 /// Parses `PID SESSION STATE START`, where the start time has several words.
-fn parse(line: &str) -> Option<Entry> {
+fn parse(line: &str) -> Option<ProcessEntry> {
     let mut words = line.split_whitespace();
     let process = Pid::from_raw(words.next()?.parse().ok()?)?;
     let session = words.next()?.parse().ok()?;
     let has_ended = words.next()?.starts_with('Z');
-    (!has_ended).then(|| Entry { process, session, began: words.collect::<Vec<_>>().join("_") })
+    (!has_ended).then(|| ProcessEntry { process, session, start_time: words.collect::<Vec<_>>().join("_") })
 }
 
 #[cfg(test)]
@@ -54,10 +54,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_among_them_with_its_beginning() {
+    fn own_process_is_listed_with_its_start_time() {
         let own = rustix::process::getpid();
         let found = find(own).unwrap();
-        assert!(!found.began.is_empty());
+        assert!(!found.start_time.is_empty());
         assert!(all().unwrap().contains(&found));
         assert_eq!(parse("12 12 Z Mon Dec 21 09:00:00 2026"), None);
     }

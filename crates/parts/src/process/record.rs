@@ -14,10 +14,10 @@ use rustix::process::{PidfdFlags, pidfd_open};
 
 #[cfg(target_os = "linux")]
 use crate::control_group;
-use crate::names::{directory_of, file_name, run_directory};
+use crate::names::{file_name, resource_directory, run_directory};
 
-use super::mark::{self, MARK};
-use super::{Entry, Owner, lost, numbered, table};
+use super::mark::{self, MARK_VARIABLE};
+use super::{Owner, ProcessEntry, lost, numbered, table};
 
 /// The file contents when the program was stopped, or searched for and not found. An empty file means unknown, like a
 /// missing one.
@@ -25,56 +25,56 @@ const STOPPED: &str = "stopped\n";
 
 /// The path of a program's record, and the name of its control group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordFile {
     pub(super) record: PathBuf,
     group: String,
 }
 
 /// The contents of a program's record file.
-enum Noted {
-    Started(Record),
+enum RecordContents {
+    Started(ProcessRecord),
     Stopped,
     Nothing,
 }
 
 /// A program that was started and not stopped since.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct ProcessRecord {
     pub(super) main: Pid,
-    began: String,
+    start_time: String,
     /// The size of the log file when the program started.
     pub(super) printed_before: u64,
     group: Option<PathBuf>,
 }
 
-impl Place {
+impl RecordFile {
     pub(super) fn of(owner: Owner<'_>) -> Self {
         let name = numbered(&format!("process@{}", file_name(owner.node)), owner.number);
-        let directory = directory_of(run_directory(), owner.resource);
+        let directory = resource_directory(run_directory(), owner.resource);
         let group = format!("{}-{name}", directory.file_name().unwrap_or_default().display());
         Self { record: directory.join(name), group }
     }
 
     /// The record path and group name as command-line arguments.
-    pub(super) fn words(&self) -> [String; 2] {
+    pub(super) fn to_args(&self) -> [String; 2] {
         [self.record.display().to_string(), self.group.clone()]
     }
 
     /// Parses the record path and group name from command-line arguments.
-    pub(super) fn from_words(words: &mut impl Iterator<Item = String>) -> Option<Self> {
+    pub(super) fn from_args(words: &mut impl Iterator<Item = String>) -> Option<Self> {
         Some(Self { record: words.next()?.into(), group: words.next()? })
     }
 
     /// Reads the record without searching for the program. Use it when the file is known to exist.
-    pub(super) fn read(&self) -> Result<Option<Record>, String> {
-        Ok(if let Noted::Started(record) = self.noted()? { Some(record) } else { None })
+    pub(super) fn read(&self) -> Result<Option<ProcessRecord>, String> {
+        Ok(if let RecordContents::Started(record) = self.contents()? { Some(record) } else { None })
     }
 
-    fn noted(&self) -> Result<Noted, String> {
+    fn contents(&self) -> Result<RecordContents, String> {
         match fs::read_to_string(&self.record) {
-            Ok(text) if text.starts_with(STOPPED) => Ok(Noted::Stopped),
-            Ok(text) => Ok(Record::parse(&text).map_or(Noted::Nothing, Noted::Started)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Noted::Nothing),
+            Ok(text) if text.starts_with(STOPPED) => Ok(RecordContents::Stopped),
+            Ok(text) => Ok(ProcessRecord::parse(&text).map_or(RecordContents::Nothing, RecordContents::Started)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(RecordContents::Nothing),
             Err(error) => {
                 Err(format!("{} cannot be read, so nobody can tell what runs: {error}", self.record.display()))
             }
@@ -86,42 +86,42 @@ impl Place {
     ///
     /// # Errors
     /// If the file is unreadable or the search fails.
-    pub(super) fn find(&self) -> Result<Option<Record>, String> {
-        match self.noted()? {
-            Noted::Started(record) => return Ok(Some(record)),
-            Noted::Stopped => return Ok(None),
-            Noted::Nothing => {}
+    pub(super) fn find(&self) -> Result<Option<ProcessRecord>, String> {
+        match self.contents()? {
+            RecordContents::Started(record) => return Ok(Some(record)),
+            RecordContents::Stopped => return Ok(None),
+            RecordContents::Nothing => {}
         }
         let members = lost::members(&self.record, &self.group).map_err(|error| {
             format!("{} is gone, and nobody can tell what runs without it: {error}", self.record.display())
         })?;
         let found = self.record_of(&members);
         // If the file cannot be written, the next check searches again.
-        let _ = self.note_again(found.as_ref().map_or_else(|| STOPPED.to_owned(), Record::text).as_bytes());
+        let _ = self.restore(found.as_ref().map_or_else(|| STOPPED.to_owned(), ProcessRecord::text).as_bytes());
         Ok(found)
     }
 
     /// Reconstructs the record of a program from its live processes.
-    fn record_of(&self, members: &[Entry]) -> Option<Record> {
+    fn record_of(&self, members: &[ProcessEntry]) -> Option<ProcessRecord> {
         // The main process may have exited, but the mark on its descendants identifies it.
         let marked = members.iter().find_map(|entry| {
-            let mark = table::variable(entry.process, MARK)?;
-            let (main, began) = mark.split_once('-')?;
-            Some((Pid::from_raw(main.parse().ok()?)?, began.to_owned()))
+            let mark = table::variable(entry.process, MARK_VARIABLE)?;
+            let (main, start_time) = mark.split_once('-')?;
+            Some((Pid::from_raw(main.parse().ok()?)?, start_time.to_owned()))
         });
         // Programs may clear their environment. The main process is then found as the session leader.
         let leader = || members.iter().find(|entry| entry.session == entry.process.as_raw_pid()).or(members.first());
-        let (main, began) = marked.or_else(|| leader().map(|entry| (entry.process, entry.began.clone())))?;
+        let (main, start_time) = marked.or_else(|| leader().map(|entry| (entry.process, entry.start_time.clone())))?;
         let group = members.iter().find_map(|entry| self.group_of(entry.process));
-        Some(Record { main, began, printed_before: 0, group })
+        Some(ProcessRecord { main, start_time, printed_before: 0, group })
     }
 
     /// Restores the record, unless an interrupted start that has continued is writing it right now.
-    fn note_again(&self, text: &[u8]) -> io::Result<()> {
+    fn restore(&self, text: &[u8]) -> io::Result<()> {
         self.record.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = File::options().create(true).truncate(false).write(true).open(&self.record)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        if matches!(self.noted(), Ok(Noted::Nothing)) { file.write_all(text) } else { Ok(()) }
+        if matches!(self.contents(), Ok(RecordContents::Nothing)) { file.write_all(text) } else { Ok(()) }
     }
 
     /// Records this process and moves it into its own control group, if possible. Its descendants then belong to it.
@@ -130,7 +130,7 @@ impl Place {
     ///
     /// # Errors
     /// If the file cannot be written, or another recorded process is running.
-    pub(super) fn enter(&self, printed_before: u64) -> io::Result<(Record, File)> {
+    pub(super) fn enter(&self, printed_before: u64) -> io::Result<(ProcessRecord, File)> {
         self.record.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = File::options().create(true).truncate(false).write(true).open(&self.record)?;
         let is_other = flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
@@ -138,10 +138,10 @@ impl Place {
         if is_other {
             return Err(io::Error::new(ErrorKind::AlreadyExists, "it was started a moment ago"));
         }
-        let Some(Entry { process, began, .. }) = table::find(rustix::process::getpid()) else {
+        let Some(ProcessEntry { process, start_time, .. }) = table::find(rustix::process::getpid()) else {
             return Err(io::Error::other("the system does not show this process"));
         };
-        let record = Record { main: process, began, printed_before, group: self.join_group() };
+        let record = ProcessRecord { main: process, start_time, printed_before, group: self.join_group() };
         // Overwrite in place, so that the file is never empty.
         file.write_all(record.text().as_bytes())?;
         Ok((record, file))
@@ -149,7 +149,7 @@ impl Place {
 
     #[cfg(target_os = "linux")]
     fn join_group(&self) -> Option<PathBuf> {
-        let group = control_group::below_own(&self.group)?;
+        let group = control_group::create_below_own(&self.group)?;
         fs::write(group.join("cgroup.procs"), "0").ok().map(|()| group)
     }
 
@@ -161,7 +161,7 @@ impl Place {
 
     #[cfg(target_os = "linux")]
     fn group_of(&self, process: Pid) -> Option<PathBuf> {
-        control_group::around(process, &self.group)
+        control_group::find_ancestor(process, &self.group)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -171,14 +171,14 @@ impl Place {
     }
 
     /// Records that the program has stopped, and removes its control group.
-    pub(super) fn forget(&self, record: &Record) -> Result<(), String> {
+    pub(super) fn mark_stopped(&self, record: &ProcessRecord) -> Result<(), String> {
         record.remove_group();
         // The file is not removed, because another process may be about to write to it.
-        let noted = File::options().write(true).open(&self.record).and_then(|mut file| {
+        let written = File::options().write(true).open(&self.record).and_then(|mut file| {
             file.write_all(STOPPED.as_bytes())?;
             file.set_len(u64::try_from(STOPPED.len()).unwrap_or_default())
         });
-        match noted {
+        match written {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(format!("{} cannot be written: {error}", self.record.display()))
             }
@@ -187,23 +187,23 @@ impl Place {
     }
 }
 
-impl Record {
+impl ProcessRecord {
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.lines().next()?.splitn(4, ' ');
         let main = Pid::from_raw(words.next()?.parse().ok()?)?;
-        let (began, printed_before) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
+        let (start_time, printed_before) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
         let group = words.next().filter(|group| !group.is_empty()).map(PathBuf::from);
-        Some(Self { main, began, printed_before, group })
+        Some(Self { main, start_time, printed_before, group })
     }
 
     fn text(&self) -> String {
         let group = self.group.as_deref().unwrap_or_else(|| Path::new("")).display();
-        format!("{} {} {} {group}\n", self.main, self.began, self.printed_before)
+        format!("{} {} {} {group}\n", self.main, self.start_time, self.printed_before)
     }
 
     /// The main process, which is the session leader.
-    pub(super) fn first(&self) -> Entry {
-        Entry { process: self.main, session: self.main.as_raw_pid(), began: self.began.clone() }
+    pub(super) fn main_entry(&self) -> ProcessEntry {
+        ProcessEntry { process: self.main, session: self.main.as_raw_pid(), start_time: self.start_time.clone() }
     }
 
     /// Whether the main process is the child with this PID.
@@ -213,7 +213,7 @@ impl Record {
 
     /// Whether the main process is alive.
     pub(super) fn runs(&self) -> bool {
-        table::find(self.main).is_some_and(|found| found.began == self.began)
+        table::find(self.main).is_some_and(|found| found.start_time == self.start_time)
     }
 
     /// A descriptor that becomes readable when the main process exits.
@@ -226,17 +226,17 @@ impl Record {
     ///
     /// # Errors
     /// If the control group or the process table cannot be read.
-    pub(super) fn left(&self) -> Result<Vec<Pid>, String> {
+    pub(super) fn live_processes(&self) -> Result<Vec<Pid>, String> {
         let unclear = |error: io::Error| format!("nobody can tell what is left of process {}: {error}", self.main);
         #[cfg(target_os = "linux")]
         if let Some(group) = &self.group {
             return control_group::all_in(group).map_err(unclear);
         }
         let all = table::all().map_err(unclear)?;
-        let main = self.first();
+        let main = self.main_entry();
         // A session id is not reused while any process of that session is alive.
-        let is_others = all.iter().any(|entry| entry.process == self.main && entry.began != self.began);
-        let is_own = |entry: &Entry| (entry.session == main.session && !is_others) || mark::has(entry, &main);
+        let is_others = all.iter().any(|entry| entry.process == self.main && entry.start_time != self.start_time);
+        let is_own = |entry: &ProcessEntry| (entry.session == main.session && !is_others) || mark::has(entry, &main);
         Ok(all.into_iter().filter(is_own).map(|entry| entry.process).collect())
     }
 
@@ -248,7 +248,7 @@ impl Record {
     #[cfg(not(target_os = "linux"))]
     const fn remove_group(&self) {}
 
-    /// Kills the program's processes, which are listed in `left`.
+    /// Kills the program's processes, which are listed in `live_processes`.
     pub(super) fn kill(&self, left: &[Pid]) {
         #[cfg(target_os = "linux")]
         if let Some(group) = &self.group {

@@ -4,12 +4,12 @@ use std::io;
 
 use rustix::process::Pid;
 
-use super::Entry;
+use super::ProcessEntry;
 pub(super) use crate::proc::name;
 use crate::proc::{self, Stat};
 
 /// The process with this PID; `None` if it has exited.
-pub(super) fn find(process: Pid) -> Option<Entry> {
+pub(super) fn find(process: Pid) -> Option<ProcessEntry> {
     entry(process, proc::stat(process).ok()??)
 }
 
@@ -17,7 +17,7 @@ pub(super) fn find(process: Pid) -> Option<Entry> {
 ///
 /// # Errors
 /// If /proc cannot be read.
-pub(super) fn all() -> io::Result<Vec<Entry>> {
+pub(super) fn all() -> io::Result<Vec<ProcessEntry>> {
     proc::all()?.filter_map(|process| process.map(find).transpose()).collect()
 }
 
@@ -29,10 +29,10 @@ pub(super) fn variable(process: Pid, name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
-fn entry(process: Pid, stat: Stat) -> Option<Entry> {
+fn entry(process: Pid, stat: Stat) -> Option<ProcessEntry> {
     // The main thread may exit before the others.
-    let lives = !stat.has_ended || stat.threads > 1;
-    lives.then_some(Entry { process, session: stat.session, began: stat.began })
+    let lives = !stat.is_zombie || stat.threads > 1;
+    lives.then_some(ProcessEntry { process, session: stat.session, start_time: stat.start_time })
 }
 
 #[cfg(test)]
@@ -40,16 +40,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_lives_until_its_last_thread_has_ended() {
-        let lives = |has_ended: bool, threads: u32| {
-            let stat = Stat { has_ended, parent: 1, group: 34, session: 56, threads, began: "789".to_owned() };
+    fn process_is_alive_until_its_last_thread_exits() {
+        let lives = |is_zombie: bool, threads: u32| {
+            let stat = Stat { is_zombie, parent: 1, group: 34, session: 56, threads, start_time: "789".to_owned() };
             entry(Pid::from_raw(12).unwrap(), stat).is_some()
         };
         assert_eq!((lives(false, 1), lives(true, 1), lives(true, 2)), (true, false, true));
     }
 
     #[test]
-    fn this_process_is_among_them() {
+    fn own_process_is_listed() {
         let own = rustix::process::getpid();
         assert!(all().unwrap().contains(&find(own).unwrap()));
         assert_eq!(variable(own, "PATH"), std::env::var("PATH").ok());

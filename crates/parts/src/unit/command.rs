@@ -6,27 +6,27 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use crate::program::{self, PATH};
-pub(super) use crate::program::{now, pause};
+pub(super) use crate::program::{now, sleep};
 
 /// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
-const ORDERLY_QUARTERS: u32 = 3;
+const GRACEFUL_QUARTERS: u32 = 3;
 /// The stop time divided by this is reserved twice: for the final check, and for reporting the result.
-const LAST_WORDS: u32 = 20;
+const RESERVE_DIVISOR: u32 = 20;
 
 /// The three deadlines of a stop, on the clock of `now`: for the graceful exit, for killing, and for the final check.
-pub(super) fn moments(within: Duration) -> [Duration; 3] {
+pub(super) fn stop_deadlines(within: Duration) -> [Duration; 3] {
     let began = now();
-    let last_look = began + within - within / LAST_WORDS;
-    [began + within / 4 * ORDERLY_QUARTERS, last_look - within / LAST_WORDS, last_look]
+    let last_check = began + within - within / RESERVE_DIVISOR;
+    [began + within / 4 * GRACEFUL_QUARTERS, last_check - within / RESERVE_DIVISOR, last_check]
 }
 
 /// A program's exit status with its combined stdout and stderr.
-pub(super) struct Said {
+pub(super) struct CommandOutput {
     pub(super) status: ExitStatus,
     pub(super) text: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// The first line, without its full stop. Later lines only say where to read more.
     pub(super) fn first_line(&self) -> &str {
         self.text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default().trim_end_matches('.')
@@ -47,35 +47,40 @@ pub(super) fn search_path() -> OsString {
 ///
 /// # Errors
 /// If it cannot be started or times out.
-pub(super) fn run(path: &OsStr, program: &str, args: &[&str], until: Option<Duration>) -> Result<Said, String> {
+pub(super) fn run(
+    path: &OsStr,
+    program: &str,
+    args: &[&str],
+    until: Option<Duration>,
+) -> Result<CommandOutput, String> {
     let mut command = Command::new(program);
     command.args(args).env("PATH", path).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
-    let ended = program::run(&mut command, until.map(|until| until.saturating_sub(now())))
+    let result = program::run(&mut command, until.map(|until| until.saturating_sub(now())))
         .map_err(|error| format!("{program} cannot be started: {error}"))?;
     let late = || {
         // Leave out the options, which only clutter the message.
         let words: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();
         format!("\"{program} {}\" has not ended in time", words.join(" "))
     };
-    Ok(Said { status: ended.status.ok_or_else(late)?, text: ended.output + &ended.errors })
+    Ok(CommandOutput { status: result.status.ok_or_else(late)?, text: result.output + &result.errors })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shell(script: &str, limit: Duration) -> Result<Said, String> {
+    fn shell(script: &str, limit: Duration) -> Result<CommandOutput, String> {
         run(&search_path(), "sh", &["-c", script], Some(now() + limit))
     }
 
     #[test]
-    fn what_a_program_says_on_both_outputs_is_heard_and_its_end_seen() {
-        let said = shell("echo one.; echo two >&2; exit 3", Duration::from_secs(20)).unwrap();
-        assert_eq!((said.status.code(), said.text.as_str(), said.first_line()), (Some(3), "one.\ntwo\n", "one"));
+    fn both_outputs_and_the_exit_status_are_captured() {
+        let output = shell("echo one.; echo two >&2; exit 3", Duration::from_secs(20)).unwrap();
+        assert_eq!((output.status.code(), output.text.as_str(), output.first_line()), (Some(3), "one.\ntwo\n", "one"));
     }
 
     #[test]
-    fn a_program_that_hangs_is_killed_whether_it_has_closed_its_outputs_or_not() {
+    fn hanging_program_is_killed_even_with_closed_outputs() {
         for script in ["exec sleep 60", "exec sleep 60 >/dev/null 2>&1"] {
             let began = now();
             let error = shell(script, Duration::from_millis(200)).err().unwrap();
@@ -85,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_does_not_exist_is_named() {
+    fn missing_program_is_named_in_the_error() {
         let error = run(&search_path(), "no-such-program", &[], None).err().unwrap();
         assert!(error.starts_with("no-such-program cannot be started: "), "{error}");
     }

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use super::environment::{self, Environment};
-use super::family::{Family, Shown};
+use super::family::{UnitFamily, UnitProperties};
 use crate::container::{self, Call, Kind};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
@@ -47,11 +47,11 @@ pub(super) enum Ending {
 
 /// Units with containers, each reduced to the properties that are needed to end them.
 #[derive(Debug, Default)]
-pub(super) struct Containers(Vec<Shown>);
+pub(super) struct Containers(Vec<UnitProperties>);
 
 impl Containers {
     /// The containers that a family runs when it is started.
-    pub(super) fn of(family: &Family) -> Self {
+    pub(super) fn of(family: &UnitFamily) -> Self {
         Self(family.all().filter(|unit| has_container(unit)).map(reduce).collect())
     }
 
@@ -59,10 +59,10 @@ impl Containers {
     pub(super) fn parse(lines: &[String]) -> Self {
         let properties = lines.iter().filter_map(|line| line.strip_prefix(PROPERTY));
         let with_gaps = properties.flat_map(|line| [if line.starts_with("Id=") { "\n\n" } else { "\n" }, line]);
-        let mut units = Shown::parse(&with_gaps.collect::<String>());
+        let mut units = UnitProperties::parse(&with_gaps.collect::<String>());
         let commands: Vec<&str> = lines.iter().filter_map(|line| line.strip_prefix(COMMAND)).collect();
         if units.is_empty() && !commands.is_empty() {
-            let mut unit = Shown::default();
+            let mut unit = UnitProperties::default();
             unit.set("Id", UNKNOWN_UNIT);
             unit.set_commands("ExecStop", commands.into_iter());
             units.push(unit);
@@ -73,7 +73,7 @@ impl Containers {
     /// The record, as lines of a file.
     pub(super) fn lines(&self) -> Vec<String> {
         let known = self.0.iter().filter(|unit| unit.id() != UNKNOWN_UNIT);
-        let properties = known.flat_map(Shown::lines).map(|line| format!("{PROPERTY}{line}"));
+        let properties = known.flat_map(UnitProperties::lines).map(|line| format!("{PROPERTY}{line}"));
         let commands = self.0.iter().flat_map(|unit| unit.commands("ExecStop"));
         properties.chain(commands.map(|line| format!("{COMMAND}{line}"))).collect()
     }
@@ -134,17 +134,17 @@ impl Containers {
 }
 
 /// The client by which a unit starts a container, if the unit has no command that ends it.
-pub(super) fn lacks_stop_command(unit: &Shown) -> Option<&'static str> {
-    unit.commands("ExecStart").find_map(container::runs_by).filter(|_| !has_stop_command(unit))
+pub(super) fn lacks_stop_command(unit: &UnitProperties) -> Option<&'static str> {
+    unit.commands("ExecStart").find_map(container::detached_client).filter(|_| !has_stop_command(unit))
 }
 
 /// A unit that starts its container from a script is recognised by its `ExecStop=`.
-pub(super) fn has_container(unit: &Shown) -> bool {
-    unit.commands("ExecStart").any(|line| container::runs_by(line).is_some())
+pub(super) fn has_container(unit: &UnitProperties) -> bool {
+    unit.commands("ExecStart").any(|line| container::detached_client(line).is_some())
         || (has_stop_command(unit) && !unit.commands("ExecStart").any(container::stays_inside))
 }
 
-fn has_stop_command(unit: &Shown) -> bool {
+fn has_stop_command(unit: &UnitProperties) -> bool {
     STOPS.iter().flat_map(|property| unit.commands(property)).any(ends_container)
 }
 
@@ -153,15 +153,18 @@ fn ends_container(line: &str) -> bool {
     Call::parse(&words).is_some_and(|call| call.ends()) || container::shell_script(line).is_some()
 }
 
-fn reduce(unit: &Shown) -> Shown {
-    let mut record = Shown::default();
+fn reduce(unit: &UnitProperties) -> UnitProperties {
+    let mut record = UnitProperties::default();
     record.set("Id", unit.id());
     // "ExecStop=+..." runs as root, whatever User= says.
     let is_root = unit.privileged_commands("ExecStopEx").any(ends_container);
     for property in environment::PROPERTIES.into_iter().filter(|property| !(is_root && *property == "User")) {
         record.set(property, unit.get(property));
     }
-    record.set_commands("ExecStart", unit.commands("ExecStart").filter(|line| container::runs_by(line).is_some()));
+    record.set_commands(
+        "ExecStart",
+        unit.commands("ExecStart").filter(|line| container::detached_client(line).is_some()),
+    );
     for property in STOPS {
         record.set_commands(property, unit.commands(property).filter(|line| ends_container(line)));
     }
@@ -232,7 +235,7 @@ struct Engine<'a> {
 }
 
 impl<'a> Engine<'a> {
-    fn of(unit: &Shown, path: &'a OsStr, until: Duration) -> Result<Self, String> {
+    fn of(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Result<Self, String> {
         let environment = Environment::of(unit, path, until)?;
         let parse = |line: &str| Call::parse(&environment.words(line));
         let mut calls: Vec<Call> = unit.commands("ExecStart").filter_map(parse).filter(Call::starts).collect();
@@ -290,7 +293,7 @@ impl<'a> Engine<'a> {
 
     fn run_stop(&self, words: &[String]) -> Result<(), String> {
         let ended = self.environment.run(words, self.until)?;
-        if ended.succeeded() || says_not_running(&ended.words()) { Ok(()) } else { Err(ended.words()) }
+        if ended.succeeded() || says_not_running(&ended.reason()) { Ok(()) } else { Err(ended.reason()) }
     }
 
     fn presence(&self) -> Presence {
@@ -302,7 +305,7 @@ impl<'a> Engine<'a> {
         if target.compose.is_some() {
             let listed = self.environment.run(&target.command(&["ps", "-q"]), self.until)?;
             if !listed.succeeded() {
-                return Err(listed.words());
+                return Err(listed.reason());
             }
             // Some versions of Compose list stopped containers too.
             let inspect = |id: &str| {
@@ -317,8 +320,8 @@ impl<'a> Engine<'a> {
         match ended.succeeded() {
             true if shows(&ALIVE) => Ok(Presence::Running(target.names.join(" "))),
             true if shows(&DEAD) => Ok(Presence::Gone),
-            false if says_not_running(&ended.words()) => Ok(Presence::Gone),
-            _ => Err(ended.words()),
+            false if says_not_running(&ended.reason()) => Ok(Presence::Gone),
+            _ => Err(ended.reason()),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::drop_in;
-use super::family::{Family, Shown};
+use super::family::{UnitFamily, UnitProperties};
 
 /// Dependencies are followed this far. Each step takes one call of `systemctl`.
 const MAX_DEPTH: usize = 8;
@@ -19,7 +19,7 @@ const OF_THE_HOST: [&str; 10] =
 const KINDS: [&str; 6] = [".service", ".socket", ".timer", ".path", ".mount", ".target"];
 
 /// Asks systemd about units.
-pub(super) type Show<'a> = &'a dyn Fn(&[String]) -> Result<Vec<Shown>, String>;
+pub(super) type Show<'a> = &'a dyn Fn(&[String]) -> Result<Vec<UnitProperties>, String>;
 
 /// A chain of dependencies by which each boot starts a unit.
 #[derive(Clone, Debug)]
@@ -33,12 +33,12 @@ pub(super) struct BootChain {
 }
 
 /// The shortest chain by which a boot starts one of these units through other units.
-pub(super) fn boot_chain(units: &[&Shown], show: Show<'_>) -> Result<Option<BootChain>, String> {
+pub(super) fn boot_chain(units: &[&UnitProperties], show: Show<'_>) -> Result<Option<BootChain>, String> {
     let mut seen: BTreeSet<String> = units.iter().map(|unit| unit.id().to_owned()).collect();
-    let begin = |unit: &&Shown| {
+    let begin = |unit: &&UnitProperties| {
         ((*unit).clone(), BootChain { started: unit.id().to_owned(), starter: String::new(), enabled: None })
     };
-    let mut level: Vec<(Shown, BootChain)> = units.iter().map(begin).collect();
+    let mut level: Vec<(UnitProperties, BootChain)> = units.iter().map(begin).collect();
     for _ in 0..MAX_DEPTH {
         let starters =
             level.iter().flat_map(|(unit, chain)| unit.values(&STARTED_BY).map(|name| (name, chain.clone())));
@@ -53,7 +53,7 @@ pub(super) fn boot_chain(units: &[&Shown], show: Show<'_>) -> Result<Option<Boot
             if unit.get("UnitFileState") == "enabled" {
                 chain.enabled.get_or_insert_with(|| unit.id().to_owned());
             }
-            if unit.is_of_boot() {
+            if unit.starts_at_boot() {
                 return Ok(Some(chain.clone()));
             }
         }
@@ -62,10 +62,10 @@ pub(super) fn boot_chain(units: &[&Shown], show: Show<'_>) -> Result<Option<Boot
 }
 
 /// The units that a family starts and nothing stops. `siblings`: the other units of the resource.
-pub(super) fn left_running(family: &Family, siblings: &[String], show: Show<'_>) -> Result<Vec<String>, String> {
+pub(super) fn left_running(family: &UnitFamily, siblings: &[String], show: Show<'_>) -> Result<Vec<String>, String> {
     let stopped: BTreeSet<String> = family.all().map(|unit| unit.id().to_owned()).chain(siblings.to_vec()).collect();
     let (mut seen, mut left) = (stopped.clone(), Vec::new());
-    let mut level: Vec<Shown> = family.all().cloned().collect();
+    let mut level: Vec<UnitProperties> = family.all().cloned().collect();
     for _ in 0..MAX_DEPTH {
         let started = level.iter().flat_map(|unit| unit.values(&STARTS));
         let names: Vec<String> = started.filter(|name| may_matter(name) && seen.insert(name.clone())).collect();
@@ -77,7 +77,7 @@ pub(super) fn left_running(family: &Family, siblings: &[String], show: Show<'_>)
             let is_guarded = unit.values(&["DropInPaths"]).any(|path| path.ends_with(drop_in::NAME))
                 || unit.values(&["Id", "Names", "PartOf"]).any(|name| stopped.contains(&name));
             // A unit that each boot starts runs on all nodes by the administrator's choice.
-            if is_guarded || unit.is_of_boot() || boot_chain(&[&unit], show)?.is_some() {
+            if is_guarded || unit.starts_at_boot() || boot_chain(&[&unit], show)?.is_some() {
                 continue;
             }
             let follows = unit.values(&["BindsTo"]).any(|name| stopped.contains(&name));
@@ -95,8 +95,8 @@ fn may_matter(name: &str) -> bool {
 }
 
 /// Whether something of a unit remains once it is started.
-fn keeps_running(unit: &Shown) -> bool {
-    let is_setup = unit.is_over_at_once() || (unit.get("Type") == "oneshot" && unit.get("ExecStop").is_empty());
+fn keeps_running(unit: &UnitProperties) -> bool {
+    let is_setup = unit.is_transient_oneshot() || (unit.get("Type") == "oneshot" && unit.get("ExecStop").is_empty());
     // systemd only observes a mount that has no unit file, and cannot start it.
     let is_observed = unit.id().ends_with(".mount") && unit.get("FragmentPath").is_empty();
     unit.get("LoadState") == "loaded"
@@ -109,13 +109,15 @@ mod tests {
     use super::*;
 
     /// Units, each as its name and its properties, separated by "|". The first one is hastmon's.
-    fn with<T>(units: &[&str], ask: impl Fn(&Family, Show<'_>) -> Result<T, String>) -> T {
-        let parse =
-            |unit: &&str| Shown::parse(&format!("LoadState=loaded\nId={}\n", unit.replace('|', "\n"))).remove(0);
-        let all: Vec<Shown> = units.iter().map(parse).collect();
+    fn with<T>(units: &[&str], ask: impl Fn(&UnitFamily, Show<'_>) -> Result<T, String>) -> T {
+        let parse = |unit: &&str| {
+            UnitProperties::parse(&format!("LoadState=loaded\nId={}\n", unit.replace('|', "\n"))).remove(0)
+        };
+        let all: Vec<UnitProperties> = units.iter().map(parse).collect();
         let find =
             |name: &String| all.iter().find(|unit| unit.id() == name).cloned().ok_or(format!("asked for {name}"));
-        ask(&Family { unit: all[0].clone(), members: Vec::new() }, &|names| names.iter().map(find).collect()).unwrap()
+        ask(&UnitFamily { unit: all[0].clone(), members: Vec::new() }, &|names| names.iter().map(find).collect())
+            .unwrap()
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::names::{directory_of, file_name};
+use crate::names::{file_name, resource_directory};
 
 /// The drop-in's name. It sorts last, so that no administrator's drop-in overrides it.
 pub(super) const NAME: &str = "zz-hastmon.conf";
@@ -21,7 +21,7 @@ const CONDITION: &str = "ConditionPathExists=";
 const PERMISSION: &str = "may-run-";
 
 /// The drop-ins and state files of one unit in one resource.
-pub(super) struct Guard {
+pub(super) struct UnitGuard {
     /// systemd's runtime unit directory, which is cleared at boot.
     units: PathBuf,
     /// The directory of the resource.
@@ -29,7 +29,7 @@ pub(super) struct Guard {
     /// Exists while the unit may run.
     permission: PathBuf,
     /// Exists while something of a killed unit, such as a container, may still run outside of it.
-    pub(super) debts: PathBuf,
+    pub(super) cleanup_file: PathBuf,
     /// Names the daemon that has the unit in its configuration.
     owner: PathBuf,
     resource: String,
@@ -54,10 +54,10 @@ pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
         .map_err(|error| format!("{} cannot be written: {error}", path.display()))
 }
 
-impl Guard {
+impl UnitGuard {
     /// `run` is /run, which is cleared at boot.
     pub(super) fn new(run: &Path, resource: &str, unit: &str) -> Self {
-        Self::at(run, directory_of(run, resource), &file_name(unit), resource)
+        Self::at(run, resource_directory(run, resource), &file_name(unit), resource)
     }
 
     /// The files that belong to a permission file. The resource's name is unknown, so [`write`](Self::write) must not be used.
@@ -71,7 +71,7 @@ impl Guard {
         Self {
             units: run.join("systemd/system"),
             permission: directory.join(format!("{PERMISSION}{key}")),
-            debts: directory.join(format!("to-end-{key}")),
+            cleanup_file: directory.join(format!("to-end-{key}")),
             owner: directory.join(format!("owner-{key}")),
             directory,
             resource: resource.to_owned(),
@@ -93,7 +93,7 @@ impl Guard {
     }
 
     pub(super) fn is_of_resource(&self, run: &Path, resource: &str) -> bool {
-        self.directory == directory_of(run, resource)
+        self.directory == resource_directory(run, resource)
     }
 
     /// The drop-in of a unit.
@@ -127,7 +127,8 @@ impl Guard {
     /// Removes the drop-ins of a unit. The first one goes last: it is the one that [`all`] finds.
     pub(super) fn remove(&self, unit: &str) -> Result<(), String> {
         for path in [self.failure_path(unit), self.path(unit).with_file_name(SERVICE_NAME), self.path(unit)] {
-            gone(fs::remove_file(&path)).map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
+            ignore_missing(fs::remove_file(&path))
+                .map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
         }
         // Somebody else may have drop-ins there.
         let _ = fs::remove_dir(self.units.join(format!("{unit}.d")));
@@ -168,11 +169,11 @@ impl Guard {
 
     /// Saves the run state in the permission file, so that it is available without systemd. Returns whether the file
     /// now has it.
-    pub(super) fn note_run(&self, lines: &[String]) -> bool {
+    pub(super) fn save_run_state(&self, lines: &[String]) -> bool {
         let text = lines.join("\n");
         // Without a saved state, systemd is queried instead. A revoked permission must stay revoked.
         match fs::read_to_string(&self.permission) {
-            Ok(noted) if noted == text => true,
+            Ok(saved) if saved == text => true,
             // The file is never created here: the permission may have been withdrawn since it was read.
             Ok(_) => {
                 let file = OpenOptions::new().write(true).truncate(true).open(&self.permission);
@@ -183,47 +184,47 @@ impl Guard {
     }
 
     /// All lines of the saved run state.
-    pub(super) fn notes(&self) -> Vec<String> {
-        self.noted(|_| true)
+    pub(super) fn run_state(&self) -> Vec<String> {
+        self.saved_lines(|_| true)
     }
 
     /// The saved control groups, if any.
     pub(super) fn groups(&self) -> Vec<String> {
-        self.noted(|line| line.starts_with('/'))
+        self.saved_lines(|line| line.starts_with('/'))
     }
 
     /// The saved PIDs of the main processes.
     pub(super) fn main_processes(&self) -> Vec<String> {
-        self.noted(|line| line.starts_with(|first: char| first.is_ascii_digit()))
+        self.saved_lines(|line| line.starts_with(|first: char| first.is_ascii_digit()))
     }
 
-    fn noted(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+    fn saved_lines(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let text = fs::read_to_string(&self.permission).unwrap_or_default();
         text.lines().filter(|line| is_wanted(line)).map(Into::into).collect()
     }
 
     /// Records what still has to be stopped; this outlives the permission. A write error is ignored, because revoking
     /// the permission then fails too and is reported.
-    pub(super) fn owe(&self, lines: &[String]) {
+    pub(super) fn set_pending_cleanup(&self, lines: &[String]) {
         if !lines.is_empty() {
-            let _ = write_private(&self.debts, &lines.join("\n"));
+            let _ = write_private(&self.cleanup_file, &lines.join("\n"));
         }
     }
 
     /// The recorded things that still have to be stopped.
-    pub(super) fn owed(&self) -> Vec<String> {
-        fs::read_to_string(&self.debts).unwrap_or_default().lines().map(Into::into).collect()
+    pub(super) fn pending_cleanup(&self) -> Vec<String> {
+        fs::read_to_string(&self.cleanup_file).unwrap_or_default().lines().map(Into::into).collect()
     }
 
     /// Clears the pending cleanup, once everything has stopped.
-    pub(super) fn settle(&self) -> Result<(), String> {
-        gone(fs::remove_file(&self.debts))
-            .map_err(|error| format!("{} cannot be removed: {error}", self.debts.display()))
+    pub(super) fn clear_pending_cleanup(&self) -> Result<(), String> {
+        ignore_missing(fs::remove_file(&self.cleanup_file))
+            .map_err(|error| format!("{} cannot be removed: {error}", self.cleanup_file.display()))
     }
 
     /// Revokes the permission, so that nothing can start the unit.
     pub(super) fn forbid(&self) -> Result<(), String> {
-        gone(fs::remove_file(&self.permission)).map_err(|error| {
+        ignore_missing(fs::remove_file(&self.permission)).map_err(|error| {
             format!("{} cannot be removed, so others may start the unit: {error}", self.permission.display())
         })
     }
@@ -272,17 +273,17 @@ fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
         return Ok(false);
     }
     // systemd reads no file of this name. The daemon and a worker may write the same drop-in at once.
-    let beside = path.with_extension(format!("new{}", std::process::id()));
+    let temporary = path.with_extension(format!("new{}", std::process::id()));
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     directory
-        .and_then(|()| fs::write(&beside, text))
-        .and_then(|()| fs::rename(&beside, path))
+        .and_then(|()| fs::write(&temporary, text))
+        .and_then(|()| fs::rename(&temporary, path))
         .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))?;
     Ok(true)
 }
 
 /// Treats a missing file as successfully removed.
-fn gone(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
@@ -291,9 +292,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drop_in_is_written_once_and_a_damaged_one_anew() {
+    fn drop_in_is_written_once_and_rewritten_if_damaged() {
         let run = tempfile::tempdir().unwrap();
-        let guard = Guard::new(run.path(), "web", "nginx.service");
+        let guard = UnitGuard::new(run.path(), "web", "nginx.service");
         assert_eq!(guard.write("nginx.service"), Ok(true));
         assert_eq!(guard.write("nginx.service"), Ok(false));
         let path = run.path().join("systemd/system/nginx.service.d/zz-hastmon.conf");
@@ -311,9 +312,9 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_refused_only_while_the_first_drop_in_wants_a_missing_permission() {
+    fn restart_is_refused_only_while_the_required_permission_is_missing() {
         let run = tempfile::tempdir().unwrap();
-        let guard = Guard::new(run.path(), "web", "nginx.service");
+        let guard = UnitGuard::new(run.path(), "web", "nginx.service");
         let text = guard.service_text("nginx.service").replace("$$", "$").replace("%n", "nginx.service");
         let condition = text.lines().find_map(|line| line.strip_prefix("ExecCondition=+")).unwrap();
         let may_restart = || std::process::Command::new("sh").args(["-c", condition]).status().unwrap().success();
@@ -323,20 +324,20 @@ mod tests {
         guard.permit(&[]).unwrap();
         assert!(may_restart());
         guard.forbid().unwrap();
-        Guard::new(run.path(), "web2", "nginx.service").write("nginx.service").unwrap();
+        UnitGuard::new(run.path(), "web2", "nginx.service").write("nginx.service").unwrap();
         assert!(may_restart(), "an earlier release has moved the unit to another resource");
     }
 
     #[test]
-    fn the_name_of_a_resource_adds_no_line_to_the_drop_in() {
-        let guard = Guard::new(Path::new("/run"), "web\nExecStart=/bin/false", "nginx.service");
+    fn resource_name_cannot_inject_a_line_into_the_drop_in() {
+        let guard = UnitGuard::new(Path::new("/run"), "web\nExecStart=/bin/false", "nginx.service");
         assert!(guard.text().lines().all(|line| !line.starts_with("ExecStart")), "{}", guard.text());
     }
 
     #[test]
-    fn a_permission_is_given_and_taken_back_as_often_as_wanted() {
+    fn permit_and_forbid_are_idempotent() {
         let run = tempfile::tempdir().unwrap();
-        let guard = Guard::new(run.path(), "web", "nginx.service");
+        let guard = UnitGuard::new(run.path(), "web", "nginx.service");
         guard.forbid().unwrap();
         for _ in 0..2 {
             guard.permit(&[]).unwrap();
@@ -349,10 +350,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_written_is_named() {
+    fn unwritable_file_is_named_in_the_error() {
         let run = tempfile::tempdir().unwrap();
         fs::write(run.path().join("systemd"), "").unwrap();
-        let error = Guard::new(run.path(), "web", "nginx.service").write("nginx.service").unwrap_err();
+        let error = UnitGuard::new(run.path(), "web", "nginx.service").write("nginx.service").unwrap_err();
         assert!(
             error.contains("nginx.service.d/zz-hastmon.conf cannot be written, so others may start nginx.service"),
             "{error}"

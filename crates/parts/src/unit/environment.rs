@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::command::{now, run};
-use super::family::Shown;
-use crate::program::{self, Ended};
+use super::family::UnitProperties;
+use crate::program::{self, RunOutput};
 
 /// The properties of a unit that are used here.
 pub(super) const PROPERTIES: [&str; 6] =
@@ -30,7 +30,7 @@ pub(super) struct Environment<'a> {
 
 impl<'a> Environment<'a> {
     /// Looks up the unit's user and reads its environment files.
-    pub(super) fn of(unit: &Shown, path: &'a OsStr, until: Duration) -> Result<Self, String> {
+    pub(super) fn of(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Result<Self, String> {
         let mut this = Self { path, change_user: Vec::new(), directory: "/".into(), variables: BTreeMap::new() };
         let home = if unit.get("User").is_empty() { "/root".to_owned() } else { this.set_user(unit, until)? };
         // "!" marks a directory that may be missing.
@@ -56,7 +56,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the user's home directory.
-    fn set_user(&mut self, unit: &Shown, until: Duration) -> Result<String, String> {
+    fn set_user(&mut self, unit: &UnitProperties, until: Duration) -> Result<String, String> {
         let user = unit.get("User");
         let entry = run(self.path, "getent", &["passwd", "--", user], Some(until))?;
         let [name, _, uid, gid, _, home, shell] = entry.text.trim().split(':').collect::<Vec<_>>()[..] else {
@@ -102,7 +102,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Runs a command, and kills it at `until`.
-    pub(super) fn run(&self, words: &[String], until: Duration) -> Result<Ended, String> {
+    pub(super) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
         let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let mut setup = vec![format!("unset {SETUP}"), format!("cd {} || cd /", quote(&self.directory))];
         setup.extend(self.variables.iter().map(|(name, value)| format!("export {name}={}", quote(value))));
@@ -192,7 +192,7 @@ mod tests {
              EnvironmentFiles={dir}/env (ignore_errors=no)\nEnvironmentFiles={dir}/none (ignore_errors=yes)\n"
         );
         let until = now() + Duration::from_secs(60);
-        let environment = Environment::of(&Shown::parse(&unit)[0], &path, until).unwrap();
+        let environment = Environment::of(&UnitProperties::parse(&unit)[0], &path, until).unwrap();
         assert_eq!(environment.words("x $A ${A} a${NONE}b $NONE $$A"), ["x", "1", "2", "1 2", "ab", "$A"]);
         let words = ["sh", "-c", "echo $PWD $A $B"].map(str::to_owned);
         assert_eq!(environment.run(&words, until).unwrap().output, format!("{dir} 1 2 it's $(late)\n"));

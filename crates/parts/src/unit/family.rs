@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{State, control_group};
+use crate::{PartState, control_group};
 
 /// The properties requested from systemd.
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
@@ -39,9 +39,9 @@ const BOOT_TARGETS: [&str; 10] = [
 
 /// The properties of one unit, from `systemctl show`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shown(BTreeMap<String, String>);
+pub(super) struct UnitProperties(BTreeMap<String, String>);
 
-impl Shown {
+impl UnitProperties {
     /// Parses the output for several units: one line per property, and an empty line between units.
     pub(super) fn parse(text: &str) -> Vec<Self> {
         let blocks = text.split("\n\n").map(|block| {
@@ -52,7 +52,7 @@ impl Shown {
             }
             Self(all)
         });
-        blocks.filter(|shown| !shown.id().is_empty()).collect()
+        blocks.filter(|properties| !properties.id().is_empty()).collect()
     }
 
     /// The value of a property; empty if this systemd does not know it.
@@ -95,7 +95,7 @@ impl Shown {
     }
 
     /// Whether a boot target starts this unit, or it is itself one.
-    pub(super) fn is_of_boot(&self) -> bool {
+    pub(super) fn starts_at_boot(&self) -> bool {
         self.values(&["WantedBy", "RequiredBy", "UpheldBy", "Names"]).any(|name| BOOT_TARGETS.contains(&&*name))
     }
 
@@ -110,12 +110,12 @@ impl Shown {
     }
 
     /// Whether this is a oneshot service without `RemainAfterExit`, which is never seen running.
-    pub(super) fn is_over_at_once(&self) -> bool {
+    pub(super) fn is_transient_oneshot(&self) -> bool {
         self.get("Type") == "oneshot" && self.get("RemainAfterExit") == "no"
     }
 
     /// Whether systemd reports the unit as started before the program is ready.
-    pub(super) fn is_started_unseen(&self) -> bool {
+    pub(super) fn has_no_readiness(&self) -> bool {
         matches!(self.get("Type"), "simple" | "idle" | "exec")
     }
 
@@ -143,9 +143,9 @@ impl Shown {
 
     /// Whether systemd has restarted the unit automatically since this state was saved. `systemctl restart` sets the
     /// count to 0.
-    pub(super) fn was_restarted_since(&self, noted: &[String]) -> bool {
+    pub(super) fn was_restarted_since(&self, saved: &[String]) -> bool {
         let (now, name) = (self.restarts(), format!("{RESTARTS}{} ", self.id()));
-        noted.iter().any(|before| before.starts_with(&name) && *before != now)
+        saved.iter().any(|before| before.starts_with(&name) && *before != now)
             && !matches!(self.get("NRestarts"), "" | "0")
     }
 
@@ -159,34 +159,37 @@ impl Shown {
     }
 
     /// Whether the unit is meant to exit now and then and be restarted by systemd, like a periodically recycled worker.
-    pub(super) fn may_end(&self) -> bool {
+    pub(super) fn may_exit(&self) -> bool {
         matches!(self.get("Restart"), "always" | "on-success")
     }
 
     /// The unit's state, including whether processes remain after it has stopped.
-    pub(super) fn state(&self) -> State {
+    pub(super) fn state(&self) -> PartState {
         let id = self.id();
         match self.get("ActiveState") {
-            _ if self.is_active() || !self.get(RESTARTING).is_empty() => State::Runs,
+            _ if self.is_active() || !self.get(RESTARTING).is_empty() => PartState::Running,
             // The job may start it at any moment.
             "inactive" | "failed" if !self.get("Job").is_empty() => {
-                State::Unclear(format!("{id} does not run, but systemd has a job queued for it"))
+                PartState::Unclear(format!("{id} does not run, but systemd has a job queued for it"))
             }
-            "inactive" | "failed" => match control_group::any_of(self.get("ControlGroup")) {
-                Ok(None) => State::Stopped,
-                Ok(Some(process)) => State::Unclear(format!("{id} has ended, but its process {process} still runs")),
-                Err(error) => State::Unclear(error),
+            "inactive" | "failed" => match control_group::any_process(self.get("ControlGroup")) {
+                Ok(None) => PartState::Stopped,
+                Ok(Some(process)) => {
+                    PartState::Unclear(format!("{id} has ended, but its process {process} still runs"))
+                }
+                Err(error) => PartState::Unclear(error),
             },
             _ if self.get("SubState").starts_with("auto-restart")
-                && self.may_end()
+                && self.may_exit()
                 && self.get("Result") == "success" =>
             {
-                State::Runs
+                PartState::Running
             }
-            _ if self.get("SubState").starts_with("auto-restart") => {
-                State::Unclear(format!("{id} has ended ({}), and systemd is about to start it again", self.outcome()))
-            }
-            state => State::Unclear(format!("{id} is {state} ({})", self.get("SubState"))),
+            _ if self.get("SubState").starts_with("auto-restart") => PartState::Unclear(format!(
+                "{id} has ended ({}), and systemd is about to start it again",
+                self.outcome()
+            )),
+            state => PartState::Unclear(format!("{id} is {state} ({})", self.get("SubState"))),
         }
     }
 
@@ -219,19 +222,19 @@ fn unquoted(list: &str) -> Vec<String> {
 
 /// A unit and its members.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Family {
-    pub(super) unit: Shown,
-    pub(super) members: Vec<Shown>,
+pub(super) struct UnitFamily {
+    pub(super) unit: UnitProperties,
+    pub(super) members: Vec<UnitProperties>,
 }
 
-impl Family {
+impl UnitFamily {
     /// All units, the main one first.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Shown> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &UnitProperties> {
         std::iter::once(&self.unit).chain(&self.members)
     }
 
     /// All units, mutably.
-    pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Shown> {
+    pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut UnitProperties> {
         std::iter::once(&mut self.unit).chain(&mut self.members)
     }
 
@@ -246,13 +249,13 @@ impl Family {
     }
 
     /// Whether a member must run when the unit does. Other members may be off.
-    pub(super) fn is_wanted(&self, member: &Shown) -> bool {
-        self.all().any(|unit| unit.wants(member) && !self.is_occasional(unit))
+    pub(super) fn is_wanted(&self, member: &UnitProperties) -> bool {
+        self.all().any(|unit| unit.wants(member) && !self.is_on_demand(unit))
     }
 
     /// Whether a unit runs only when a socket, timer or path of this family triggers it.
-    fn is_occasional(&self, unit: &Shown) -> bool {
-        let is_triggered = |unit: &Shown| {
+    fn is_on_demand(&self, unit: &UnitProperties) -> bool {
+        let is_triggered = |unit: &UnitProperties| {
             unit.id() != self.unit.id() && self.all().any(|other| other.triggers().any(|name| name == unit.id()))
         };
         is_triggered(unit) && !self.all().any(|other| other.wants(unit) && !is_triggered(other))
@@ -262,12 +265,12 @@ impl Family {
     /// group too, but works while that is empty. Also empty if only systemd can keep a unit from coming back: it has a
     /// job, or no drop-in can refuse its restart.
     fn groups(&self) -> Vec<&str> {
-        fn group(unit: &Shown) -> &str {
+        fn group(unit: &UnitProperties) -> &str {
             let is_its_processes = unit.id().ends_with(".service") || unit.id().ends_with(".scope");
             let may_come_back = !unit.is_active() || (unit.has_own_root() && unit.get("Restart") != "no");
             if is_its_processes && !unit.needs_stop_command() && !may_come_back { unit.get("ControlGroup") } else { "" }
         }
-        let groups: Vec<&str> = self.all().filter(|unit| unit.state() != State::Stopped).map(group).collect();
+        let groups: Vec<&str> = self.all().filter(|unit| unit.state() != PartState::Stopped).map(group).collect();
         if groups.iter().any(|group| group.is_empty()) { Vec::new() } else { groups }
     }
 
@@ -278,46 +281,48 @@ impl Family {
 
     /// The run state to save, one item per line: control groups and PIDs to detect an exit, and counts to detect a
     /// restart.
-    pub(super) fn notes(&self) -> Vec<String> {
+    pub(super) fn run_state(&self) -> Vec<String> {
         let seen = self.groups().into_iter().chain(self.main_processes()).map(str::to_owned);
-        seen.chain(self.all().map(Shown::restarts)).collect()
+        seen.chain(self.all().map(UnitProperties::restarts)).collect()
     }
 
     /// The units listed in a saved run state.
-    pub(super) fn noted_units(noted: &[String]) -> impl Iterator<Item = &str> {
-        noted.iter().filter_map(|line| line.strip_prefix(RESTARTS)?.split(' ').next())
+    pub(super) fn saved_units(saved: &[String]) -> impl Iterator<Item = &str> {
+        saved.iter().filter_map(|line| line.strip_prefix(RESTARTS)?.split(' ').next())
     }
 
     /// Whether this run state was saved while the unit was running.
-    pub(super) fn was_seen_running(noted: &[String]) -> bool {
-        Self::noted_units(noted).next().is_some()
+    pub(super) fn was_seen_running(saved: &[String]) -> bool {
+        Self::saved_units(saved).next().is_some()
     }
 
     /// The required units that are not running.
-    pub(super) fn lacking(&self) -> Vec<&Shown> {
-        let wanted = self.members.iter().filter(|member| self.is_wanted(member) && !member.is_over_at_once());
-        std::iter::once(&self.unit).chain(wanted).filter(|unit| unit.state() != State::Runs).collect()
+    pub(super) fn not_running(&self) -> Vec<&UnitProperties> {
+        let wanted = self.members.iter().filter(|member| self.is_wanted(member) && !member.is_transient_oneshot());
+        std::iter::once(&self.unit).chain(wanted).filter(|unit| unit.state() != PartState::Running).collect()
     }
 
     /// The combined state of the family.
-    pub(super) fn state(&self) -> State {
+    pub(super) fn state(&self) -> PartState {
         let whole = self.unit.state();
         let id = self.unit.id();
         for member in &self.members {
             match (&whole, member.state()) {
-                (State::Unclear(_), _) => break,
+                (PartState::Unclear(_), _) => break,
                 // A triggered job that is starting or has failed does not affect the state of its timer.
-                (State::Runs, _) if self.is_occasional(member) => {}
-                (_, State::Unclear(why)) => return State::Unclear(why),
-                (State::Stopped, State::Runs) => {
-                    return State::Unclear(format!(
+                (PartState::Running, _) if self.is_on_demand(member) => {}
+                (_, PartState::Unclear(why)) => return PartState::Unclear(why),
+                (PartState::Stopped, PartState::Running) => {
+                    return PartState::Unclear(format!(
                         "{id} has ended, but {}, which is part of it, still runs",
                         member.id()
                     ));
                 }
-                (State::Runs, State::Stopped) if self.is_wanted(member) && !member.is_over_at_once() => {
+                (PartState::Running, PartState::Stopped)
+                    if self.is_wanted(member) && !member.is_transient_oneshot() =>
+                {
                     let (member, outcome) = (member.id(), member.outcome());
-                    return State::Unclear(format!("{member}, which is part of {id}, does not run ({outcome})"));
+                    return PartState::Unclear(format!("{member}, which is part of {id}, does not run ({outcome})"));
                 }
                 _ => {}
             }
@@ -326,11 +331,11 @@ impl Family {
     }
 
     /// A unit of the family that starts at boot, before hastmon can prevent it, with the reason.
-    pub(super) fn started_at_boot_by(&self) -> Option<(&Shown, &str)> {
+    pub(super) fn started_at_boot_by(&self) -> Option<(&UnitProperties, &str)> {
         if self.unit.get("UnitFileState") == "enabled" {
             return Some((&self.unit, "it is enabled"));
         }
-        self.all().find(|unit| unit.is_of_boot()).map(|unit| (unit, "a target of the boot wants it"))
+        self.all().find(|unit| unit.starts_at_boot()).map(|unit| (unit, "a target of the boot wants it"))
     }
 
     /// A service that this target starts but does not stop.
@@ -345,48 +350,49 @@ impl Family {
 mod tests {
     use super::*;
 
-    fn family(text: &str) -> Family {
-        let mut units = Shown::parse(text).into_iter();
-        Family { unit: units.next().unwrap(), members: units.collect() }
+    fn family(text: &str) -> UnitFamily {
+        let mut units = UnitProperties::parse(text).into_iter();
+        UnitFamily { unit: units.next().unwrap(), members: units.collect() }
     }
 
-    fn why(state: State) -> String {
-        let State::Unclear(why) = state else { panic!("{state:?}") };
+    fn why(state: PartState) -> String {
+        let PartState::Unclear(why) = state else { panic!("{state:?}") };
         why
     }
 
     #[test]
-    fn what_systemctl_shows_is_read_unit_by_unit() {
-        let units = Shown::parse("Type=simple\nId=a.service\nExecStart={ a=b }\n\nId=b.service\nResult=success\n");
-        assert_eq!(units.iter().map(Shown::id).collect::<Vec<_>>(), ["a.service", "b.service"]);
+    fn systemctl_show_output_is_parsed_per_unit() {
+        let units =
+            UnitProperties::parse("Type=simple\nId=a.service\nExecStart={ a=b }\n\nId=b.service\nResult=success\n");
+        assert_eq!(units.iter().map(UnitProperties::id).collect::<Vec<_>>(), ["a.service", "b.service"]);
         assert_eq!((units[0].get("ExecStart"), units[0].get("Result")), ("{ a=b }", ""));
-        assert!(Shown::parse("Failed to connect to bus: No such file or directory\n").is_empty());
+        assert!(UnitProperties::parse("Failed to connect to bus: No such file or directory\n").is_empty());
     }
 
     #[test]
-    fn values_of_a_list_are_read_as_systemctl_quotes_them() {
+    fn quoted_list_values_are_parsed() {
         let text = r#"Id=srv-my\x2ddata.mount
 ConsistsOf=a.service "srv-my\\x2ddata-b.mount" c.service
 DropInPaths="/run/a b/\"c\".conf" /etc/d.conf
 Wants=
 "#;
-        let shown = &Shown::parse(text)[0];
-        let values = |property: &str| shown.values(&[property]).collect::<Vec<_>>();
-        assert_eq!(shown.id(), r"srv-my\x2ddata.mount");
+        let properties = &UnitProperties::parse(text)[0];
+        let values = |property: &str| properties.values(&[property]).collect::<Vec<_>>();
+        assert_eq!(properties.id(), r"srv-my\x2ddata.mount");
         assert_eq!(values("ConsistsOf"), ["a.service", r"srv-my\x2ddata-b.mount", "c.service"]);
         assert_eq!(values("DropInPaths"), [r#"/run/a b/"c".conf"#, "/etc/d.conf"]);
         assert_eq!(values("Wants"), [""; 0]);
     }
 
     #[test]
-    fn each_state_of_systemd_has_a_meaning() {
+    fn each_systemd_state_is_mapped() {
         let state =
             |active: &str, sub: &str| family(&format!("Id=a.service\nActiveState={active}\nSubState={sub}\n")).state();
         for active in ["active", "reloading"] {
-            assert_eq!(state(active, "running"), State::Runs);
+            assert_eq!(state(active, "running"), PartState::Running);
         }
         for over in ["inactive", "failed"] {
-            assert_eq!(state(over, "dead"), State::Stopped);
+            assert_eq!(state(over, "dead"), PartState::Stopped);
         }
         assert_eq!(why(state("deactivating", "stop-sigterm")), "a.service is deactivating (stop-sigterm)");
         assert!(why(state("activating", "auto-restart")).contains("about to start it again"));
@@ -395,16 +401,16 @@ Wants=
                 "Id=a.service\nActiveState=activating\nSubState=auto-restart\nRestart=always\nResult={how}\n"
             ))
         };
-        assert_eq!(again("success").state(), State::Runs, "a worker that begins afresh");
+        assert_eq!(again("success").state(), PartState::Running, "a worker that begins afresh");
         assert!(why(again("exit-code").state()).contains("has ended (Result=exit-code)"));
         assert!(why(family("Id=a.service\nActiveState=inactive\nJob=7\n").state()).contains("has a job queued"));
         assert_eq!(why(state("", "")), "a.service is  ()");
     }
 
     #[test]
-    fn a_restart_by_systemd_is_told_from_one_by_an_administrator() {
+    fn automatic_restart_is_distinguished_from_a_manual_one() {
         let with = |count: &str| family(&format!("Id=a.service\nNRestarts={count}\n"));
-        let is_restarted = |before: &str, now: &str| with(now).unit.was_restarted_since(&with(before).notes());
+        let is_restarted = |before: &str, now: &str| with(now).unit.was_restarted_since(&with(before).run_state());
         assert!(is_restarted("0", "1") && is_restarted("3", "4"));
         assert!(is_restarted("3", "1"), "by an administrator, and then by systemd");
         assert!(!is_restarted("3", "3") && !is_restarted("3", "0") && !is_restarted("", ""));
@@ -415,26 +421,26 @@ Wants=
     }
 
     #[test]
-    fn a_part_that_has_failed_keeps_the_whole_from_running() {
+    fn failed_member_keeps_the_family_from_running() {
         let both = |whole: &str, wants: &str, part: &str| {
             family(&format!(
                 "Id=pg.service\nActiveState={whole}\nWants={wants}\nConsistsOf=pg@1.service\n\n\
                  Id=pg@1.service\nActiveState={part}\nResult=signal\nExecMainStatus=9\n"
             ))
         };
-        assert_eq!(both("active", "pg@1.service", "active").state(), State::Runs);
+        assert_eq!(both("active", "pg@1.service", "active").state(), PartState::Running);
         assert_eq!(
             why(both("active", "pg@1.service", "failed").state()),
             "pg@1.service, which is part of pg.service, does not run (Result=signal, status 9)"
         );
-        assert_eq!(both("active", "", "inactive").state(), State::Runs);
-        assert_eq!(both("inactive", "", "failed").state(), State::Stopped);
+        assert_eq!(both("active", "", "inactive").state(), PartState::Running);
+        assert_eq!(both("inactive", "", "failed").state(), PartState::Stopped);
         assert!(why(both("inactive", "", "active").state()).ends_with("which is part of it, still runs"));
         assert_eq!(both("active", "", "active").missing(), Vec::<String>::new());
     }
 
     #[test]
-    fn what_a_timer_starts_has_to_stop_with_it_and_may_come_and_go_while_it_runs() {
+    fn triggered_service_may_come_and_go_but_must_stop_with_its_timer() {
         let timer = |timer: &str| format!("Id=a.timer\nActiveState={timer}\nTriggers=a.service\n\n");
         let both = |whole: &str, job: &str| {
             let job = format!("Id=a.service\nActiveState={job}\nRequires=b.service\nConsistsOf=b.service\n\n");
@@ -442,13 +448,13 @@ Wants=
         };
         assert_eq!(family(&timer("active")).missing(), ["a.service"]);
         for job in ["inactive", "activating", "active", "deactivating", "failed"] {
-            assert_eq!(both("active", job).state(), State::Runs, "{job}");
-            assert!(both("active", job).lacking().is_empty(), "{job}");
+            assert_eq!(both("active", job).state(), PartState::Running, "{job}");
+            assert!(both("active", job).not_running().is_empty(), "{job}");
         }
         for job in ["activating", "active", "deactivating"] {
             assert!(why(both("inactive", job).state()).contains("a.service"), "{job}");
         }
-        assert_eq!(both("inactive", "failed").state(), State::Stopped);
+        assert_eq!(both("inactive", "failed").state(), PartState::Stopped);
         // A target may want the service itself, and a service may have a socket as its part.
         let wanted = "Id=a.target\nActiveState=active\nWants=a.service\n\nId=a.socket\nActiveState=active\nTriggers=a.service\n\n\
                       Id=a.service\nActiveState=failed\n";
@@ -456,7 +462,7 @@ Wants=
     }
 
     #[test]
-    fn a_mount_or_a_socket_is_not_over_when_its_group_is_empty() {
+    fn mount_and_socket_cannot_be_stopped_by_their_group() {
         let groups = |id: &str| {
             let text = format!("Id={id}\nActiveState=active\nControlGroup=/system.slice/{id}\n");
             family(&text).groups().len()
@@ -465,7 +471,7 @@ Wants=
     }
 
     #[test]
-    fn a_unit_that_a_boot_starts_is_seen_however_it_is_enabled() {
+    fn unit_started_at_boot_is_detected_however_it_is_enabled() {
         for text in [
             "UnitFileState=enabled",
             "UnitFileState=enabled-runtime\nWantedBy=multi-user.target",
@@ -483,7 +489,7 @@ Wants=
     }
 
     #[test]
-    fn a_target_that_does_not_stop_a_service_is_seen() {
+    fn target_that_does_not_stop_a_service_is_detected() {
         let text = "Id=web.target\nWants=a.service b.service\nConsistsOf=a.service\n\nId=a.service\n";
         assert_eq!(family(text).left_behind().as_deref(), Some("b.service"));
         assert_eq!(family("Id=web.service\nWants=b.service\n").left_behind(), None);

@@ -6,26 +6,26 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use super::command::{Said, moments, now, pause, run, search_path};
-use crate::{Part, State};
+use super::command::{CommandOutput, now, run, search_path, sleep, stop_deadlines};
+use crate::{Part, PartState};
 
 /// The polling interval while waiting for the service to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A service of rc.d.
-pub(super) struct Rc {
+pub(super) struct RcService {
     name: String,
     /// The search path for `service`.
     path: OsString,
 }
 
-impl Rc {
+impl RcService {
     pub(super) fn new(name: String, _resource: String, _siblings: Vec<String>) -> Self {
         Self { name, path: search_path() }
     }
 }
 
-impl Part for Rc {
+impl Part for RcService {
     fn check(&self) -> Result<(), String> {
         let name = &self.name;
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
@@ -42,83 +42,83 @@ impl Part for Rc {
             return Err(format!("each boot starts {name}, so it may run on two hosts: service {name} disable"));
         }
         match self.status() {
-            State::Unclear(why) => Err(why),
-            State::Runs | State::Troubled(_) | State::Stopped => Ok(()),
+            PartState::Unclear(why) => Err(why),
+            PartState::Running | PartState::Degraded(_) | PartState::Stopped => Ok(()),
         }
     }
 
     fn start(&self) -> Result<(), String> {
-        if self.status() == State::Runs {
+        if self.status() == PartState::Running {
             return Ok(());
         }
         // Discard the output, because a daemon may keep it open and outlive the reader.
         let script = "exec service \"$0\" onestart >/dev/null 2>&1";
-        let said = run(&self.path, "sh", &["-c", script, &self.name], None)?;
+        let output = run(&self.path, "sh", &["-c", script, &self.name], None)?;
         let name = &self.name;
         match self.status() {
-            State::Runs | State::Troubled(_) => Ok(()),
-            State::Stopped => {
-                Err(format!("{name} does not run after its start ({}): service {name} onestart", said.status))
+            PartState::Running | PartState::Degraded(_) => Ok(()),
+            PartState::Stopped => {
+                Err(format!("{name} does not run after its start ({}): service {name} onestart", output.status))
             }
-            State::Unclear(why) => Err(why),
+            PartState::Unclear(why) => Err(why),
         }
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
-        let [orderly, end, last_look] = moments(within);
-        if self.status() == State::Stopped {
+        let [graceful, end, last_check] = stop_deadlines(within);
+        if self.status() == PartState::Stopped {
             return Ok(());
         }
         // The status check below shows whether this worked.
-        let _ = self.service("onestop", Some(orderly));
+        let _ = self.service("onestop", Some(graceful));
         loop {
-            let said = self.service("onestatus", Some(last_look))?;
-            match self.state(&said) {
-                State::Stopped => return Ok(()),
+            let output = self.service("onestatus", Some(last_check))?;
+            match self.state(&output) {
+                PartState::Stopped => return Ok(()),
                 state if now() >= end => {
-                    let why = if let State::Unclear(why) = state { why } else { said.first_line().to_owned() };
+                    let why = if let PartState::Unclear(why) = state { why } else { output.first_line().to_owned() };
                     return Err(format!("{} still runs, though it was killed: {why}", self.name));
                 }
-                _ if now() >= orderly => {
-                    let processes = processes(&said.text);
+                _ if now() >= graceful => {
+                    let processes = processes(&output.text);
                     if !processes.is_empty() {
                         let _ = run(&self.path, "kill", &[&["-KILL"], processes.as_slice()].concat(), Some(end));
                     }
                 }
                 _ => {}
             }
-            pause(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 
-    fn status(&self) -> State {
-        self.service("onestatus", None).map_or_else(State::Unclear, |said| self.state(&said))
+    fn status(&self) -> PartState {
+        self.service("onestatus", None).map_or_else(PartState::Unclear, |output| self.state(&output))
     }
 }
 
-impl Rc {
-    fn state(&self, said: &Said) -> State {
+impl RcService {
+    fn state(&self, output: &CommandOutput) -> PartState {
         let name = &self.name;
         // A script without a status command prints its usage and exits as if the service were stopped.
-        let cannot_tell = said.text.contains("Usage:") || said.text.contains("unknown directive");
-        match said.status.code() {
-            Some(0) => State::Runs,
-            Some(1) if !cannot_tell => State::Stopped,
-            _ => State::Unclear(format!(
+        let cannot_tell = output.text.contains("Usage:") || output.text.contains("unknown directive");
+        match output.status.code() {
+            Some(0) => PartState::Running,
+            Some(1) if !cannot_tell => PartState::Stopped,
+            _ => PartState::Unclear(format!(
                 "\"service {name} onestatus\" does not tell whether {name} runs: {}",
-                said.first_line()
+                output.first_line()
             )),
         }
     }
 
-    fn service(&self, action: &str, until: Option<Duration>) -> Result<Said, String> {
+    fn service(&self, action: &str, until: Option<Duration>) -> Result<CommandOutput, String> {
         run(&self.path, "service", &[&self.name, action], until)
     }
 }
 
 /// The PIDs in `nginx is running as pid 12 13.`
-fn processes(said: &str) -> Vec<&str> {
-    let named = said
+fn processes(output: &str) -> Vec<&str> {
+    let named = output
         .lines()
         .filter_map(|line| line.split_once(" is running as pid "))
         .flat_map(|(_, rest)| rest.split([' ', '.']));
@@ -127,7 +127,7 @@ fn processes(said: &str) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stand_in::{Programs, why};
+    use super::super::stand_in::{MockPrograms, why};
     use super::*;
 
     /// A mock service(8) for nginx, which runs as a separate process.
@@ -146,29 +146,29 @@ case $* in
 'nginx onestatus') alive && echo "nginx is running as pid $pid." || { echo 'nginx is not running.'; exit 1; } ;;
 esac"#;
 
-    fn service(programs: &Programs, name: &str) -> Rc {
-        Rc { path: programs.path(), ..Rc::new(name.to_owned(), "web".to_owned(), Vec::new()) }
+    fn service(programs: &MockPrograms, name: &str) -> RcService {
+        RcService { path: programs.path(), ..RcService::new(name.to_owned(), "web".to_owned(), Vec::new()) }
     }
 
     #[test]
-    fn a_service_is_started_once_seen_and_stopped() {
-        let programs = Programs::new("service", SERVICE);
+    fn service_is_started_once_checked_and_stopped() {
+        let programs = MockPrograms::new("service", SERVICE);
         let nginx = service(&programs, "nginx");
         nginx.check().unwrap();
-        nginx.take_charge().unwrap();
-        assert_eq!(nginx.status(), State::Stopped);
+        nginx.take_control().unwrap();
+        assert_eq!(nginx.status(), PartState::Stopped);
         nginx.start().unwrap();
         nginx.start().unwrap();
         assert_eq!(programs.log().matches("onestart").count(), 1);
-        assert_eq!(nginx.status(), State::Runs);
+        assert_eq!(nginx.status(), PartState::Running);
         nginx.release().unwrap();
         nginx.stop(Duration::from_secs(20)).unwrap();
-        assert_eq!(nginx.status(), State::Stopped);
+        assert_eq!(nginx.status(), PartState::Stopped);
     }
 
     #[test]
-    fn a_service_that_does_not_end_is_killed_in_time() {
-        let programs = Programs::new("service", SERVICE);
+    fn service_that_ignores_stop_is_killed_in_time() {
+        let programs = MockPrograms::new("service", SERVICE);
         programs.put("deaf", "");
         let nginx = service(&programs, "nginx");
         nginx.start().unwrap();
@@ -178,8 +178,8 @@ esac"#;
     }
 
     #[test]
-    fn what_keeps_a_service_from_working_is_said() {
-        let programs = Programs::new("service", SERVICE);
+    fn service_problems_are_reported() {
+        let programs = MockPrograms::new("service", SERVICE);
         let error = |name: &str| service(&programs, name).check().unwrap_err();
         assert!(error("ngnix").starts_with("there is no service ngnix"));
         assert!(error("a b").contains("is no name of a service"));
@@ -194,7 +194,7 @@ esac"#;
     }
 
     #[test]
-    fn the_processes_of_a_service_are_read_from_its_status() {
+    fn pids_are_parsed_from_the_status_output() {
         assert_eq!(processes("a is running as pid 12 13.\n"), ["12", "13"]);
         assert_eq!(processes("a is not running.\n"), Vec::<&str>::new());
     }

@@ -9,12 +9,12 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use super::command::search_path;
-use crate::State;
+use crate::PartState;
 
 /// A directory with mock programs. Each logs its arguments and finds the directory in `$dir`.
-pub(super) struct Programs(TempDir);
+pub(super) struct MockPrograms(TempDir);
 
-impl Programs {
+impl MockPrograms {
     pub(super) fn new(name: &str, script: &str) -> Self {
         let programs = Self(tempfile::tempdir().unwrap());
         programs.put("log", "");
@@ -60,12 +60,12 @@ impl Programs {
 
 /// A mock `docker`.
 #[cfg(target_os = "linux")]
-pub(super) fn engine() -> Programs {
-    Programs::new("docker", include_str!("mock_engine.sh"))
+pub(super) fn engine() -> MockPrograms {
+    MockPrograms::new("docker", include_str!("mock_engine.sh"))
 }
 
 /// The message of an unclear state.
-pub(super) fn why(state: State) -> String {
-    let State::Unclear(why) = state else { panic!("{state:?}") };
+pub(super) fn why(state: PartState) -> String {
+    let PartState::Unclear(why) = state else { panic!("{state:?}") };
     why
 }

@@ -16,40 +16,40 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
-use super::command::{Said, moments, now, pause, run, search_path};
+use super::command::{CommandOutput, now, run, search_path, sleep, stop_deadlines};
 use super::containers::{self, Containers, Ending};
 use super::dependencies::{self, BootChain};
-use super::drop_in::Guard;
-use super::family::{Family, PROPERTIES, Shown};
-use crate::watch::{ENOUGH_FOR, Sign, Watch};
-use crate::{Part, State, control_group};
+use super::drop_in::UnitGuard;
+use super::family::{PROPERTIES, UnitFamily, UnitProperties};
+use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
+use crate::{Part, PartState, control_group};
 
 /// The unit type suffixes. A name without one is a service.
-const KINDS: [&str; 11] =
+const UNIT_TYPES: [&str; 11] =
     ["service", "socket", "target", "device", "mount", "automount", "swap", "path", "timer", "slice", "scope"];
 /// The directories with most of a host's units. Listing all units through systemd takes over a second.
 const UNIT_DIRECTORIES: [&str; 4] =
     ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
 /// The largest edit distance at which a similar unit name is suggested.
-const MOST_SLIPS: usize = 2;
+const MAX_TYPOS: usize = 2;
 /// The maximum depth to which members of members are followed. One level has always been enough, and each costs a call.
-const DEEPEST: usize = 8;
+const MAX_DEPTH: usize = 8;
 /// The maximum length of a unit name.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 /// A program that cannot work exits within this time, although systemd has already reported it as started.
-const FIRST_STEPS: Duration = Duration::from_millis(100);
+const STARTUP_GRACE: Duration = Duration::from_millis(100);
 /// The time that an engine has to say whether a container runs, outside of a stop. It is half the default `status_timeout`.
-const ENGINE_TIME: Duration = Duration::from_secs(5);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
 /// The number of kill rounds. Commands that systemd runs after a service has exited may hang too.
-const KILLS: u32 = 3;
+const KILL_ROUNDS: u32 = 3;
 /// The polling interval while waiting for a stop. Each poll takes systemd and `systemctl` about 10 ms.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between kills of a control group. A killed process exits within a few of these.
-const BETWEEN_KILLS: Duration = Duration::from_millis(2);
+const KILL_INTERVAL: Duration = Duration::from_millis(2);
 /// The timeout for reading the journal. A large journal may be slow, and the error must be reported in time.
-const JOURNAL_TIME: Duration = Duration::from_secs(1);
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of journal lines quoted in an error.
 const JOURNAL_LINES: &str = "3";
 
@@ -84,8 +84,8 @@ impl Part for Systemd {
         if family.unit.get("UnitFileState") == "enabled-runtime" { self.check_boot_chain(&family) } else { Ok(()) }
     }
 
-    fn doubt(&self) -> Option<String> {
-        let family = self.look().ok()?;
+    fn warning(&self) -> Option<String> {
+        let family = self.query().ok()?;
         let id = family.unit.id();
         let without_stop = family.all().find_map(|unit| Some((unit.id(), containers::lacks_stop_command(unit)?)));
         let container = without_stop.map(|(unit, client)| {
@@ -110,10 +110,10 @@ impl Part for Systemd {
         container.into_iter().chain(left).reduce(|first, second| format!("{first}; {second}"))
     }
 
-    fn take_charge(&self) -> Result<(), String> {
-        let family = self.guarded()?;
+    fn take_control(&self) -> Result<(), String> {
+        let family = self.install_guard()?;
         // A unit that is starting or running needs its permission.
-        if family.state() != State::Stopped {
+        if family.state() != PartState::Stopped {
             return Ok(());
         }
         // Any remaining permission is from an interrupted start or a dead unit. Revoking it also deletes the saved run
@@ -125,18 +125,18 @@ impl Part for Systemd {
 
     fn release(&self) -> Result<(), String> {
         let guard = self.guard()?;
-        let family = self.look()?;
+        let family = self.query()?;
         family.all().try_for_each(|unit| guard.remove(unit.id()))?;
         self.reload(|family| family.all().all(|unit| !has_loaded_drop_in(unit, &guard)))?;
         guard.forbid()
     }
 
     /// Also resets the failed state that a killed unit has in systemd, which monitoring would report.
-    fn forget_trial(&self) -> Result<(), String> {
+    fn clean_up_test_run(&self) -> Result<(), String> {
         self.release()?;
-        let family = self.look()?;
+        let family = self.query()?;
         let failed: Vec<&str> =
-            family.all().filter(|unit| unit.get("ActiveState") == "failed").map(Shown::id).collect();
+            family.all().filter(|unit| unit.get("ActiveState") == "failed").map(UnitProperties::id).collect();
         if !failed.is_empty() {
             self.systemctl(&["reset-failed"], &failed, None)?;
         }
@@ -144,91 +144,91 @@ impl Part for Systemd {
     }
 
     fn start(&self) -> Result<(), String> {
-        let family = self.guarded()?;
-        self.is_loaded(&family.unit)?;
+        let family = self.install_guard()?;
+        self.check_loaded(&family.unit)?;
         let guard = self.guard()?;
-        if family.state() == State::Runs {
+        if family.state() == PartState::Running {
             guard.permit(&self.notes(&family, &guard))?;
             return Ok(());
         }
         self.keep_containers_on_record(&guard, &family);
         // A start that fails or is interrupted may leave a container.
         guard.permit(&Containers::of(&family).lines())?;
-        let lacking = family.lacking();
-        let names: Vec<&str> = lacking.iter().map(|unit| unit.id()).collect();
-        let said = self.systemctl(&["start"], &names, None)?;
-        if said.status.success() && lacking.iter().any(|unit| unit.is_started_unseen()) {
-            pause(FIRST_STEPS);
+        let not_running = family.not_running();
+        let names: Vec<&str> = not_running.iter().map(|unit| unit.id()).collect();
+        let output = self.systemctl(&["start"], &names, None)?;
+        if output.status.success() && not_running.iter().any(|unit| unit.has_no_readiness()) {
+            sleep(STARTUP_GRACE);
         }
-        let family = self.look()?;
+        let family = self.query()?;
         match family.state() {
-            State::Runs | State::Troubled(_) => {
-                guard.note_run(&self.notes(&family, &guard));
+            PartState::Running | PartState::Degraded(_) => {
+                guard.save_run_state(&self.notes(&family, &guard));
                 Ok(())
             }
-            State::Stopped => Err(self.why_not_started(&family, &said, None)),
-            State::Unclear(why) => Err(self.why_not_started(&family, &said, Some(why))),
+            PartState::Stopped => Err(self.why_not_started(&family, &output, None)),
+            PartState::Unclear(why) => Err(self.why_not_started(&family, &output, Some(why))),
         }
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
-        let [orderly, end, last_look] = moments(within);
+        let [graceful, end, last_check] = stop_deadlines(within);
         let guard = self.guard()?;
-        let (has_failed_before, may_have_run) = (!guard.owed().is_empty(), containers_may_have_run(&guard));
+        let (has_failed_before, may_have_run) = (!guard.pending_cleanup().is_empty(), containers_may_have_run(&guard));
         let containers = recorded_containers(&guard);
-        guard.owe(&containers.lines());
+        guard.set_pending_cleanup(&containers.lines());
         // Revoke the permission first, so that nothing restarts the unit. The unit is stopped even if this fails.
         let forbidden = guard.forbid();
-        let family = self.look_until(Some(last_look))?;
+        let family = self.query_until(Some(last_check))?;
         let containers = with_containers_of(&family, containers, &guard);
-        let names: Vec<&str> = family.all().map(Shown::id).collect();
+        let names: Vec<&str> = family.all().map(UnitProperties::id).collect();
         let mut state = family.state();
-        if state != State::Stopped {
+        if state != PartState::Stopped {
             // The state check below shows whether this worked.
-            let _ = self.systemctl(&["stop", "--job-mode=ignore-dependencies"], &names, Some(orderly));
-            state = self.state_until(now(), last_look);
+            let _ = self.systemctl(&["stop", "--job-mode=ignore-dependencies"], &names, Some(graceful));
+            state = self.state_until(now(), last_check);
         }
-        if state != State::Stopped && now() < orderly {
+        if state != PartState::Stopped && now() < graceful {
             // With KillMode=process systemd leaves all but the main process alone.
-            self.signal("TERM", &names, orderly);
-            state = self.state_until(orderly, last_look);
+            self.signal("TERM", &names, graceful);
+            state = self.state_until(graceful, last_check);
         }
-        let is_forced = state != State::Stopped;
-        let ended = self.end_by_force(&names, state, [end, last_look]);
+        let is_forced = state != PartState::Stopped;
+        let ended = self.kill_remaining(&names, state, [end, last_check]);
         let ending = if !may_have_run && fails_to_start(&family) {
             Ending::NeverStarted
         } else if is_forced || has_failed_before || containers.is_empty() {
             Ending::Killed
         } else {
-            self.look_until(Some(last_look)).map_or(Ending::Killed, |family| ending_of(&family))
+            self.query_until(Some(last_check)).map_or(Ending::Killed, |family| ending_of(&family))
         };
-        ended.and(self.end_containers(&guard, &containers, ending, last_look)).and(forbidden)
+        ended.and(self.end_containers(&guard, &containers, ending, last_check)).and(forbidden)
     }
 
     /// Kills the saved control groups and containers without systemd, which may be busy for seconds. Only a unit that
     /// is more than its processes depends on systemd.
     fn kill(&self, within: Duration) -> Result<(), String> {
-        let moments @ [_, end, _] = moments(within);
+        let deadlines @ [_, end, _] = stop_deadlines(within);
         let guard = self.guard()?;
         let (mut containers, may_have_run) = (recorded_containers(&guard), containers_may_have_run(&guard));
-        guard.owe(&containers.lines());
-        let (groups, noted) = (guard.groups(), guard.notes());
+        guard.set_pending_cleanup(&containers.lines());
+        let (groups, saved) = (guard.groups(), guard.run_state());
         let forbidden = guard.forbid();
-        if groups.is_empty() || !ends(&groups, end) {
-            return self.kill_through_systemd(&guard, containers, may_have_run, moments).and(forbidden);
+        if groups.is_empty() || !kill_groups(&groups, end) {
+            return self.kill_through_systemd(&guard, containers, may_have_run, deadlines).and(forbidden);
         }
         if containers.is_incomplete()
-            && let Ok(family) = self.look_until(Some(halfway_to(end)))
+            && let Ok(family) = self.query_until(Some(halfway_to(end)))
         {
             containers = with_containers_of(&family, containers, &guard);
         }
         let ended = self.end_containers(&guard, &containers, Ending::Killed, end);
         // The drop-in refuses an automatic restart, but until RestartSec= is over the unit would not show as stopped.
-        let (names, until) = (Family::noted_units(&noted).collect::<Vec<_>>(), halfway_to(end));
-        if self.systemctl(&STOP_LATER, &names, Some(until)).is_ok_and(|said| said.status.success()) {
+        let (names, until) = (UnitFamily::saved_units(&saved).collect::<Vec<_>>(), halfway_to(end));
+        if self.systemctl(&STOP_LATER, &names, Some(until)).is_ok_and(|output| output.status.success()) {
             self.state_until(until, until);
         }
-        let killed = if ends(&groups, end) {
+        let killed = if kill_groups(&groups, end) {
             Ok(())
         } else {
             Err(format!("{} has processes again, though it was killed", self.name))
@@ -238,40 +238,43 @@ impl Part for Systemd {
 
     /// Also saves the run state. If systemd has restarted a crashed unit since the last check, that is reported once.
     /// Otherwise a unit that keeps crashing would look healthy to periodic checks.
-    fn status(&self) -> State {
+    fn status(&self) -> PartState {
         let (family, guard) = match self.guard().and_then(|guard| Ok((self.look_through_restarts(&guard)?, guard))) {
             Ok(both) => both,
-            Err(why) => return State::Unclear(why),
+            Err(why) => return PartState::Unclear(why),
         };
         match family.state() {
-            State::Runs => {}
-            State::Stopped => {
+            PartState::Running => {}
+            PartState::Stopped => {
                 let gone = self.verify_containers_gone(&guard, &family);
-                return gone.map_or_else(|why| State::Unclear(self.container_error(&guard, &why)), |()| State::Stopped);
+                return gone.map_or_else(
+                    |why| PartState::Unclear(self.container_error(&guard, &why)),
+                    |()| PartState::Stopped,
+                );
             }
             state => return state,
         }
-        let crashed = restarts::crashed(&family, &guard, &guard.notes());
+        let crashed = restarts::crashed(&family, &guard, &guard.run_state());
         // Report the crash only if the new state was saved; otherwise it would be reported at every check.
-        let is_noted = guard.note_run(&self.notes(&family, &guard));
-        match crashed.filter(|_| is_noted) {
+        let is_saved = guard.save_run_state(&self.notes(&family, &guard));
+        match crashed.filter(|_| is_saved) {
             Some(unit) => {
                 let id = unit.id();
-                State::Unclear(format!(
+                PartState::Unclear(format!(
                     "{id} has ended by itself, and systemd has started it again: journalctl -u {id} -n 20"
                 ))
             }
-            None => State::Runs,
+            None => PartState::Running,
         }
     }
 
     /// How the unit exited, and the command that shows its log.
-    fn last_words(&self) -> Option<String> {
+    fn exit_reason(&self) -> Option<String> {
         if !self.guard().ok()?.permits() {
             return None;
         }
-        let family = self.look().ok()?;
-        let unit = family.lacking().first().copied()?;
+        let family = self.query().ok()?;
+        let unit = family.not_running().first().copied()?;
         let id = unit.id();
         Some(format!("{id} has ended ({}): journalctl -u {id} -n 20", unit.outcome()))
     }
@@ -280,38 +283,38 @@ impl Part for Systemd {
     fn watch(&self, runs: bool) -> Watch {
         if !runs {
             // Nobody else is allowed to start the unit.
-            return Watch { signs: Vec::new(), enough_for: ENOUGH_FOR };
+            return Watch { triggers: Vec::new(), check_interval: WATCHED_CHECK_INTERVAL };
         }
         let Ok(guard) = self.guard() else { return Watch::default() };
         let groups = guard.groups();
-        let events: Vec<Sign> = groups.iter().filter_map(|group| control_group::watch(group)).collect();
-        let noted = guard.main_processes();
-        let main: Vec<OwnedFd> = noted
+        let events: Vec<Trigger> = groups.iter().filter_map(|group| control_group::watch(group)).collect();
+        let saved = guard.main_processes();
+        let main: Vec<OwnedFd> = saved
             .iter()
             .filter_map(|number| Pid::from_raw(number.parse().ok()?))
             .filter_map(|process| pidfd_open(process, PidfdFlags::NONBLOCK).ok())
             .collect();
         // A process that has exited since the last check may have a successor, which would not be watched.
-        let is_seen = !events.is_empty() && events.len() == groups.len() && main.len() == noted.len();
-        let enough_for = if is_seen { ENOUGH_FOR } else { Duration::ZERO };
+        let is_seen = !events.is_empty() && events.len() == groups.len() && main.len() == saved.len();
+        let check_interval = if is_seen { WATCHED_CHECK_INTERVAL } else { Duration::ZERO };
         // A pidfd is readable when its process has exited.
-        let ends = main.into_iter().map(|process| Sign::readable(process, |process| !is_readable(process)));
-        Watch { signs: events.into_iter().chain(ends).collect(), enough_for }
+        let exits = main.into_iter().map(|process| Trigger::readable(process, |process| !is_readable(process)));
+        Watch { triggers: events.into_iter().chain(exits).collect(), check_interval }
     }
 }
 
 impl Systemd {
     /// That the unit can be started and stopped, and is not enabled.
-    fn check_unit(&self) -> Result<Family, String> {
+    fn check_unit(&self) -> Result<UnitFamily, String> {
         if !self.run.join("systemd/system").is_dir() {
             let name = &self.name;
             return Err(format!("systemd does not run this host, so there is no unit {name}: use exec with a script"));
         }
-        let family = self.look()?;
+        let family = self.query()?;
         let unit = &family.unit;
         let id = unit.id();
-        self.is_loaded(unit)?;
-        if unit.is_over_at_once() {
+        self.check_loaded(unit)?;
+        if unit.is_transient_oneshot() {
             return Err(format!(
                 "{id} ends as soon as it has done its work, so it is never seen to run: \
                  \"systemctl edit {id}\", and add RemainAfterExit=yes to its [Service] section"
@@ -339,31 +342,31 @@ impl Systemd {
     }
 
     /// That no boot starts the family through other units.
-    fn check_boot_chain(&self, family: &Family) -> Result<(), String> {
+    fn check_boot_chain(&self, family: &UnitFamily) -> Result<(), String> {
         let (unit, id) = (&family.unit, family.unit.id());
         let chain = dependencies::boot_chain(&family.all().collect::<Vec<_>>(), &|names| self.show(names, None))?;
         let Some(BootChain { started, starter, enabled }) = chain else { return Ok(()) };
-        let cure = match enabled {
+        let fix = match enabled {
             Some(enabled) => format!("systemctl disable {enabled}"),
             None if unit.get("UnitFileState") == "enabled-runtime" => format!("systemctl disable --runtime {id}"),
             None => {
                 format!("remove that dependency; \"systemctl list-dependencies --reverse --all {started}\" shows it")
             }
         };
-        Err(format!("each boot starts {starter}, and that starts {started}, so it may run on two hosts: {cure}"))
+        Err(format!("each boot starts {starter}, and that starts {started}, so it may run on two hosts: {fix}"))
     }
 
     fn kill_through_systemd(
         &self,
-        guard: &Guard,
+        guard: &UnitGuard,
         containers: Containers,
         may_have_run: bool,
-        moments: [Duration; 3],
+        deadlines: [Duration; 3],
     ) -> Result<(), String> {
-        let [orderly, end, last_look] = moments;
+        let [graceful, end, last_check] = deadlines;
         // The containers must be stopped even if systemd does not answer.
-        let first_look = if containers.is_empty() { last_look } else { halfway_to(end) };
-        let family = match self.look_until(Some(first_look)) {
+        let first_check = if containers.is_empty() { last_check } else { halfway_to(end) };
+        let family = match self.query_until(Some(first_check)) {
             Ok(family) => family,
             Err(why) => {
                 let _ = containers.end(&self.path, Ending::Killed, end);
@@ -371,99 +374,110 @@ impl Systemd {
             }
         };
         let containers = with_containers_of(&family, containers, guard);
-        let names: Vec<&str> = family.all().map(Shown::id).collect();
+        let names: Vec<&str> = family.all().map(UnitProperties::id).collect();
         let mut state = family.state();
-        if state != State::Stopped {
+        if state != PartState::Stopped {
             self.signal("KILL", &names, end);
             // Killing is not enough: systemd would wait to restart a service, and a socket has no process.
             let _ = self.systemctl(&STOP_LATER, &names, Some(end));
         }
         let ending = if !may_have_run && fails_to_start(&family) { Ending::NeverStarted } else { Ending::Killed };
         let containers = self.end_containers(guard, &containers, ending, end);
-        if state != State::Stopped {
+        if state != PartState::Stopped {
             // Killing the stop command of such a unit would leave its effect in place.
-            let until = if family.all().any(Shown::needs_stop_command) { orderly } else { now() };
-            state = self.state_until(until, last_look);
+            let until = if family.all().any(UnitProperties::needs_stop_command) { graceful } else { now() };
+            state = self.state_until(until, last_check);
         }
-        self.end_by_force(&names, state, [end, last_look]).and(containers)
+        self.kill_remaining(&names, state, [end, last_check]).and(containers)
     }
 
     /// The run state to save for a running family.
-    fn notes(&self, family: &Family, guard: &Guard) -> Vec<String> {
-        let containers = Containers::of(family).notes(&guard.notes(), &self.path, now() + ENGINE_TIME);
-        [family.notes(), restarts::failures(family, guard), containers].concat()
+    fn notes(&self, family: &UnitFamily, guard: &UnitGuard) -> Vec<String> {
+        let containers = Containers::of(family).notes(&guard.run_state(), &self.path, now() + ENGINE_TIMEOUT);
+        [family.run_state(), restarts::failures(family, guard), containers].concat()
     }
 
     /// Before the notes of a run are dropped: keeps its containers on record, unless they are gone.
-    fn keep_containers_on_record(&self, guard: &Guard, family: &Family) {
+    fn keep_containers_on_record(&self, guard: &UnitGuard, family: &UnitFamily) {
         if self.verify_containers_gone(guard, family).is_err() {
-            guard.owe(&recorded_containers(guard).lines());
+            guard.set_pending_cleanup(&recorded_containers(guard).lines());
         }
     }
 
     /// Stops containers through their engine. They stay recorded until that has succeeded.
-    fn end_containers(&self, guard: &Guard, all: &Containers, ending: Ending, until: Duration) -> Result<(), String> {
+    fn end_containers(
+        &self,
+        guard: &UnitGuard,
+        all: &Containers,
+        ending: Ending,
+        until: Duration,
+    ) -> Result<(), String> {
         all.end(&self.path, ending, until).map_err(|why| self.container_error(guard, &why))?;
-        guard.settle()
+        guard.clear_pending_cleanup()
     }
 
     /// Checks that no recorded container of a stopped family runs. If so, the pending cleanup of an earlier failed stop
     /// is cleared.
-    fn verify_containers_gone(&self, guard: &Guard, family: &Family) -> Result<(), String> {
+    fn verify_containers_gone(&self, guard: &UnitGuard, family: &UnitFamily) -> Result<(), String> {
         let mut containers = recorded_containers(guard);
         if containers.is_incomplete() {
             containers = containers.and(Containers::of(family));
         }
-        let is_owed = !guard.owed().is_empty();
+        let has_pending = !guard.pending_cleanup().is_empty();
         let ending = if !containers_may_have_run(guard) && fails_to_start(family) {
             Ending::NeverStarted
-        } else if is_owed {
+        } else if has_pending {
             Ending::Killed
         } else {
             ending_of(family)
         };
-        containers.verify_gone(&self.path, ending, now() + ENGINE_TIME)?;
-        if is_owed { guard.settle() } else { Ok(()) }
+        containers.verify_gone(&self.path, ending, now() + ENGINE_TIMEOUT)?;
+        if has_pending { guard.clear_pending_cleanup() } else { Ok(()) }
     }
 
-    fn container_error(&self, guard: &Guard, why: &str) -> String {
+    fn container_error(&self, guard: &UnitGuard, why: &str) -> String {
         let error = format!("the container of {} may still run: {why}", self.name);
-        if guard.debts.exists() {
-            format!("{error}. If it is gone for certain, remove {}", guard.debts.display())
+        if guard.cleanup_file.exists() {
+            format!("{error}. If it is gone for certain, remove {}", guard.cleanup_file.display())
         } else {
             error
         }
     }
 
     /// Kills the units' remaining processes in several rounds. `state`: the last observed state.
-    fn end_by_force(&self, names: &[&str], mut state: State, [end, last_look]: [Duration; 2]) -> Result<(), String> {
-        for round in (1..=KILLS).rev() {
-            if state == State::Stopped {
+    fn kill_remaining(
+        &self,
+        names: &[&str],
+        mut state: PartState,
+        [end, last_check]: [Duration; 2],
+    ) -> Result<(), String> {
+        for round in (1..=KILL_ROUNDS).rev() {
+            if state == PartState::Stopped {
                 return Ok(());
             }
             self.signal("KILL", names, end);
-            state = self.state_until(now() + end.saturating_sub(now()) / round, last_look);
+            state = self.state_until(now() + end.saturating_sub(now()) / round, last_check);
         }
         match state {
-            State::Stopped => Ok(()),
-            State::Runs | State::Troubled(_) => {
+            PartState::Stopped => Ok(()),
+            PartState::Running | PartState::Degraded(_) => {
                 Err(format!("{} still runs, though it was killed: systemctl status {}", self.name, self.name))
             }
-            State::Unclear(why) => Err(format!(
+            PartState::Unclear(why) => Err(format!(
                 "{} has not ended, though it was killed ({why}): systemctl status {}",
                 self.name, self.name
             )),
         }
     }
 
-    /// Polls until the unit has stopped or `until` is reached, and returns its state. No poll runs past `last_look`.
-    fn state_until(&self, until: Duration, last_look: Duration) -> State {
+    /// Polls until the unit has stopped or `until` is reached, and returns its state. No poll runs past `last_check`.
+    fn state_until(&self, until: Duration, last_check: Duration) -> PartState {
         loop {
-            let state = self.look_until(Some(last_look)).map_or_else(State::Unclear, |family| family.state());
-            if state == State::Stopped || now() >= until {
+            let state = self.query_until(Some(last_check)).map_or_else(PartState::Unclear, |family| family.state());
+            if state == PartState::Stopped || now() >= until {
                 return state;
             }
-            pause(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 
@@ -475,17 +489,18 @@ impl Systemd {
     }
 
     /// Installs the drop-ins that prevent others from starting the unit, and returns its state.
-    fn guarded(&self) -> Result<Family, String> {
+    fn install_guard(&self) -> Result<UnitFamily, String> {
         let guard = self.guard()?;
-        let family = self.look()?;
+        let family = self.query()?;
         let mut is_new = false;
         for unit in family.all() {
             is_new |= guard.write(unit.id())?;
             is_new |= guard.write_service_drop_in(unit.id(), unit.has_own_root())?;
         }
         // systemd loads no drop-ins for a missing unit. It will load them when the unit is installed.
-        let obeys =
-            |family: &Family| family.all().all(|unit| unit.get("LoadState") != "loaded" || has_drop_in(unit, &guard));
+        let obeys = |family: &UnitFamily| {
+            family.all().all(|unit| unit.get("LoadState") != "loaded" || has_drop_in(unit, &guard))
+        };
         if !is_new && obeys(&family) {
             return Ok(family);
         }
@@ -493,7 +508,7 @@ impl Systemd {
     }
 
     /// Runs `systemctl daemon-reload`, unless `is_done` already holds.
-    fn reload(&self, is_done: impl Fn(&Family) -> bool) -> Result<Family, String> {
+    fn reload(&self, is_done: impl Fn(&UnitFamily) -> bool) -> Result<UnitFamily, String> {
         // When many resources change at once, the first to take the lock reloads for all. A reload takes a second on a
         // large host.
         let path = self.run.join("hastmon/reload.lock");
@@ -501,30 +516,30 @@ impl Systemd {
         let lock = lock.map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
         flock(&lock, FlockOperation::LockExclusive)
             .map_err(|error| format!("{} cannot be locked: {error}", path.display()))?;
-        let family = self.look()?;
+        let family = self.query()?;
         if is_done(&family) {
             return Ok(family);
         }
-        let said = self.systemctl(&["daemon-reload"], &[], None)?;
-        let family = self.look()?;
+        let output = self.systemctl(&["daemon-reload"], &[], None)?;
+        let family = self.query()?;
         if is_done(&family) {
             return Ok(family);
         }
-        let (id, why) = (family.unit.id(), said.first_line());
+        let (id, why) = (family.unit.id(), output.first_line());
         Err(format!(
             "systemd has not read the files of {id} anew, so it is not hastmon alone that starts it: systemctl daemon-reload ({why})"
         ))
     }
 
     /// Queries systemd for the unit and its members.
-    fn look(&self) -> Result<Family, String> {
-        self.look_until(None)
+    fn query(&self) -> Result<UnitFamily, String> {
+        self.query_until(None)
     }
 
-    fn look_until(&self, until: Option<Duration>) -> Result<Family, String> {
+    fn query_until(&self, until: Option<Duration>) -> Result<UnitFamily, String> {
         let mut names = vec![full_name(&self.name)?];
-        let mut family = Family::default();
-        for _ in 0..DEEPEST {
+        let mut family = UnitFamily::default();
+        for _ in 0..MAX_DEPTH {
             if names.is_empty() {
                 break;
             }
@@ -539,31 +554,31 @@ impl Systemd {
     }
 
     /// Queries systemd for the properties of these units.
-    fn show(&self, names: &[String], until: Option<Duration>) -> Result<Vec<Shown>, String> {
+    fn show(&self, names: &[String], until: Option<Duration>) -> Result<Vec<UnitProperties>, String> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let said = self.systemctl(&["show", &format!("--property={PROPERTIES}")], &names, until)?;
-        let shown = Shown::parse(&said.text);
+        let output = self.systemctl(&["show", &format!("--property={PROPERTIES}")], &names, until)?;
+        let shown = UnitProperties::parse(&output.text);
         if shown.len() < names.len() {
-            return Err(format!("systemd tells nothing of {}: {}", names.join(" "), said.first_line()));
+            return Err(format!("systemd tells nothing of {}: {}", names.join(" "), output.first_line()));
         }
         Ok(shown)
     }
 
-    fn systemctl(&self, command: &[&str], names: &[&str], until: Option<Duration>) -> Result<Said, String> {
+    fn systemctl(&self, command: &[&str], names: &[&str], until: Option<Duration>) -> Result<CommandOutput, String> {
         let args = [command, &["--no-pager", "--no-ask-password", "--"], names].concat();
         run(&self.path, "systemctl", &args, until)
     }
 
-    fn guard(&self) -> Result<Guard, String> {
-        Ok(Guard::new(&self.run, &self.resource, &full_name(&self.name)?))
+    fn guard(&self) -> Result<UnitGuard, String> {
+        Ok(UnitGuard::new(&self.run, &self.resource, &full_name(&self.name)?))
     }
 
     /// Checks that the unit exists and that systemd could load it.
-    fn is_loaded(&self, unit: &Shown) -> Result<(), String> {
+    fn check_loaded(&self, unit: &UnitProperties) -> Result<(), String> {
         let id = unit.id();
         match unit.get("LoadState") {
             "loaded" => Ok(()),
-            "not-found" => Err(match self.like(id) {
+            "not-found" => Err(match self.similar_unit(id) {
                 Some(like) => format!("there is no unit {id} on this host; there is {like}"),
                 None => format!(
                     "there is no unit {id} on this host: install what brings it, or see \"systemctl list-unit-files\""
@@ -578,50 +593,50 @@ impl Systemd {
     }
 
     /// The installed unit whose name is closest to `id`, if any is similar.
-    fn like(&self, id: &str) -> Option<String> {
+    fn similar_unit(&self, id: &str) -> Option<String> {
         let directories = UNIT_DIRECTORIES.iter().map(Path::new);
         let files = directories.filter_map(|path| fs::read_dir(path).ok()).flatten().flatten();
         let names = files.filter_map(|file| file.file_name().into_string().ok());
-        let slips = names.map(|name| (strsim::osa_distance(&name, id), name));
-        slips.filter(|(slips, _)| *slips <= MOST_SLIPS).min().map(|(_, name)| name)
+        let distances = names.map(|name| (strsim::osa_distance(&name, id), name));
+        distances.filter(|(distances, _)| *distances <= MAX_TYPOS).min().map(|(_, name)| name)
     }
 
     /// The error message for a unit that did not start.
-    fn why_not_started(&self, family: &Family, said: &Said, why: Option<String>) -> String {
-        let lacking = family.lacking();
-        let unit = lacking.first().copied().unwrap_or(&family.unit);
+    fn why_not_started(&self, family: &UnitFamily, output: &CommandOutput, why: Option<String>) -> String {
+        let not_running = family.not_running();
+        let unit = not_running.first().copied().unwrap_or(&family.unit);
         let id = unit.id();
         // systemd keeps no state for a unit that exited cleanly, so only the journal can distinguish these two cases.
-        if why.is_none() && said.status.success() && unit.get("Result") == "success" {
-            let cure = if unit.is_over_at_once() { " (it needs RemainAfterExit=yes)" } else { "" };
+        if why.is_none() && output.status.success() && unit.get("Result") == "success" {
+            let fix = if unit.is_transient_oneshot() { " (it needs RemainAfterExit=yes)" } else { "" };
             return format!(
-                "{id} has ended at once without an error{cure}, or a condition in its files is not met: journalctl -u {id} -n 20"
+                "{id} has ended at once without an error{fix}, or a condition in its files is not met: journalctl -u {id} -n 20"
             );
         }
-        let why = why.unwrap_or_else(|| match (unit.get("Result"), said.status.success()) {
-            ("success", false) => format!("{id} does not start: {}", said.first_line()),
+        let why = why.unwrap_or_else(|| match (unit.get("Result"), output.status.success()) {
+            ("success", false) => format!("{id} does not start: {}", output.first_line()),
             _ => format!("{id} does not run after its start ({})", unit.outcome()),
         });
-        let words = self.words_of(unit).map(|words| format!("; its last words: {words}")).unwrap_or_default();
-        format!("{why}: journalctl -u {id} -n 20{words}")
+        let tail = self.journal_tail(unit).map(|tail| format!("; its last words: {tail}")).unwrap_or_default();
+        format!("{why}: journalctl -u {id} -n 20{tail}")
     }
 
     /// The program's last lines in the journal.
-    fn words_of(&self, unit: &Shown) -> Option<String> {
+    fn journal_tail(&self, unit: &UnitProperties) -> Option<String> {
         let run_of_it = format!("_SYSTEMD_INVOCATION_ID={}", unit.get("InvocationID"));
         let args = ["--no-pager", "--quiet", "--output=cat", "--lines", JOURNAL_LINES, &run_of_it];
-        let said = run(&self.path, "journalctl", &args, Some(now() + JOURNAL_TIME)).ok()?;
-        let lines: Vec<&str> = said.text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        (said.status.success() && !lines.is_empty()).then(|| lines.join(" / "))
+        let output = run(&self.path, "journalctl", &args, Some(now() + JOURNAL_TIMEOUT)).ok()?;
+        let lines: Vec<&str> = output.text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        (output.status.success() && !lines.is_empty()).then(|| lines.join(" / "))
     }
 }
 
 /// The name with its type suffix, as `systemctl` completes it.
 fn full_name(name: &str) -> Result<String, String> {
-    let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| KINDS.contains(&kind));
+    let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| UNIT_TYPES.contains(&kind));
     let full = if is_known { name.to_owned() } else { format!("{name}.service") };
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
-    if name.is_empty() || name.starts_with('.') || full.len() > LONGEST_NAME || !full.bytes().all(is_valid) {
+    if name.is_empty() || name.starts_with('.') || full.len() > MAX_NAME_LEN || !full.bytes().all(is_valid) {
         return Err(format!("\"{name}\" is no name of a unit: \"systemctl list-unit-files\" shows them"));
     }
     if full.contains("@.") {
@@ -631,27 +646,27 @@ fn full_name(name: &str) -> Result<String, String> {
 }
 
 /// The containers that may run: those of this run, and those that an earlier stop failed to remove.
-fn recorded_containers(guard: &Guard) -> Containers {
-    Containers::parse(&guard.owed()).and(Containers::parse(&guard.notes()))
+fn recorded_containers(guard: &UnitGuard) -> Containers {
+    Containers::parse(&guard.pending_cleanup()).and(Containers::parse(&guard.run_state()))
 }
 
 /// Adds the containers of a family that may have some, which hastmon need not have started, and records them all.
-fn with_containers_of(family: &Family, recorded: Containers, guard: &Guard) -> Containers {
-    if recorded.is_empty() && family.state() == State::Stopped {
+fn with_containers_of(family: &UnitFamily, recorded: Containers, guard: &UnitGuard) -> Containers {
+    if recorded.is_empty() && family.state() == PartState::Stopped {
         return recorded;
     }
     let all = recorded.and(Containers::of(family));
-    guard.owe(&all.lines());
+    guard.set_pending_cleanup(&all.lines());
     all
 }
 
 /// Whether the engine has been seen to work since the last start, or an earlier stop has failed.
-fn containers_may_have_run(guard: &Guard) -> bool {
-    !guard.owed().is_empty() || Containers::engine_may_have_worked(&guard.notes())
+fn containers_may_have_run(guard: &UnitGuard) -> bool {
+    !guard.pending_cleanup().is_empty() || Containers::engine_may_have_worked(&guard.run_state())
 }
 
 /// Whether each unit with a container has failed, or keeps failing, without having been killed.
-fn fails_to_start(family: &Family) -> bool {
+fn fails_to_start(family: &UnitFamily) -> bool {
     family.all().filter(|unit| containers::has_container(unit)).all(|unit| {
         let is_down = matches!(unit.get("ActiveState"), "inactive" | "failed")
             || unit.get("SubState").starts_with("auto-restart")
@@ -661,7 +676,7 @@ fn fails_to_start(family: &Family) -> bool {
 }
 
 /// How a stopped family has ended, according to systemd.
-fn ending_of(family: &Family) -> Ending {
+fn ending_of(family: &UnitFamily) -> Ending {
     let all_are = |results: &[&str]| {
         family.all().all(|unit| matches!(unit.get("Result"), "" | "success") || results.contains(&unit.get("Result")))
     };
@@ -681,16 +696,16 @@ fn halfway_to(end: Duration) -> Duration {
 }
 
 /// Kills all processes in the control groups. Returns whether they are empty by `until`.
-fn ends(groups: &[String], until: Duration) -> bool {
+fn kill_groups(groups: &[String], until: Duration) -> bool {
     loop {
         groups.iter().for_each(|group| control_group::kill_all_of(group));
-        if groups.iter().all(|group| control_group::any_of(group) == Ok(None)) {
+        if groups.iter().all(|group| control_group::any_process(group) == Ok(None)) {
             return true;
         }
         if now() >= until {
             return false;
         }
-        pause(BETWEEN_KILLS);
+        sleep(KILL_INTERVAL);
     }
 }
 
@@ -700,12 +715,12 @@ fn is_readable(descriptor: &OwnedFd) -> bool {
 }
 
 /// Whether systemd has loaded the current version of a unit's drop-in.
-fn has_drop_in(unit: &Shown, guard: &Guard) -> bool {
+fn has_drop_in(unit: &UnitProperties, guard: &UnitGuard) -> bool {
     unit.get("NeedDaemonReload") != "yes" && has_loaded_drop_in(unit, guard)
 }
 
 /// Whether systemd applies the drop-in of a unit, even if the file has changed or is gone.
-fn has_loaded_drop_in(unit: &Shown, guard: &Guard) -> bool {
+fn has_loaded_drop_in(unit: &UnitProperties, guard: &UnitGuard) -> bool {
     let path = guard.path(unit.id());
     unit.values(&["DropInPaths"]).any(|read| Path::new(&read) == path)
 }

@@ -10,16 +10,16 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use hastmon_parts::State;
+use hastmon_parts::PartState;
 use hastmon_parts::address::Address;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use rustix::time::{ClockId, clock_gettime};
 
 const PORT: u16 = 7000;
 /// How long to wait for a reply. A client that missed the announcement refreshes its cache after 15 s at the earliest.
-pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The time limit of `stop`.
-pub(crate) const WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For each IP version: a floating address, its prefix length, and the common start of the hosts' addresses.
 pub(crate) const FAMILIES: [(&str, u8, &str); 2] =
@@ -99,7 +99,7 @@ impl Lan {
     }
 
     /// The time until `client` gets a reply from `host` at `ip`; `None` on timeout. The host must have the address.
-    pub(crate) fn ask(&self, client: &str, host: &str, ip: IpAddr) -> Option<Duration> {
+    pub(crate) fn ping(&self, client: &str, host: &str, ip: IpAddr) -> Option<Duration> {
         let begin = now();
         let server = self.inside(host, || UdpSocket::bind((ip, PORT)).unwrap());
         let wildcard = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
@@ -107,7 +107,7 @@ impl Lan {
         server.set_nonblocking(true).unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
         let mut buffer = [0; 8];
-        while now() - begin < LONGEST_WAIT {
+        while now() - begin < MAX_WAIT {
             socket.send_to(b"?", (ip, PORT)).unwrap();
             // The packet is delivered before the call returns, or a little later.
             for _ in 0..2 {
@@ -153,7 +153,7 @@ pub(crate) fn address(line: &str) -> Address {
 }
 
 #[track_caller]
-pub(crate) fn unclear(state: State) -> String {
-    let State::Unclear(why) = state else { panic!("{state:?}") };
+pub(crate) fn unclear(state: PartState) -> String {
+    let PartState::Unclear(why) = state else { panic!("{state:?}") };
     why
 }

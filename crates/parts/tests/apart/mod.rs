@@ -9,7 +9,7 @@ const INSIDE: &str = "HASTMON_TEST_IS_APART";
 
 /// Returns `true` inside the namespaces. Outside, it runs the test again under unshare(1) with these namespaces, and
 /// returns `false`.
-pub(crate) fn is_apart(test: &str, namespaces: &[&str]) -> bool {
+pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }

@@ -10,7 +10,7 @@ const IN_CONTAINER: &str = "exec unshare --mount --propagation private sh -c 'ec
 #[track_caller]
 fn unclear(part: &Filesystem) -> String {
     let state = part.status();
-    let State::Unclear(why) = state else { panic!("{state:?}") };
+    let PartState::Unclear(why) = state else { panic!("{state:?}") };
     why
 }
 
@@ -18,7 +18,7 @@ fn unclear(part: &Filesystem) -> String {
 fn wait_until(condition: impl Fn() -> bool) {
     let start = now();
     while !condition() {
-        assert!(now() - start < 3 * PLENTY, "the condition never became true");
+        assert!(now() - start < 3 * STOP_TIMEOUT, "the condition never became true");
         poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 20_000_000 })).unwrap();
     }
 }
@@ -53,7 +53,7 @@ fn a_disk_that_is_writing_back_is_not_stopped() {
     unclear(&part());
     part().stop(SHORT).unwrap_err();
     drop(frozen);
-    wait_until(|| part().status() == State::Stopped);
+    wait_until(|| part().status() == PartState::Stopped);
     wait_until(|| run("umount", &[&lab.text("san")]));
 }
 
@@ -75,9 +75,9 @@ fn a_mount_that_left_the_table_is_stopped_only_when_the_kernel_has_released_it()
             // This is all that a killed stop leaves behind.
             run("umount", &[&lab.text("www")]);
             assert!(unclear(&on("a")).contains(" is still "), "{device}");
-            assert_eq!(on("standby").status(), State::Stopped, "{device}");
+            assert_eq!(on("standby").status(), PartState::Stopped, "{device}");
             drop(process);
-            wait_until(|| on("a").status() == State::Stopped);
+            wait_until(|| on("a").status() == PartState::Stopped);
         }
     }
 }
@@ -101,14 +101,14 @@ fn a_stop_ends_users_with_term_then_kill_and_spares_other_processes() {
     ];
     let stubborn = Process::shell(&format!("trap '' TERM; {stays}"), &lab.path("www"));
     let mut bystander = Process::shell(stays, lab.0.path());
-    assert_eq!((part.stop(3 * PLENTY), part.status()), (Ok(()), State::Stopped));
+    assert_eq!((part.stop(3 * STOP_TIMEOUT), part.status()), (Ok(()), PartState::Stopped));
     assert_eq!((polite.map(signal_of), signal_of(stubborn)), ([Some(15); 5], Some(9)));
     assert_eq!(bystander.0.try_wait().unwrap(), None);
     // `kill` does not ask first, and finds the users of a lazily unmounted file system, too.
     part.start().unwrap();
     let user = Process::shell(stays, &lab.path("www"));
     assert!(run("umount", &["-l", &www]));
-    assert_eq!((part.kill(PLENTY), signal_of(user)), (Ok(()), Some(9)));
+    assert_eq!((part.kill(STOP_TIMEOUT), signal_of(user)), (Ok(()), Some(9)));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_stop_never_signals_hastmon_itself() {
     assert!(part.kill(2 * SHORT).unwrap_err().contains("(hastmon)"));
     assert_eq!(other.0.try_wait().unwrap(), None);
     drop((own, other));
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_stop_leaves_the_originals_of_bind_mounts_and_their_users_alone() {
     assert!(run("mount", &["--rbind", &lab.text("host"), &lab.text("www/chroot")]));
     let mut bystander = Process::shell("echo ready; exec sleep 600", &lab.path("host"));
     let _user = Process::shell("echo ready; exec sleep 600", &lab.path("www/chroot"));
-    assert_eq!(part.stop(PLENTY), Ok(()));
+    assert_eq!(part.stop(STOP_TIMEOUT), Ok(()));
     assert!(lab.path("host/idle/file").exists() && bystander.0.try_wait().unwrap().is_none());
     drop(bystander);
     assert!(run("umount", &["-R", &lab.text("host")]));
@@ -154,8 +154,11 @@ fn two_parts_of_one_resource_may_mount_one_disk() {
     let second =
         Filesystem::new(lab.text("disk"), lab.path("again"), None, None).in_resource("a", vec![lab.path("www")]);
     assert_eq!((first.start(), second.start()), (Ok(()), Ok(())));
-    assert_eq!((second.stop(PLENTY), second.status(), first.status()), (Ok(()), State::Stopped, State::Runs));
-    assert_eq!((first.stop(PLENTY), first.status()), (Ok(()), State::Stopped));
+    assert_eq!(
+        (second.stop(STOP_TIMEOUT), second.status(), first.status()),
+        (Ok(()), PartState::Stopped, PartState::Running)
+    );
+    assert_eq!((first.stop(STOP_TIMEOUT), first.status()), (Ok(()), PartState::Stopped));
 }
 
 #[test]
@@ -176,7 +179,7 @@ fn a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped() {
     assert!(part.stop(2 * SHORT).unwrap_err().contains("elsewhere"));
     assert!(unclear(&part).contains("elsewhere"));
     assert!(run("umount", &[&lab.text("elsewhere")]));
-    assert_eq!(part.status(), State::Stopped);
+    assert_eq!(part.status(), PartState::Stopped);
 }
 
 #[test]
@@ -192,16 +195,16 @@ fn a_file_system_that_was_shut_down_does_not_run_and_is_mounted_anew() {
     let shut_down = "import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
     for image in ["disk"].into_iter().chain(has_xfs.then_some("xfs")) {
         let part = Filesystem::new(lab.text(image), lab.path("www"), None, None);
-        assert_eq!((part.start(), part.status()), (Ok(()), State::Runs));
-        assert!(part.watch(true).enough_for <= Duration::from_secs(5));
+        assert_eq!((part.start(), part.status()), (Ok(()), PartState::Running));
+        assert!(part.watch(true).check_interval <= Duration::from_secs(5));
         let _user = Process::shell("echo ready; exec sleep 600", &lab.path("www"));
         assert!(run("python3", &["-c", shut_down, &lab.text("www")]));
         // This message does not depend on a flag in the table of mounts.
         assert!(unclear(&part).starts_with("the kernel has shut down the file system on "), "{image}");
-        assert_eq!((part.start(), part.status()), (Ok(()), State::Runs), "{image}");
+        assert_eq!((part.start(), part.status()), (Ok(()), PartState::Running), "{image}");
         fs::write(lab.path("www/page"), "text").unwrap();
         assert!(run("python3", &["-c", shut_down, &lab.text("www")]));
-        assert_eq!((part.stop(PLENTY), part.status()), (Ok(()), State::Stopped), "{image}");
+        assert_eq!((part.stop(STOP_TIMEOUT), part.status()), (Ok(()), PartState::Stopped), "{image}");
     }
 }
 

@@ -8,9 +8,9 @@ use hastmon_parts::exec::Script;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Ocf;
 use hastmon_parts::sequence::{self, Named};
-use hastmon_parts::{Part, State};
+use hastmon_parts::{Part, PartState};
 
-use super::{PLENTY, is_apart, part, small_agent};
+use super::{STOP_TIMEOUT, is_isolated, part, small_agent};
 
 /// Logs each start and stop. A file NAME.ACTION holds shell code that runs before the action.
 const AGENT: &str = "at=$OCF_RESKEY_place/$OCF_RESKEY_size
@@ -23,7 +23,7 @@ struct Stack(tempfile::TempDir);
 
 impl Stack {
     fn new(test: &str) -> Option<Self> {
-        is_apart(&format!("recovery::{test}")).then(|| Self(small_agent(AGENT)))
+        is_isolated(&format!("recovery::{test}")).then(|| Self(small_agent(AGENT)))
     }
 
     fn agent(&self, name: &str) -> Ocf {
@@ -40,19 +40,19 @@ impl Stack {
     }
 
     fn start(&self) -> Result<(), String> {
-        sequence::start(&self.parts(), PLENTY)
+        sequence::start(&self.parts(), STOP_TIMEOUT)
     }
 
     fn stop(&self) -> Result<(), Vec<String>> {
-        sequence::stop(&self.parts(), PLENTY)
+        sequence::stop(&self.parts(), STOP_TIMEOUT)
     }
 
-    fn status(&self) -> State {
+    fn status(&self) -> PartState {
         sequence::status(&self.parts()).0
     }
 
     fn run(&self) {
-        assert_eq!((self.status(), self.start(), self.status()), (State::Stopped, Ok(()), State::Runs));
+        assert_eq!((self.status(), self.start(), self.status()), (PartState::Stopped, Ok(()), PartState::Running));
         assert_eq!(self.calls(), "start disk, start db, start app", "a clean start needs no stop");
     }
 
@@ -76,10 +76,10 @@ fn a_failed_monitor_is_followed_by_stop_then_start() {
     stack.run();
     for failure in ["exit 1", "exit 5", "exit 7", "kill -9 $$"] {
         stack.set("db.monitor", failure);
-        assert_ne!(stack.status(), State::Runs);
+        assert_ne!(stack.status(), PartState::Running);
         stack.set("db.monitor", "");
         assert_eq!((stack.start(), stack.calls().as_str()), (Ok(()), RECOVERY), "{failure}");
-        assert_eq!(stack.status(), State::Runs);
+        assert_eq!(stack.status(), PartState::Running);
     }
     assert_eq!((stack.start(), stack.calls().as_str()), (Ok(()), ""), "healthy agents are left alone");
 }
@@ -92,7 +92,7 @@ fn a_failed_probe_or_start_is_followed_by_a_stop() {
     assert!(stack.start().is_err());
     assert_eq!(stack.calls(), "start disk, stop app, stop db, start db");
     ["db.monitor", "db.start"].into_iter().for_each(|file| stack.set(file, ""));
-    assert_ne!(stack.status(), State::Runs);
+    assert_ne!(stack.status(), PartState::Running);
     assert_eq!((stack.start(), stack.calls().as_str()), (Ok(()), RECOVERY));
 }
 
@@ -104,7 +104,7 @@ fn a_failed_stop_forbids_a_start_and_outweighs_the_monitor() {
         stack.set("db.monitor", "exit 7");
         stack.set("db.stop", failure);
         assert!(stack.stop().is_err(), "{failure}");
-        assert!(matches!(stack.status(), State::Unclear(_)), "{failure}");
+        assert!(matches!(stack.status(), PartState::Unclear(_)), "{failure}");
         assert!(stack.start().is_err() && !stack.calls().contains("start db"), "{failure}");
         ["db.monitor", "db.stop"].into_iter().for_each(|file| stack.set(file, ""));
         assert_eq!(stack.stop(), Ok(()));
@@ -117,9 +117,9 @@ fn an_agent_that_never_ran_may_fail_to_stop() {
     let Some(stack) = Stack::new("an_agent_that_never_ran_may_fail_to_stop") else { return };
     stack.set("app.stop", "exit 1");
     ["db.start", "db.stop"].into_iter().for_each(|file| stack.set(file, "exit 6"));
-    assert_eq!(stack.status(), State::Stopped);
+    assert_eq!(stack.status(), PartState::Stopped);
     assert!(stack.start().is_err());
-    assert_eq!((stack.stop(), stack.status()), (Ok(()), State::Stopped));
+    assert_eq!((stack.stop(), stack.status()), (Ok(()), PartState::Stopped));
 }
 
 #[test]
@@ -129,17 +129,17 @@ fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
     fs::write(&path, "#!/bin/sh\n. $0.$1\n").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     let script = Script::new(path.to_str().unwrap().to_owned(), Vec::new(), |_, error| error.to_string());
-    let parts = [stack.named("script", Box::new(script.knowing_kill(false)))];
+    let parts = [stack.named("script", Box::new(script.with_kill_support(false)))];
     for (event, shell) in [("start", ""), ("kill", ""), ("stop", "exit 1"), ("status", "exit 1")] {
         stack.set(&format!("script.{event}"), shell);
     }
-    assert_eq!(sequence::status(&parts).0, State::Stopped);
-    assert_eq!(sequence::stop(&parts, PLENTY), Ok(()), "there was nothing to stop");
-    sequence::start(&parts, PLENTY).unwrap();
-    assert!(sequence::kill(&parts, PLENTY).is_err(), "it does not know kill");
-    assert!(matches!(sequence::status(&parts).0, State::Unclear(_)));
+    assert_eq!(sequence::status(&parts).0, PartState::Stopped);
+    assert_eq!(sequence::stop(&parts, STOP_TIMEOUT), Ok(()), "there was nothing to stop");
+    sequence::start(&parts, STOP_TIMEOUT).unwrap();
+    assert!(sequence::kill(&parts, STOP_TIMEOUT).is_err(), "it does not know kill");
+    assert!(matches!(sequence::status(&parts).0, PartState::Unclear(_)));
     stack.set("script.stop", "");
-    assert_eq!((sequence::stop(&parts, PLENTY), sequence::status(&parts).0), (Ok(()), State::Stopped));
+    assert_eq!((sequence::stop(&parts, STOP_TIMEOUT), sequence::status(&parts).0), (Ok(()), PartState::Stopped));
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn only_missing_software_proves_that_an_agent_cannot_start() {
         stack.set("db.validate-all", &format!("exit {code}"));
         let agent = stack.agent("db");
         assert_eq!(agent.check_can_start(), Ok(()), "{code}");
-        assert_eq!((agent.check().is_err(), agent.doubt().is_some()), (code == 5, code != 5), "{code}");
+        assert_eq!((agent.check().is_err(), agent.warning().is_some()), (code == 5, code != 5), "{code}");
     }
     assert_eq!(part("test:small", &[("undeclared", "1")]).check_can_start(), Ok(()));
     ["db.validate-all", "db.monitor"].into_iter().for_each(|file| stack.set(file, "exit 5"));

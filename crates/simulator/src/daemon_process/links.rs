@@ -2,33 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use hastmon_core::daemon::{Input, LinkCall, LinkId, Loss};
+use hastmon_core::daemon::{Input, LinkError, LinkId, LinkParams};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::session::Answer;
+use hastmon_core::wire::session::LegacyReply;
 
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::network::EndId;
-use crate::kernel::{Happening, Kernel};
+use crate::kernel::network::EndpointId;
+use crate::kernel::{Kernel, ProcessEvent};
 
 #[derive(Debug, Default)]
-pub(super) struct Links(BTreeMap<LinkId, Link>);
+pub(super) struct SimLinks(BTreeMap<LinkId, SimLink>);
 
 #[derive(Debug)]
-struct Link {
-    end: EndId,
+struct SimLink {
+    end: EndpointId,
     /// The first message, until it is sent.
     hello: Option<List>,
     is_up: bool,
 }
 
-impl Links {
-    pub(super) fn open(&mut self, kernel: &mut Kernel, (host, pid): (HostId, Pid), id: LinkId, call: LinkCall) {
-        let end = kernel.connect(pid, host, &call.address);
-        self.0.insert(id, Link { end, hello: Some(call.hello), is_up: false });
-        kernel.after(call.timeout, pid, Happening::CallDeadline(end));
+impl SimLinks {
+    pub(super) fn open(&mut self, kernel: &mut Kernel, (host, pid): (HostId, Pid), id: LinkId, params: LinkParams) {
+        let end = kernel.connect(pid, host, &params.address);
+        self.0.insert(id, SimLink { end, hello: Some(params.hello), is_up: false });
+        kernel.deliver_after(params.timeout, pid, ProcessEvent::ConnectTimeout(end));
     }
 
-    pub(super) fn say(&self, kernel: &mut Kernel, id: LinkId, message: List) {
+    pub(super) fn send(&self, kernel: &mut Kernel, id: LinkId, message: List) {
         if let Some(link) = self.0.get(&id) {
             assert!(link.is_up, "{id:?} is not up");
             kernel.send_v1(link.end, message);
@@ -41,32 +41,32 @@ impl Links {
 
     /// Handles an event on a connection. Returns `None` if the connection is not one of these links, or the core needs
     /// no input.
-    pub(super) fn handle(&mut self, kernel: &mut Kernel, end: EndId, what: &Happening) -> Option<Input> {
+    pub(super) fn handle(&mut self, kernel: &mut Kernel, end: EndpointId, event: &ProcessEvent) -> Option<Input> {
         let (&id, link) = self.0.iter_mut().find(|(_, link)| link.end == end)?;
-        let loss = match what {
-            Happening::Established(_) => {
+        let error = match event {
+            ProcessEvent::Established(_) => {
                 kernel.send_v1(end, link.hello.take()?);
                 return None;
             }
-            Happening::CallDeadline(_) if link.is_up => return None,
-            Happening::CallDeadline(_) => Loss::Failed("no answer in time".to_string()),
+            ProcessEvent::ConnectTimeout(_) if link.is_up => return None,
+            ProcessEvent::ConnectTimeout(_) => LinkError::Failed("no answer in time".to_string()),
             _ => match kernel.take_message(end) {
                 Some((_, message)) if link.is_up => {
-                    kernel.note_read(end, &message);
-                    return Some(Input::LinkSaid(id, message));
+                    kernel.record_read(end, &message);
+                    return Some(Input::LinkReply(id, message));
                 }
-                Some((_, message)) => match Answer::decode(&message) {
-                    Ok(Answer::Refused { errmsg, .. }) => Loss::Refused(errmsg),
+                Some((_, message)) => match LegacyReply::decode(&message) {
+                    Ok(LegacyReply::Refused { errmsg, .. }) => LinkError::Refused(errmsg),
                     _ => {
                         link.is_up = true;
                         return Some(Input::LinkUp(id, message));
                     }
                 },
-                None if link.is_up || link.hello.is_some() => Loss::Failed(kernel.is_closed(end)?.to_string()),
-                None => Loss::Unwelcome(kernel.is_closed(end)?.to_string()),
+                None if link.is_up || link.hello.is_some() => LinkError::Failed(kernel.close_reason(end)?.to_string()),
+                None => LinkError::HandshakeFailed(kernel.close_reason(end)?.to_string()),
             },
         };
         self.close(kernel, id);
-        Some(Input::LinkLost(id, loss))
+        Some(Input::LinkLost(id, error))
     }
 }

@@ -5,22 +5,25 @@ use super::*;
 use crate::kernel::ids::ResourceId;
 
 #[test]
-fn a_primary_that_is_stopped_while_its_script_is_exchanged_gives_its_votes_back() {
+fn primary_stopped_during_script_change_releases_its_votes() {
     for (seed, nodes) in (0..SEEDS).zip([2, 3].into_iter().cycle()) {
         let mut world = running_on(&THREE[..nodes], FENCE, seed);
-        world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (BEAT / 2, BEAT / 2), ..Mood::good() })));
+        world.apply(Fault::SetScriptProfile(
+            A,
+            Box::new(ScriptProfile { stop_takes: (BEAT / 2, BEAT / 2), ..ScriptProfile::healthy() }),
+        ));
         world.apply(Fault::Reload(A));
         world.run_for(BEAT / 10);
         world.apply(Fault::StopDaemon(A));
         world.run_for(BEAT * 20);
         assert_eq!((fenced(&world), world.runs_on(B)), (vec![], true), "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 /// The rebooted node no longer knows its lease, but its peer's vote is still pinned to that lease.
 #[test]
-fn a_primary_that_is_back_for_a_moment_and_goes_again_is_replaced() {
+fn primary_that_returns_briefly_and_fails_again_is_replaced() {
     let nodes = [Node { priority: 1, ..Node::new("a", Role::Secondary) }, THREE[1]];
     let cases = [Fault::StopDaemon(A), Fault::PowerLoss(A)].map(|loss| (0..12).map(move |after| (loss.clone(), after)));
     for (seed, (loss, after)) in (0..).zip(cases.into_iter().flatten()) {
@@ -32,16 +35,16 @@ fn a_primary_that_is_back_for_a_moment_and_goes_again_is_replaced() {
         world.apply(loss);
         world.run_for(BEAT * 30);
         assert!(world.runs_on(B), "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 /// In the role `init` the node has no worker that could announce the shutdown.
 #[test]
-fn one_of_two_hosts_that_has_the_role_init_is_not_turned_off_when_it_is_stopped() {
+fn two_nodes_peer_in_role_init_is_not_fenced_after_shutdown() {
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE[..2], FENCE, seed);
-        world.apply(Fault::Operator(B, Role::Init));
+        world.apply(Fault::SetRole(B, Role::Init));
         world.run_for(if seed % 2 == 0 { BEAT * 2 } else { BEAT / 10 });
         world.apply(Fault::StopDaemon(B));
         world.run_for(BEAT * 100);
@@ -50,9 +53,12 @@ fn one_of_two_hosts_that_has_the_role_init_is_not_turned_off_when_it_is_stopped(
 }
 
 #[test]
-fn one_of_two_hosts_that_is_stopped_with_a_copy_that_it_cannot_end_is_turned_off() {
+fn two_nodes_peer_that_shuts_down_with_unstoppable_copy_is_fenced() {
     let mut world = running_on(&THREE[..2], FENCE, 0);
-    world.apply(Fault::SetMood(B, Box::new(Mood { stop: Behaviour::Fails(1), ..Mood::good() })));
+    world.apply(Fault::SetScriptProfile(
+        B,
+        Box::new(ScriptProfile { stop: Behaviour::Fails(1), ..ScriptProfile::healthy() }),
+    ));
     world.kernel.set_runs((B, ResourceId::FIRST), true, "by hand");
     world.run_for(BEAT * 5);
     world.apply(Fault::StopDaemon(B));
@@ -61,11 +67,11 @@ fn one_of_two_hosts_that_is_stopped_with_a_copy_that_it_cannot_end_is_turned_off
 }
 
 #[test]
-fn two_hosts_whose_fence_script_was_taken_out_do_not_go_on_alone() {
+fn two_nodes_do_not_continue_alone_after_fence_script_is_removed() {
     for seed in 0..SEEDS {
         let mut world = running_on(&THREE[..2], " fence /bin/fence\n lease 10\n", seed);
         // The standby receives the shutdown announcement, but does not take over.
-        for step in [Fault::Crowd(B, true), Fault::StopDaemon(A), Fault::StartDaemon(A)] {
+        for step in [Fault::FillStartSlots(B, true), Fault::StopDaemon(A), Fault::StartDaemon(A)] {
             world.apply(step);
             world.run_for(BEAT * 15);
         }
@@ -75,10 +81,10 @@ fn two_hosts_whose_fence_script_was_taken_out_do_not_go_on_alone() {
             world.apply(Fault::Hangup(host));
             world.run_for(BEAT * 5);
         }
-        world.apply(Fault::Crowd(B, false));
+        world.apply(Fault::FillStartSlots(B, false));
         cut(&mut world, A, B);
         world.run_for(BEAT * 100);
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert_eq!(world.kernel.exclusion.running(), [], "seed {seed}");
     }
 }

@@ -11,7 +11,7 @@ fn pair(seed: u64) -> World {
 }
 
 #[test]
-fn of_two_hosts_the_one_that_is_left_takes_over() {
+fn survivor_fences_its_peer_and_takes_over() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         world.apply(Fault::PowerLoss(A));
@@ -20,7 +20,7 @@ fn of_two_hosts_the_one_that_is_left_takes_over() {
         world.run_for(BEAT * 100);
         assert_eq!(fenced(&world), [(B, A)], "seed {seed}");
         assert!(world.has_run_for(BEAT * 90), "without the vote of a");
-        assert!(world.status(B).unwrap().lacking[0].1.contains("the fence script has turned it off"));
+        assert!(world.status(B).unwrap().node_problems[0].1.contains("the fence script has turned it off"));
         // After it returns, the host votes like any other voter.
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 20);
@@ -29,12 +29,12 @@ fn of_two_hosts_the_one_that_is_left_takes_over() {
         world.run_for(BEAT * 5);
         assert!(world.runs_on(A));
         assert_eq!(fenced(&world).len(), 1);
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing() {
+fn losing_the_standby_causes_no_interruption() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         set_fence(&mut world, A, Behaviour::Works, BEAT * 10);
@@ -49,7 +49,7 @@ fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing() {
 }
 
 #[test]
-fn of_two_hosts_the_one_that_is_away_at_the_end_of_a_pause_is_turned_off_a_lease_later() {
+fn peer_missing_at_end_of_pause_is_fenced_one_lease_later() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         world.apply(Fault::PauseResource(A, None));
@@ -62,7 +62,7 @@ fn of_two_hosts_the_one_that_is_away_at_the_end_of_a_pause_is_turned_off_a_lease
 }
 
 #[test]
-fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
+fn peer_that_shut_down_in_order_is_not_fenced() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         world.apply(Fault::StopDaemon(B));
@@ -77,7 +77,7 @@ fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
         world.apply(Fault::StartDaemon(A));
         world.run_for(BEAT * 20);
         assert_eq!(fenced(&world), [], "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
         // The shutdown announcement counts only until the host returns.
         world.apply(Fault::PowerLoss(A));
         world.run_for(BEAT * 100);
@@ -87,11 +87,11 @@ fn of_two_hosts_the_one_that_is_stopped_in_order_is_not_switched_off() {
 }
 
 #[test]
-fn two_hosts_that_are_cut_from_each_other_do_not_switch_each_other_off() {
+fn partitioned_hosts_do_not_both_fence() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         set_fence(&mut world, A, Behaviour::Works, BEAT * 4);
-        world.kernel.fences.on_again = Some(BEAT * 15);
+        world.kernel.fences.reboot_after = Some(BEAT * 15);
         cut(&mut world, A, B);
         // The rebooted host has not received from its peer since it started, so it does not fence.
         world.run_for(BEAT * 200);
@@ -107,7 +107,7 @@ fn two_hosts_that_are_cut_from_each_other_do_not_switch_each_other_off() {
 
 /// The holder cannot know that the standby is off, but no other node can start the resource.
 #[test]
-fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing_though_the_fence_fails() {
+fn losing_the_standby_causes_no_interruption_even_if_fencing_fails() {
     for seed in 0..SEEDS {
         let mut world = pair(seed);
         set_fence(&mut world, A, Behaviour::Fails(1), BEAT);
@@ -124,12 +124,12 @@ fn of_two_hosts_the_loss_of_the_one_that_stands_by_interrupts_nothing_though_the
         world.apply(Fault::Switchover(A, Some(B)));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
         assert_eq!(fenced(&world), [], "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn two_hosts_that_lose_their_power_together_go_on_when_both_are_back() {
+fn resource_runs_again_when_both_hosts_return_from_power_loss() {
     for (seed, first) in (0..SEEDS).flat_map(|seed| [A, B].map(|first| (seed, first))) {
         let mut world = pair(seed);
         world.apply(Fault::PowerLoss(A));
@@ -141,7 +141,7 @@ fn two_hosts_that_lose_their_power_together_go_on_when_both_are_back() {
         world.apply(Fault::Boot(if first == A { B } else { A }));
         world.until(BEAT * 5, "it runs", |world| !world.kernel.exclusion.running().is_empty());
         assert_eq!(fenced(&world), [], "seed {seed}");
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
@@ -157,7 +157,7 @@ fn restart(world: &mut World, host: HostId) {
 }
 
 #[test]
-fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() {
+fn returning_host_with_its_own_recorded_vote_lets_new_holder_fence_first() {
     // Test both with a working `status` and with one that hangs.
     for (seed, status) in
         (0..LONG_SEEDS).flat_map(|seed| [Behaviour::Works, Behaviour::Hangs].map(|status| (seed, status)))
@@ -166,8 +166,8 @@ fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() 
         world.apply(Fault::PowerLoss(A));
         world.until(BEAT * 20, "it runs on b", |world| world.runs_on(B));
         set_fence(&mut world, B, Behaviour::Works, BEAT * 4);
-        let mood = Mood { status, fence_takes: (BEAT * 4, BEAT * 4), ..Mood::good() };
-        world.apply(Fault::SetMood(A, Box::new(mood)));
+        let profile = ScriptProfile { status, fence_takes: (BEAT * 4, BEAT * 4), ..ScriptProfile::healthy() };
+        world.apply(Fault::SetScriptProfile(A, Box::new(profile)));
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 15);
         cut(&mut world, A, B);
@@ -178,15 +178,16 @@ fn a_host_that_is_back_with_its_own_vote_on_disk_lets_the_new_holder_go_first() 
 }
 
 #[test]
-fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
+fn survivor_keeps_running_across_daemon_restarts() {
     // The four cases: the peer is fenced, has shut down in order, cannot be fenced, or is not yet known to be missing.
-    let ways = [
+    let cases = [
         (Fault::PowerLoss(B), Behaviour::Works, 20, 1),
         (Fault::StopDaemon(B), Behaviour::Works, 20, 0),
         (Fault::PowerLoss(B), Behaviour::Fails(1), 20, 0),
         (Fault::PowerLoss(B), Behaviour::Works, 1, 0),
     ];
-    for ((loss, fence, after, calls), seed) in ways.iter().flat_map(|way| (0..LONG_SEEDS).map(move |seed| (way, seed)))
+    for ((loss, fence, after, calls), seed) in
+        cases.iter().flat_map(|case| (0..LONG_SEEDS).map(move |seed| (case, seed)))
     {
         let mut world = equal_pair(seed);
         set_fence(&mut world, A, *fence, BEAT);
@@ -202,12 +203,12 @@ fn of_two_hosts_the_one_that_is_left_goes_on_under_its_next_daemon() {
         world.run_for(BEAT * 20);
         world.apply(Fault::Switchover(A, Some(B)));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_pause() {
+fn survivor_keeps_its_lease_after_a_restart_during_a_pause() {
     for seed in 0..LONG_SEEDS {
         let mut world = equal_pair(seed);
         world.apply(Fault::PauseResource(A, None));
@@ -226,17 +227,17 @@ fn of_two_hosts_the_one_that_is_left_has_its_lease_after_a_restart_during_a_paus
 
 /// Two hosts with the resource on `a`, and a witness that only its own configuration lists. Also returns, for each of
 /// the two hosts, the fault that adds the witness.
-fn pair_and_a_stranger(seed: u64) -> (World, [Fault; 2]) {
+fn pair_with_unlisted_witness(seed: u64) -> (World, [Fault; 2]) {
     pair_with(Some(FENCE), seed)
 }
 
 fn pair_with(fence: Option<&'static str>, seed: u64) -> (World, [Fault; 2]) {
     let mut cluster = Cluster::new(&THREE).with_lease();
     cluster.fence = fence;
-    let file = |host: HostId, edition, nodes| {
-        Fault::Voters(host, edition, Box::new(cluster.config_with(host.0, |node| node < nodes)))
+    let file = |host: HostId, version, nodes| {
+        Fault::Voters(host, version, Box::new(cluster.config_with(host.0, |node| node < nodes)))
     };
-    let mut world = cluster.build(seed, Detail::Story);
+    let mut world = cluster.build(seed, TraceLevel::Normal);
     [A, B, W].into_iter().for_each(|host| world.apply(Fault::PowerLoss(host)));
     for host in [A, B] {
         world.apply(file(host, 1, 2));
@@ -245,19 +246,19 @@ fn pair_with(fence: Option<&'static str>, seed: u64) -> (World, [Fault; 2]) {
     world.until(BEAT * 9, "it runs on a", |world| world.runs_on(A));
     world.apply(Fault::Boot(W));
     world.run_for(BEAT * 12);
-    world.kernel.fences.on_again = Some(BEAT * 15);
+    world.kernel.fences.reboot_after = Some(BEAT * 15);
     (world, [A, B].map(|host| file(host, 2, 3)))
 }
 
 /// The host that does not know the third node continues alone, whatever the other two agree on.
 #[test]
-fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
+fn third_node_known_to_only_one_host_creates_no_second_quorum() {
     let orders: [&[HostId]; 4] = [&[A], &[B], &[A, B], &[B, A]];
     // The partition begins before the last reload, while it takes effect, or later.
     let moments = [None, Some(0), Some(2), Some(500), Some(1_500), Some(10_000)];
     let cases = orders.into_iter().flat_map(|hosts| moments.map(|after_ms| (hosts, after_ms)));
     for (seed, (hosts, after_ms)) in (0..).zip(cases.cycle().take(48)) {
-        let (mut world, files) = pair_and_a_stranger(seed);
+        let (mut world, files) = pair_with_unlisted_witness(seed);
         for host in hosts {
             world.run_for(BEAT * 5);
             if after_ms.is_none() && Some(host) == hosts.last() {
@@ -280,11 +281,16 @@ fn a_third_node_that_only_one_of_two_hosts_knows_of_makes_no_second_majority() {
 /// Even without a fence script, one of two nodes continues alone after its peer has announced a shutdown, until the
 /// peer votes again.
 #[test]
-fn a_host_that_has_ended_and_comes_back_with_a_witness_makes_no_second_majority() {
+fn host_that_shut_down_and_returns_with_a_witness_creates_no_second_quorum() {
     for seed in 0..SEEDS {
         let (mut world, [file, _]) = pair_with(None, seed);
         // Neither node gets a start slot, so no vote is requested while they are connected.
-        let steps = [Fault::Crowd(B, true), Fault::StopDaemon(A), Fault::Crowd(A, true), Fault::StartDaemon(A)];
+        let steps = [
+            Fault::FillStartSlots(B, true),
+            Fault::StopDaemon(A),
+            Fault::FillStartSlots(A, true),
+            Fault::StartDaemon(A),
+        ];
         for step in steps {
             world.apply(step);
             world.run_for(BEAT * 8);
@@ -292,15 +298,15 @@ fn a_host_that_has_ended_and_comes_back_with_a_witness_makes_no_second_majority(
         world.apply(file);
         world.run_for(BEAT);
         cut(&mut world, A, B);
-        [B, A].into_iter().for_each(|host| world.apply(Fault::Crowd(host, false)));
+        [B, A].into_iter().for_each(|host| world.apply(Fault::FillStartSlots(host, false)));
         world.run_for(BEAT * 60);
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert!(world.runs_on(B), "seed {seed}");
     }
 }
 
 #[test]
-fn two_hosts_get_a_witness_without_an_interruption_and_go_on_with_it() {
+fn witness_is_added_without_interruption_and_enables_failover() {
     let cases = [Some(FENCE), None].into_iter().flat_map(|fence| [[A, B], [B, A]].map(|order| (fence, order)));
     for (seed, (fence, order)) in (0..).zip(cases.cycle().take(8)) {
         let (mut world, files) = pair_with(fence, seed);
@@ -309,16 +315,16 @@ fn two_hosts_get_a_witness_without_an_interruption_and_go_on_with_it() {
             world.run_for(BEAT * 80);
         }
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time: {order:?}, seed {seed}");
-        assert_eq!([A, B].map(|host| world.voters_in_force(host).unwrap().len()), [3, 3]);
+        assert_eq!([A, B].map(|host| world.active_voters(host).unwrap().len()), [3, 3]);
         world.apply(Fault::PowerLoss(A));
         world.until(BEAT * 10, "it runs on b", |world| world.runs_on(B));
     }
 }
 
 #[test]
-fn while_only_the_primary_has_the_witness_in_its_file_either_host_may_fail() {
+fn either_host_may_fail_while_only_the_primary_lists_the_witness() {
     for (seed, (lost, left)) in (0..LONG_SEEDS).flat_map(|seed| [(A, B), (B, A)].map(|hosts| (seed, hosts))) {
-        let (mut world, [file, _]) = pair_and_a_stranger(seed);
+        let (mut world, [file, _]) = pair_with_unlisted_witness(seed);
         world.apply(file);
         world.run_for(BEAT * 10);
         world.apply(Fault::PowerLoss(lost));
@@ -328,18 +334,18 @@ fn while_only_the_primary_has_the_witness_in_its_file_either_host_may_fail() {
             "{lost:?} is lost, seed {seed}\n{}",
             world.kernel.trace.show()
         );
-        never_twice(&world);
+        assert_no_overlap(&world);
     }
 }
 
 #[test]
-fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
+fn witness_removed_on_only_one_host_creates_no_second_quorum() {
     let mut cluster = Cluster::new(&THREE).with_lease();
     cluster.fence = Some(FENCE);
     let cases = [A, B].into_iter().flat_map(|host| [0, 1, 10].map(|after| (host, after)));
     for (seed, (host, after)) in (0..).zip(cases.cycle().take(12)) {
         let mut world = running(seed);
-        world.kernel.fences.on_again = Some(BEAT * 15);
+        world.kernel.fences.reboot_after = Some(BEAT * 15);
         if seed >= 6 {
             world.apply(Fault::KillDaemon(host));
             world.at(world.now() + BEAT / 10, Fault::StartDaemon(host));
@@ -354,44 +360,44 @@ fn a_witness_that_only_one_of_two_hosts_has_dropped_makes_no_second_majority() {
 
 /// The fenced host returns with three nodes in its configuration and wins with the third.
 #[test]
-fn a_host_that_was_turned_off_as_one_of_three_has_not_given_its_vote_as_one_of_two() {
+fn host_fenced_as_one_of_three_yields_no_assumed_vote() {
     let cluster = Cluster { fence: Some(FENCE), ..Cluster::new(&THREE).with_lease() };
     for seed in 0..SEEDS {
         let mut world = running(seed);
         // The node waits for a start slot and so remains a standby.
-        world.apply(Fault::Crowd(B, true));
+        world.apply(Fault::FillStartSlots(B, true));
         world.apply(Fault::PowerLoss(A));
         world.until(BEAT * 20, "a is fenced", |world| !fenced(world).is_empty());
         world.run_for(BEAT);
         world.apply(Fault::Voters(B, 1, Box::new(cluster.config_with(B.0, |node| node < 2))));
         world.run_for(BEAT);
-        assert_eq!(world.voters_in_force(B).unwrap(), ["a", "b"], "seed {seed}");
+        assert_eq!(world.active_voters(B).unwrap(), ["a", "b"], "seed {seed}");
         world.isolate(B);
         world.run_for(BEAT * 5);
         world.apply(Fault::Boot(A));
-        world.apply(Fault::Crowd(B, false));
+        world.apply(Fault::FillStartSlots(B, false));
         world.run_for(BEAT * 30);
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert!(world.runs_on(A), "seed {seed}");
     }
 }
 
 #[test]
-fn a_standby_that_has_dropped_the_witness_first_promises_no_takeover() {
+fn standby_that_removed_the_witness_first_reports_it_cannot_take_over() {
     let mut cluster = Cluster::new(&THREE).with_lease();
     cluster.fence = Some(FENCE);
     let mut world = running(0);
     world.apply(Fault::Voters(B, 1, Box::new(cluster.config_with(B.0, |node| node < 2))));
     world.run_for(BEAT * 3);
-    let told = format!("{:?}", world.status(B).unwrap());
-    assert!(told.contains("cannot take over: the nodes of before still count here (a b w)"), "{told}");
+    let status = format!("{:?}", world.status(B).unwrap());
+    assert!(status.contains("cannot take over: the nodes of before still count here (a b w)"), "{status}");
 }
 
 /// The peer has seen the witness in both configurations, and counts it as soon as its vote is free.
 #[test]
-fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_while_the_other_may_count_it() {
+fn host_does_not_continue_alone_while_its_peer_may_count_a_witness() {
     for (seed, is_heard_again) in (0..LONG_SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let (mut world, [for_a, for_b]) = pair_and_a_stranger(seed);
+        let (mut world, [for_a, for_b]) = pair_with_unlisted_witness(seed);
         let as_before = Fault::Voters(B, 2, Box::new(world.kernel.host(B).config.clone()));
         set_fence(&mut world, A, Behaviour::Fails(1), BEAT);
         world.apply(for_b);
@@ -411,7 +417,7 @@ fn one_of_two_hosts_that_has_had_a_witness_in_its_file_does_not_go_on_alone_whil
 }
 
 /// The fault that gives one of two hosts a configuration without its peer.
-fn alone_in_file(host: HostId) -> Fault {
+fn config_without_peer(host: HostId) -> Fault {
     let mut cluster = Cluster::new(&THREE[..2]).with_lease();
     cluster.fence = Some(FENCE);
     Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |node| node == host.0)))
@@ -420,33 +426,33 @@ fn alone_in_file(host: HostId) -> Fault {
 /// Otherwise the removed peer would receive nothing from this host and fence it. Both would run the resource once this
 /// host returned.
 #[test]
-fn one_of_two_hosts_is_not_taken_out_of_the_file_while_it_runs_hastmon() {
+fn running_peer_cannot_be_removed_from_the_configuration() {
     for (seed, hosts) in (0..LONG_SEEDS).flat_map(|seed| [&[A][..], &[B], &[A, B]].map(|hosts| (seed, hosts))) {
         let mut world = equal_pair(seed);
-        world.kernel.fences.on_again = Some(BEAT * 15);
-        hosts.iter().for_each(|host| world.apply(alone_in_file(*host)));
+        world.kernel.fences.reboot_after = Some(BEAT * 15);
+        hosts.iter().for_each(|host| world.apply(config_without_peer(*host)));
         world.run_for(BEAT * 30);
         assert_eq!((fenced(&world).len(), world.kernel.exclusion.changes.len()), (0, 1), "{hosts:?}, seed {seed}");
         cut(&mut world, A, B);
         world.run_for(BEAT * 200);
-        never_twice(&world);
+        assert_no_overlap(&world);
         assert!(world.kernel.trace.show().contains("has not been seen to end"), "{hosts:?}, seed {seed}");
     }
 }
 
 #[test]
-fn one_of_two_hosts_that_has_ended_is_taken_out_and_does_no_harm_when_it_is_back() {
-    let ways = [(Fault::StopDaemon(B), 0), (Fault::PowerLoss(B), 1)];
-    for (seed, (loss, calls)) in (0..LONG_SEEDS).flat_map(|seed| ways.clone().map(|way| (seed, way))) {
+fn stopped_peer_can_be_removed_and_is_harmless_when_it_returns() {
+    let cases = [(Fault::StopDaemon(B), 0), (Fault::PowerLoss(B), 1)];
+    for (seed, (loss, calls)) in (0..LONG_SEEDS).flat_map(|seed| cases.clone().map(|case| (seed, case))) {
         let mut world = equal_pair(seed);
         world.apply(loss);
         world.run_for(BEAT * 20);
-        world.apply(alone_in_file(A));
+        world.apply(config_without_peer(A));
         world.run_for(BEAT * 5);
-        assert_eq!(world.voters_in_force(A).unwrap(), ["a"], "seed {seed}");
+        assert_eq!(world.active_voters(A).unwrap(), ["a"], "seed {seed}");
         world.apply(Fault::Boot(B));
         world.run_for(BEAT * 100);
-        world.apply(alone_in_file(B));
+        world.apply(config_without_peer(B));
         world.run_for(BEAT * 10);
         restart(&mut world, B);
         world.run_for(BEAT * 100);
@@ -455,7 +461,7 @@ fn one_of_two_hosts_that_has_ended_is_taken_out_and_does_no_harm_when_it_is_back
 }
 
 #[test]
-fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
+fn later_daemons_do_not_treat_failed_fencing_as_successful() {
     for seed in 0..LONG_SEEDS {
         let mut world = equal_pair(seed);
         [A, B].into_iter().for_each(|host| set_fence(&mut world, host, Behaviour::Fails(1), BEAT));
@@ -465,9 +471,9 @@ fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
             restart(&mut world, A);
         }
         world.run_for(BEAT * 20);
-        world.apply(alone_in_file(A));
+        world.apply(config_without_peer(A));
         world.run_for(BEAT * 20);
-        assert_eq!(world.voters_in_force(A).unwrap(), ["a", "b"], "seed {seed}");
+        assert_eq!(world.active_voters(A).unwrap(), ["a", "b"], "seed {seed}");
         assert_eq!(world.kernel.exclusion.changes.len(), 1, "it ran all the time, seed {seed}");
     }
 }
@@ -475,13 +481,13 @@ fn a_host_that_could_not_be_turned_off_is_not_taken_for_off_by_later_daemons() {
 /// With a `timeout` of one heartbeat, a session times out before its link does. If the next session kept that link
 /// open, the late reply would be read but not counted as contact.
 #[test]
-fn of_two_hosts_none_is_turned_off_within_a_lease_of_an_answer_that_came_late_over_a_silent_link() {
+fn peer_is_not_fenced_within_a_lease_of_a_late_reply_on_a_silent_link() {
     let cluster = Cluster { timeout: BEAT, fence: Some(FENCE), ..Cluster::new(&THREE[..2]).with_lease() };
     for seed in 0..60 {
-        let mut world = cluster.build(seed, Detail::Story);
+        let mut world = cluster.build(seed, TraceLevel::Normal);
         // The resource is steady in some runs and not yet in others.
-        let anywhere = world.kernel.rng.between((BEAT * 2, BEAT * 14));
-        world.run_for(anywhere);
+        let delay = world.kernel.rng.between((BEAT * 2, BEAT * 14));
+        world.run_for(delay);
         // One more request gets through. Its reply is held, and then has a short window in which to arrive.
         let (now, held) = (world.now(), world.kernel.rng.between((BEAT, BEAT * 2)));
         world.apply(Fault::Cut(B, A));
@@ -489,19 +495,19 @@ fn of_two_hosts_none_is_turned_off_within_a_lease_of_an_answer_that_came_late_ov
         world.at(now + held, Fault::Heal(B, A));
         world.at(now + held + BEAT * 2 / 3, Fault::Cut(B, A));
         world.run_for(BEAT * 10);
-        assert_eq!(world.kernel.broken(), [""; 0], "seed {seed}");
+        assert_eq!(world.kernel.violations(), [""; 0], "seed {seed}");
         assert_eq!(fenced(&world), [(A, B)], "after a whole lease of silence, seed {seed}");
     }
 }
 
 #[test]
-fn of_two_hosts_none_is_turned_off_whose_answer_is_only_later_than_the_timeout() {
+fn peer_is_not_fenced_for_a_reply_that_only_exceeds_the_timeout() {
     let cluster = Cluster { timeout: BEAT, fence: Some(FENCE), ..Cluster::new(&THREE[..2]).with_lease() };
     let mut given_up = 0;
     for seed in 0..60 {
-        let mut world = cluster.build(seed, Detail::Story);
-        let anywhere = world.kernel.rng.between((BEAT * 2, BEAT * 14));
-        world.run_for(anywhere);
+        let mut world = cluster.build(seed, TraceLevel::Normal);
+        let delay = world.kernel.rng.between((BEAT * 2, BEAT * 14));
+        world.run_for(delay);
         world.apply(Fault::Cut(B, A));
         world.at(world.now() + BEAT * 3 / 2, Fault::Heal(B, A));
         world.run_for(BEAT * 20);

@@ -5,16 +5,16 @@ use super::*;
 /// A cluster in which two resources run on `a`.
 fn both_running(nodes: &[Node], fence: &'static str, seed: u64) -> World {
     let cluster = Cluster { resources: 2, fence: Some(fence), timeout: BEAT, ..Cluster::new(nodes).with_lease() };
-    let mut world = cluster.build(seed, Detail::Story);
-    let anywhere = world.kernel.rng.between((BEAT * 12, BEAT * 13));
-    world.run_for(anywhere);
+    let mut world = cluster.build(seed, TraceLevel::Normal);
+    let delay = world.kernel.rng.between((BEAT * 12, BEAT * 13));
+    world.run_for(delay);
     assert!(world.kernel.exclusions().all(|of| of.running() == [A]));
     world
 }
 
 /// A fence script may cut a host off from the disk of only one resource.
 #[test]
-fn the_script_is_called_for_each_resource_unless_it_is_shared() {
+fn fence_script_runs_for_each_resource_unless_shared() {
     let required = " fence /bin/fence\n fence_required on\n fence_shared on\n";
     for (nodes, fence, calls) in [(2, REQUIRED, 2), (3, REQUIRED, 2), (2, required, 1), (3, required, 1)] {
         let mut world = both_running(&THREE[..nodes], fence, 0);
@@ -26,7 +26,7 @@ fn the_script_is_called_for_each_resource_unless_it_is_shared() {
 }
 
 #[test]
-fn one_of_two_hosts_is_not_turned_off_within_a_lease_of_its_last_word_for_another_resource() {
+fn peer_is_not_fenced_within_a_lease_of_a_message_for_another_resource() {
     for seed in 0..SEEDS {
         let mut world = both_running(&THREE[..2], FENCE, seed);
         world.apply(Fault::Cut(A, B));
@@ -40,12 +40,15 @@ fn one_of_two_hosts_is_not_turned_off_within_a_lease_of_its_last_word_for_anothe
 }
 
 #[test]
-fn a_host_that_is_being_stopped_turns_nobody_off_for_resources_that_wait_for_their_turn() {
+fn stopping_host_does_not_fence_for_queued_resources() {
     let mut world =
         Cluster { resources: 70, fence: Some(FENCE), stop_timeout: BEAT * 3, ..Cluster::new(&THREE[..2]).with_lease() }
-            .build(0, Detail::Off);
+            .build(0, TraceLevel::Off);
     world.until(BEAT * 60, "all run", |world| world.has_run_for(BEAT * 4));
-    world.apply(Fault::SetMood(A, Box::new(Mood { stop_takes: (BEAT * 2, BEAT * 2), ..Mood::good() })));
+    world.apply(Fault::SetScriptProfile(
+        A,
+        Box::new(ScriptProfile { stop_takes: (BEAT * 2, BEAT * 2), ..ScriptProfile::healthy() }),
+    ));
     cut(&mut world, A, B);
     world.run_for(BEAT * 2);
     world.apply(Fault::StopDaemon(A));
@@ -54,7 +57,7 @@ fn a_host_that_is_being_stopped_turns_nobody_off_for_resources_that_wait_for_the
 }
 
 #[test]
-fn no_resource_promises_a_takeover_while_the_script_that_it_shares_fails() {
+fn no_resource_predicts_a_takeover_while_the_shared_fence_script_fails() {
     let mut world = both_running(&THREE[..2], " fence /bin/fence\n fence_shared on\n", 0);
     set_fence(&mut world, B, Behaviour::Fails(1), BEAT * 2);
     // The other resource runs the fence script first.
@@ -62,6 +65,6 @@ fn no_resource_promises_a_takeover_while_the_script_that_it_shares_fails() {
     world.run_for(BEAT / 10);
     world.apply(Fault::PowerLoss(A));
     world.run_for(BEAT * 18);
-    let told = world.status(B).unwrap().standby_told.unwrap();
-    assert!(told.contains("that has failed") && told.contains("--resource web1"), "{told}");
+    let outlook = world.status(B).unwrap().takeover_outlook.unwrap();
+    assert!(outlook.contains("that has failed") && outlook.contains("--resource web1"), "{outlook}");
 }

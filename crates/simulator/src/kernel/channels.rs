@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hastmon_core::daemon::WorkerId;
-use hastmon_core::guardian::{Charge, Input};
+use hastmon_core::guardian::{Input, WorkerSetup};
 use hastmon_core::time::Instant;
 
 use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::{FromWorker, Happening, Kernel, What};
+use crate::kernel::{FromWorker, Kernel, ProcessEvent, SimEvent};
 
 /// How long a message between processes of one host takes.
 const CHANNEL_DELAY: (Duration, Duration) = (Duration::from_micros(20), Duration::from_micros(300));
@@ -26,26 +26,26 @@ pub(crate) struct Channel {
     pub(crate) unread: VecDeque<Input>,
     pub(crate) deadline: Option<Instant>,
     /// When the worker's most recent message arrives at the daemon.
-    arrives: Time,
+    last_arrival: Time,
 }
 
 impl Kernel {
     /// Spawns a worker process; `None` if the host cannot create more processes.
-    pub(crate) fn spawn(&mut self, host: HostId, daemon: Pid, id: WorkerId, charge: Box<Charge>) -> Option<Pid> {
+    pub(crate) fn spawn(&mut self, host: HostId, daemon: Pid, id: WorkerId, setup: Box<WorkerSetup>) -> Option<Pid> {
         if self.host(host).no_processes_left {
             return None;
         }
         let pid = Pid(self.new_id());
         let begins = self.now + self.rng.between(SPAWN_DELAY);
         self.open_channel(daemon, id, pid);
-        self.beginning.insert(pid, host);
-        self.agenda.add(begins, What::Spawn { pid, host, charge });
+        self.spawning.insert(pid, host);
+        self.events.add(begins, SimEvent::Spawn { pid, host, setup });
         Some(pid)
     }
 
     /// Opens a channel to a worker, replacing its previous one.
     pub(crate) fn open_channel(&mut self, daemon: Pid, id: WorkerId, worker: Pid) {
-        let channel = Channel { daemon, id, unread: VecDeque::new(), deadline: None, arrives: self.now };
+        let channel = Channel { daemon, id, unread: VecDeque::new(), deadline: None, last_arrival: self.now };
         self.channels.insert(worker, channel);
     }
 
@@ -53,26 +53,30 @@ impl Kernel {
         self.channels.get_mut(&worker).expect("a worker that is there")
     }
 
-    pub(crate) fn tell_worker(&mut self, worker: Pid, what: Input) {
+    pub(crate) fn send_to_worker(&mut self, worker: Pid, message: Input) {
         let Some(channel) = self.channels.get_mut(&worker) else { return };
-        channel.unread.push_back(what);
-        self.agenda.add(self.now + self.rng.between(CHANNEL_DELAY), What::Process(worker, Happening::ToWorker));
+        channel.unread.push_back(message);
+        self.events.add(self.now + self.rng.between(CHANNEL_DELAY), SimEvent::Process(worker, ProcessEvent::ToWorker));
     }
 
-    pub(crate) fn tell_daemon(&mut self, worker: Pid, what: FromWorker) {
+    pub(crate) fn send_to_daemon(&mut self, worker: Pid, message: FromWorker) {
         let Some(channel) = self.channels.get_mut(&worker) else { return };
-        channel.arrives = channel.arrives.max(self.now + self.rng.between(CHANNEL_DELAY));
-        self.agenda.add(channel.arrives, What::Process(channel.daemon, Happening::FromWorker(channel.id, what)));
+        channel.last_arrival = channel.last_arrival.max(self.now + self.rng.between(CHANNEL_DELAY));
+        self.events.add(
+            channel.last_arrival,
+            SimEvent::Process(channel.daemon, ProcessEvent::FromWorker(channel.id, message)),
+        );
     }
 
     /// Notifies a daemon once it has read all messages that the worker has sent so far.
-    pub(crate) fn hear_out(&mut self, daemon: Pid, id: WorkerId, worker: Option<&Pid>) {
-        let arrives = worker.and_then(|pid| self.channels.get(pid)).map_or(self.now, |channel| channel.arrives);
-        self.agenda.add(arrives.max(self.now), What::Process(daemon, Happening::FromWorker(id, FromWorker::HeardOut)));
+    pub(crate) fn drain_worker(&mut self, daemon: Pid, id: WorkerId, worker: Option<&Pid>) {
+        let arrives = worker.and_then(|pid| self.channels.get(pid)).map_or(self.now, |channel| channel.last_arrival);
+        self.events
+            .add(arrives.max(self.now), SimEvent::Process(daemon, ProcessEvent::FromWorker(id, FromWorker::Drained)));
     }
 
     /// Whether the worker's daemon is still running.
-    pub(crate) fn is_attended(&self, host: HostId, worker: Pid) -> bool {
+    pub(crate) fn has_daemon(&self, host: HostId, worker: Pid) -> bool {
         self.channels.get(&worker).is_some_and(|channel| Some(channel.daemon) == self.host(host).daemon)
     }
 }

@@ -4,7 +4,7 @@ use crate::agenda::Time;
 use crate::kernel::ids::HostId;
 
 #[derive(Debug, Default)]
-pub(crate) struct Exclusion {
+pub(crate) struct ExclusionChecker {
     running: Vec<HostId>,
     since: Time,
     /// The intervals in which the resource ran on more than one host. The end is `None` while an overlap lasts.
@@ -16,12 +16,12 @@ pub(crate) struct Exclusion {
     /// Violations of other guarantees, each with its time and description.
     pub(crate) violations: Vec<(Time, String)>,
     /// Set once a record was lost or an operator forced a start. Epochs may then decrease.
-    pub(crate) epochs_excused: bool,
+    pub(crate) epochs_may_decrease: bool,
 }
 
-impl Exclusion {
+impl ExclusionChecker {
     /// Records where the resource runs now. Returns whether an overlap begins.
-    pub(crate) fn note(&mut self, now: Time, running: Vec<HostId>) -> bool {
+    pub(crate) fn record(&mut self, now: Time, running: Vec<HostId>) -> bool {
         let started = running.iter().filter(|host| !self.running.contains(host)).map(|host| (now, *host, true));
         let stopped = self.running.iter().filter(|host| !running.contains(host)).map(|host| (now, *host, false));
         self.changes.extend(started.chain(stopped));
@@ -38,21 +38,21 @@ impl Exclusion {
         two_now && !two_before
     }
 
-    pub(crate) fn violate(&mut self, now: Time, what: impl Into<String>) {
+    pub(crate) fn add_violation(&mut self, now: Time, what: impl Into<String>) {
         self.violations.push((now, what.into()));
     }
 
     /// Records that a `start` begins, and checks that its epoch has not decreased.
     pub(crate) fn start(&mut self, now: Time, epoch: u64, is_forced: bool) {
-        self.epochs_excused |= is_forced;
-        if epoch < self.epoch && !self.epochs_excused {
-            self.violate(now, format!("a start under epoch {epoch} after one under epoch {}", self.epoch));
+        self.epochs_may_decrease |= is_forced;
+        if epoch < self.epoch && !self.epochs_may_decrease {
+            self.add_violation(now, format!("a start under epoch {epoch} after one under epoch {}", self.epoch));
         }
         self.epoch = epoch;
     }
 
     /// Describes every violated guarantee.
-    pub(crate) fn broken(&self) -> Vec<String> {
+    pub(crate) fn describe_violations(&self) -> Vec<String> {
         let twice = self.overlaps.iter().map(|(from, to)| {
             let to = to.map_or("the end".to_string(), |to| format!("{:.6}", to.as_secs_f64()));
             (*from, format!("the resource runs on two hosts until {to}"))

@@ -6,7 +6,7 @@ use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::Mood;
+use crate::kernel::scripts::ScriptProfile;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
@@ -29,13 +29,13 @@ pub(crate) enum Fault {
     /// SIGKILL to the worker that was started last.
     KillWorker(HostId),
     /// SIGSTOP. The host's kernel still responds.
-    Freeze(HostId, Whom),
+    Freeze(HostId, FreezeTarget),
     /// SIGCONT to all frozen processes of the host.
     Thaw(HostId),
     /// The whole host is suspended, including its kernel.
     Pause(HostId),
     /// The host is suspended and its clock stops too, like a virtual machine during a snapshot or migration.
-    Stun(HostId),
+    PauseWithClock(HostId),
     Resume(HostId),
     /// The system's timers run faster than the hardware clock by this many parts per million. A negative value means
     /// slower.
@@ -45,14 +45,14 @@ pub(crate) enum Fault {
     Heal(HostId, HostId),
     /// The host's connections are silently dropped, as when a firewall loses its state or an address is removed. New
     /// connections work.
-    Forget(HostId),
+    DropConnections(HostId),
     /// Sets the maximum extra delay from the first host to the second. Zero removes it.
     Slow(HostId, HostId, Duration),
     /// An overloaded host: its timers fire up to this late. Zero ends the fault.
     Lag(HostId, Duration),
     /// The resource exits by itself.
     ResourceDies(HostId),
-    SetMood(HostId, Box<Mood>),
+    SetScriptProfile(HostId, Box<ScriptProfile>),
     /// Whether the host is unable to start processes.
     NoProcesses(HostId, bool),
     /// Whether all disk reads and writes fail.
@@ -66,9 +66,9 @@ pub(crate) enum Fault {
     /// Removes the records while the daemon is down, as with a new disk or a container without a volume.
     LoseRecords(HostId),
     /// Restores the records that existed when this fault was last applied, like restoring a snapshot.
-    OldRecords(HostId),
+    RestoreOldRecords(HostId),
     /// An operator gives all resources of a node this role.
-    Operator(HostId, Role),
+    SetRole(HostId, Role),
     /// An operator moves the resource to the given node, or to the best one.
     Switchover(HostId, Option<HostId>),
     /// An operator forces a node to be primary without a quorum.
@@ -82,9 +82,9 @@ pub(crate) enum Fault {
     /// Like `Voters`, but the administrator reverts the change at once if the reload is refused.
     TryVoters(HostId, u32, Box<Config>),
     /// Whether other resources occupy all start slots of the host.
-    Crowd(HostId, bool),
+    FillStartSlots(HostId, bool),
     /// SIGHUP after the configured times were shortened or restored.
-    Retime(HostId),
+    ChangeTimes(HostId),
     /// SIGHUP.
     Hangup(HostId),
     /// SIGHUP after the configured `exec` and times were changed or restored.
@@ -104,28 +104,30 @@ impl Fault {
             Self::KillWorker(_) => Some("workers killed"),
             Self::Freeze(..) => Some("freezes"),
             Self::Pause(_) => Some("pauses"),
-            Self::Stun(_) => Some("clocks that stood still"),
+            Self::PauseWithClock(_) => Some("clocks that stood still"),
             Self::Slew(_, ppm) => (*ppm != 0).then_some("slewed clocks"),
             Self::LoseRecords(_) => Some("lost records"),
-            Self::OldRecords(_) => Some("records put back"),
+            Self::RestoreOldRecords(_) => Some("records put back"),
             Self::Cut(..) => Some("one-way cuts"),
-            Self::Forget(_) => Some("forgotten connections"),
+            Self::DropConnections(_) => Some("forgotten connections"),
             Self::Slow(_, _, extra) => (!extra.is_zero()).then_some("slow ways"),
             Self::Lag(_, late) => (!late.is_zero()).then_some("late timers"),
             Self::ResourceDies(_) => Some("deaths of the resource"),
-            Self::SetMood(_, mood) => (**mood != Mood::good()).then_some("slow or bad scripts"),
+            Self::SetScriptProfile(_, profile) => {
+                (**profile != ScriptProfile::healthy()).then_some("slow or bad scripts")
+            }
             Self::NoProcesses(_, none) => none.then_some("hosts out of processes"),
             Self::DiskFails(_, fails) => fails.then_some("failing disks"),
             Self::DiskFull(_, is_full) => is_full.then_some("full disks"),
             Self::DiskDamaged(_) => Some("damaged disks"),
             Self::DiskSlow(_, slow) => (!slow.is_zero()).then_some("slow disks"),
-            Self::Operator(..) => Some("operators' commands"),
+            Self::SetRole(..) => Some("operators' commands"),
             Self::Switchover(..) => Some("switchovers"),
             Self::Force(_) => Some("forced primaries"),
             Self::PauseResource(..) => Some("paused resources"),
             Self::Voters(..) | Self::TryVoters(..) => Some("changes of voters"),
-            Self::Crowd(_, is_crowded) => is_crowded.then_some("crowds of other resources"),
-            Self::Retime(_) => Some("changes of times"),
+            Self::FillStartSlots(_, is_crowded) => is_crowded.then_some("crowds of other resources"),
+            Self::ChangeTimes(_) => Some("changes of times"),
             Self::Reload(_) => Some("reloads"),
             Self::Boot(_)
             | Self::StartDaemon(_)
@@ -139,7 +141,7 @@ impl Fault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum FreezeTarget {
     Daemon,
     Workers,
     All,
@@ -147,11 +149,11 @@ pub(crate) enum Whom {
 
 /// Selects which faults a run may inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Weather {
+pub(crate) enum FaultMode {
     /// Everyday faults that a cluster is meant to handle, one at a time.
     Fair,
     /// All faults under which the lease guarantees at most one primary.
-    Rule,
+    Covered,
     /// Also faults outside that guarantee: a node suspended for longer than the lease, a failing `stop`, a host that
     /// cannot start processes, daemon and worker killed together, and an operator's `--force`.
     Beyond,

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use hastmon_core::hooks::Exit;
 use hastmon_core::lease::Voters;
-use hastmon_core::lease::record::Record;
-use hastmon_core::wire::bundle::{Bundle, Item};
+use hastmon_core::lease::record::VoteRecord;
+use hastmon_core::wire::bundle::{Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::peer::{self, Said};
+use hastmon_core::wire::peer::{self, PeerMessage};
 
 use crate::agenda::Time;
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
-use crate::kernel::network::EndId;
+use crate::kernel::network::EndpointId;
 use crate::kernel::scripts::Behaviour;
-use crate::kernel::{Happening, Kernel, What};
+use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
 /// Identifies one run of the fence script; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct FenceId(u64);
 
 #[derive(Debug)]
-struct Call {
+struct FenceRun {
     host: HostId,
     resource: ResourceId,
     daemon: Pid,
@@ -32,17 +32,17 @@ struct Call {
 }
 
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum FenceStep {
     /// The script starts. The simulator checks at this point whether fencing is allowed.
     Begins,
     /// The target host loses power.
-    Off,
+    PowerOff,
     End(Exit),
 }
 
 /// When one host received messages from another.
 #[derive(Clone, Copy, Debug, Default)]
-struct Heard {
+struct LastContact {
     last: Time,
     /// Like `last`, but also counts repeated heartbeats of a steady resource.
     alive: Time,
@@ -52,19 +52,19 @@ struct Heard {
 
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
-    calls: BTreeMap<FenceId, Call>,
+    runs: BTreeMap<FenceId, FenceRun>,
     /// Keyed by receiver, sender and resource. `None` stands for any resource.
-    heard: BTreeMap<(HostId, HostId, Option<ResourceId>), Heard>,
+    contacts: BTreeMap<(HostId, HostId, Option<ResourceId>), LastContact>,
     /// The resource of each session, keyed by connecting host, accepting host and session number.
     sessions: BTreeMap<(HostId, HostId, u64), ResourceId>,
     /// When each host's configured times last changed, and its lease time before that.
     retimed: BTreeMap<HostId, (Time, Duration)>,
     /// Hosts that have requested votes.
-    stood: BTreeSet<HostId>,
+    candidates: BTreeSet<HostId>,
     /// Each completed fencing: the time, the fencing host and the target.
     pub(crate) done: Vec<(Time, HostId, HostId)>,
     /// The delay after which a fenced host is powered on again. With `None` it stays off.
-    pub(crate) on_again: Option<Duration>,
+    pub(crate) reboot_after: Option<Duration>,
 }
 
 /// A report of silence may be this many heartbeats old when a node acts on it, because it can be the reply to a delayed
@@ -75,57 +75,59 @@ const DRIFT_PARTS: u32 = 50;
 
 impl Kernel {
     /// Records that a daemon has read a message from another daemon. A repeated heartbeat of a steady resource shows
-    /// only that the sender is alive; see `World::judge_fence`.
-    pub(crate) fn note_read(&mut self, end: EndId, message: &List) {
-        let Some((by, of)) = self.end(end).map(|end| (end.host, end.peer_host)) else { return };
+    /// only that the sender is alive; see `World::check_fence`.
+    pub(crate) fn record_read(&mut self, end: EndpointId, message: &List) {
+        let Some((by, of)) = self.endpoint(end).map(|end| (end.host, end.peer_host)) else { return };
         // Without a fence script there is nothing to check.
         if self.trace.is_off() && self.hosts.iter().all(|host| host.config.resources[0].fence.is_none()) {
             return;
         }
-        self.fences.heard.entry((by, of, None)).or_default().alive = self.now;
+        self.fences.contacts.entry((by, of, None)).or_default().alive = self.now;
         for (number, item) in Bundle::decode(message).expect("all nodes know bundles").items {
-            if let Item::Open(hello) = &item {
-                self.note_session(end, number, &List::decode(hello).expect("a daemon has encoded it"));
+            if let BundleItem::Open(hello) = &item {
+                self.record_session(end, number, &List::decode(hello).expect("a daemon has encoded it"));
             }
-            let Item::Say(message) = item else { continue };
+            let BundleItem::Message(message) = item else { continue };
             let message = List::decode(&message).expect("a daemon has encoded it");
-            if let Ok(said) = Said::decode(&message, "") {
-                self.whisper(by, "daemon", || format!("{of:?} says {said:?}"));
-                self.fences.stood.extend(matches!(said, Said::Beat { ask: Some(_), .. }).then_some(of));
-                self.note_heard(by, of, (of, by, number));
-            } else if let Ok(answer) = peer::Heard::decode(&message) {
-                self.whisper(by, "daemon", || format!("{of:?} answers {answer:?}"));
-                self.note_heard(by, of, (by, of, number));
+            if let Ok(said) = PeerMessage::decode(&message, "") {
+                self.log_verbose(by, "daemon", || format!("{of:?} says {said:?}"));
+                self.fences
+                    .candidates
+                    .extend(matches!(said, PeerMessage::Heartbeat { vote_request: Some(_), .. }).then_some(of));
+                self.record_contact(by, of, (of, by, number));
+            } else if let Ok(answer) = peer::HeartbeatReply::decode(&message) {
+                self.log_verbose(by, "daemon", || format!("{of:?} answers {answer:?}"));
+                self.record_contact(by, of, (by, of, number));
             }
         }
     }
 
     /// Records that a daemon has read the first message of a session.
-    pub(crate) fn note_session(&mut self, end: EndId, number: u64, hello: &List) {
-        let session = self.end(end).map(|end| (end.peer_host, end.host, number));
+    pub(crate) fn record_session(&mut self, end: EndpointId, number: u64, hello: &List) {
+        let session = self.endpoint(end).map(|end| (end.peer_host, end.host, number));
         self.fences.sessions.extend(session.zip(hello.str("resource").map(ResourceId::of)));
     }
 
-    fn note_heard(&mut self, by: HostId, of: HostId, session: (HostId, HostId, u64)) {
+    fn record_contact(&mut self, by: HostId, of: HostId, session: (HostId, HostId, u64)) {
         let (now, lease) = (self.now, self.lease_of(by));
         for resource in [None, self.fences.sessions.get(&session).copied()] {
-            let heard = self.fences.heard.entry((by, of, resource)).or_default();
-            if now - heard.last >= lease {
-                heard.after_silence = Some(now);
+            let contact = self.fences.contacts.entry((by, of, resource)).or_default();
+            if now - contact.last >= lease {
+                contact.after_silence = Some(now);
             }
-            heard.last = now;
+            contact.last = now;
         }
     }
 
     /// Whether host `by` has received a message from host `of` within the last lease time.
-    pub(crate) fn hears(&self, by: HostId, of: HostId) -> bool {
-        let heard = self.fences.heard.get(&(by, of, None));
-        heard.is_some_and(|heard| self.now - heard.alive < self.lease_of(by))
+    pub(crate) fn has_recent_contact(&self, by: HostId, of: HostId) -> bool {
+        let contact = self.fences.contacts.get(&(by, of, None));
+        contact.is_some_and(|contact| self.now - contact.alive < self.lease_of(by))
     }
 
     /// Records a host that votes for itself as a candidate, even if no other host receives its request.
-    pub(crate) fn note_own_vote(&mut self, host: HostId, record: &Record) {
-        self.fences.stood.extend((record.holder == self.host(host).name).then_some(host));
+    pub(crate) fn record_own_vote(&mut self, host: HostId, record: &VoteRecord) {
+        self.fences.candidates.extend((record.holder == self.host(host).name).then_some(host));
     }
 
     fn lease_of(&self, host: HostId) -> Duration {
@@ -134,13 +136,13 @@ impl Kernel {
     }
 
     /// Records the lease time of a host just before its configured times change.
-    pub(crate) fn note_retime(&mut self, host: HostId) {
+    pub(crate) fn record_time_change(&mut self, host: HostId) {
         self.fences.retimed.insert(host, (self.now, self.lease_of(host)));
     }
 
     /// The lease time by which a host may have reported a silence. Shortly after a change, the previous value still
     /// counts.
-    fn lease_of_witness(&self, host: HostId) -> Duration {
+    fn lease_of_observer(&self, host: HostId) -> Duration {
         let stale = self.host(host).config.resources[0].heartbeat_interval * STALE_BEATS;
         let before = self.fences.retimed.get(&host).filter(|(at, _)| self.now - *at <= stale);
         before.map_or(Duration::MAX, |(_, lease)| *lease).min(self.lease_of(host))
@@ -156,17 +158,17 @@ impl Kernel {
         (lease, voters): (Duration, &Voters),
     ) {
         let target = HostId(self.hosts.iter().position(|host| host.name == node).expect("a node of the cluster"));
-        self.judge_fence((host, resource), target, lease - lease / DRIFT_PARTS, voters);
+        self.check_fence((host, resource), target, lease - lease / DRIFT_PARTS, voters);
         let id = FenceId(self.new_id());
-        let (behaviour, takes) = (self.host(host).mood.fence, self.host(host).mood.fence_takes);
+        let (behaviour, takes) = (self.host(host).script_profile.fence, self.host(host).script_profile.fence_takes);
         let limit = self.host(host).config.resources[0].fence_timeout;
         let takes = self.rng.between(takes);
-        self.fences.calls.insert(id, Call { host, resource, daemon, node, target });
-        self.agenda.add(self.now, What::Fence(id, Step::Begins));
+        self.fences.runs.insert(id, FenceRun { host, resource, daemon, node, target });
+        self.events.add(self.now, SimEvent::Fence(id, FenceStep::Begins));
         let end = match behaviour {
             _ if takes >= limit => (limit, Exit::NotStarted("it took too long and was killed".to_string())),
             Behaviour::Works => {
-                self.agenda.add(self.now + takes * 9 / 10, What::Fence(id, Step::Off));
+                self.events.add(self.now + takes * 9 / 10, SimEvent::Fence(id, FenceStep::PowerOff));
                 (takes, Exit::Code(0))
             }
             Behaviour::Fails(code) => (takes, Exit::Code(code)),
@@ -174,89 +176,90 @@ impl Kernel {
                 (limit, Exit::NotStarted("it took too long and was killed".to_string()))
             }
         };
-        self.agenda.add(self.now + end.0, What::Fence(id, Step::End(end.1)));
+        self.events.add(self.now + end.0, SimEvent::Fence(id, FenceStep::End(end.1)));
     }
 
     /// Aborts the fence script for a node, so that it has no further effect.
-    pub(crate) fn end_fence(&mut self, site: Site, node: &str) {
+    pub(crate) fn abort_fence(&mut self, site: Site, node: &str) {
         let ended: Vec<FenceId> = self
             .fences
-            .calls
+            .runs
             .iter()
             .filter(|(_, call)| (call.host, call.resource) == site && call.node == node)
             .map(|(id, _)| *id)
             .collect();
         for id in ended {
-            self.fence_steps(id, Step::End(Exit::NotStarted("it was ended".to_string())));
+            self.advance_fence(id, FenceStep::End(Exit::NotStarted("it was ended".to_string())));
         }
     }
 
-    pub(crate) fn fence_steps(&mut self, id: FenceId, step: Step) {
-        let Some(&Call { host, resource, daemon, target, .. }) = self.fences.calls.get(&id) else { return };
+    pub(crate) fn advance_fence(&mut self, id: FenceId, step: FenceStep) {
+        let Some(&FenceRun { host, resource, daemon, target, .. }) = self.fences.runs.get(&id) else { return };
         match step {
-            Step::Begins => {}
-            Step::Off => {
+            FenceStep::Begins => {}
+            FenceStep::PowerOff => {
                 self.fences.done.push((self.now, host, target));
-                self.agenda.add(self.now, What::Fault(Fault::PowerLoss(target)));
-                if let Some(after) = self.fences.on_again {
-                    self.agenda.add(self.now + after, What::Fault(Fault::Boot(target)));
+                self.events.add(self.now, SimEvent::Fault(Fault::PowerLoss(target)));
+                if let Some(after) = self.fences.reboot_after {
+                    self.events.add(self.now + after, SimEvent::Fault(Fault::Boot(target)));
                 }
             }
-            Step::End(exit) => {
-                let node = self.fences.calls.remove(&id).map(|call| call.node).unwrap_or_default();
-                self.soon(daemon, Happening::FenceExited(resource, node, exit));
+            FenceStep::End(exit) => {
+                let node = self.fences.runs.remove(&id).map(|call| call.node).unwrap_or_default();
+                self.deliver_now(daemon, ProcessEvent::FenceExited(resource, node, exit));
             }
         }
     }
 
     /// The target host and the resource of a fence run.
     pub(crate) fn target_of_fence(&self, id: FenceId) -> Option<Site> {
-        self.fences.calls.get(&id).map(|call| (call.target, call.resource))
+        self.fences.runs.get(&id).map(|call| (call.target, call.resource))
     }
 
     pub(crate) fn host_of_fence(&self, id: FenceId) -> Option<HostId> {
-        self.fences.calls.get(&id).map(|call| call.host)
+        self.fences.runs.get(&id).map(|call| call.host)
     }
 
     /// Discards the fence runs of a host that has lost power.
-    pub(crate) fn forget_fences(&mut self, host: HostId) {
-        self.fences.calls.retain(|_, call| call.host != host);
+    pub(crate) fn discard_fences(&mut self, host: HostId) {
+        self.fences.runs.retain(|_, call| call.host != host);
     }
 
     /// Whether a host's silence ended so recently that other hosts cannot know it yet.
-    pub(crate) fn is_heard_again(&self, by: HostId, of: HostId, resource: Option<ResourceId>) -> bool {
-        let heard = self.fences.heard.get(&(by, of, resource)).copied().unwrap_or_default();
+    pub(crate) fn silence_just_ended(&self, by: HostId, of: HostId, resource: Option<ResourceId>) -> bool {
+        let contact = self.fences.contacts.get(&(by, of, resource)).copied().unwrap_or_default();
         let stale = self.host(by).config.resources[0].heartbeat_interval * STALE_BEATS;
-        heard.after_silence.is_some_and(|ended| self.now - ended <= stale)
+        contact.after_silence.is_some_and(|ended| self.now - ended <= stale)
     }
 
     /// Checks that fencing is justified. The target must have campaigned for the lease, and a quorum must have received
     /// nothing from it for a whole lease. With two nodes, the peer must have been silent for all resources.
-    fn judge_fence(&mut self, (host, about): Site, target: HostId, its_lease: Duration, voters: &Voters) {
+    fn check_fence(&mut self, (host, about): Site, target: HostId, its_lease: Duration, voters: &Voters) {
         let about = Some(about).filter(|_| voters.len() > 2);
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();
-        let lease_of = |by| if by == host { its_lease } else { self.lease_of_witness(by) };
+        let lease_of = |by| if by == host { its_lease } else { self.lease_of_observer(by) };
         let misses = |by: &&HostId| {
-            let heard = self.fences.heard.get(&(**by, target, about)).copied().unwrap_or_default();
+            let contact = self.fences.contacts.get(&(**by, target, about)).copied().unwrap_or_default();
             // A previous daemon on this host may have received a message slightly later than the deciding daemon knows.
-            let is_silent = self.now - heard.last + resource.heartbeat_interval / 2 >= lease_of(**by);
-            **by != target && (is_silent || self.is_heard_again(**by, target, about))
+            let is_silent = self.now - contact.last + resource.heartbeat_interval / 2 >= lease_of(**by);
+            **by != target && (is_silent || self.silence_just_ended(**by, target, about))
         };
         let (missed_by, of) = (nodes.iter().filter(misses).count(), nodes.len());
         let is_missed = missed_by > of / 2 || (of == 2 && missed_by == 1);
         let now = self.now;
         if !is_missed {
             let silence = |by: &HostId| {
-                let heard = self.fences.heard.get(&(*by, target, about)).copied().unwrap_or_default();
-                format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - heard.last, lease_of(*by))
+                let contact = self.fences.contacts.get(&(*by, target, about)).copied().unwrap_or_default();
+                format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - contact.last, lease_of(*by))
             };
             let silence = nodes.iter().filter(|by| **by != target).map(silence).collect::<Vec<_>>().join("; ");
-            self.exclusion.violate(now, format!("{target:?} is fenced, missed by {missed_by} of {of}: {silence}"));
+            self.exclusion
+                .add_violation(now, format!("{target:?} is fenced, missed by {missed_by} of {of}: {silence}"));
         }
-        if of > 2 && !self.fences.stood.contains(&target) {
-            self.exclusion.violate(now, format!("{target:?} is fenced, and never stood for the lease"));
+        if of > 2 && !self.fences.candidates.contains(&target) {
+            self.exclusion.add_violation(now, format!("{target:?} is fenced, and never stood for the lease"));
         }
     }
 }

@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
-use hastmon_core::lease::FOR_EVER;
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::FOREVER;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
-use hastmon_core::roles::Roles;
-use hastmon_core::started::Started;
-use hastmon_core::succession::Found;
-use hastmon_core::time::{Instant, look_after};
+use hastmon_core::roles::SavedRoles;
+use hastmon_core::started::StartedBy;
+use hastmon_core::succession::RecoveredState;
+use hastmon_core::time::{Instant, slew_safe_wait};
 
 use crate::agenda::Time;
-use crate::kernel::What;
+use crate::kernel::SimEvent;
 use crate::kernel::ids::{Pid, ResourceId};
-use crate::kernel::scripts::Mood;
+use crate::kernel::scripts::ScriptProfile;
 
 /// The resource that every cluster has. Faults that kill, pause or move a resource apply to this one.
-pub(crate) const RESOURCE: &str = ResourceId::STEM;
+pub(crate) const RESOURCE: &str = ResourceId::BASE_NAME;
 
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -31,42 +31,42 @@ pub(crate) struct Host {
     /// The host has power but executes nothing, like a paused virtual machine.
     pub(crate) paused: bool,
     /// When the clock stopped, if it is paused too.
-    pub(crate) stunned: Option<Time>,
+    pub(crate) clock_stopped_at: Option<Time>,
     /// Events that became due while the host was paused.
-    pub(crate) deferred: Vec<What>,
+    pub(crate) deferred: Vec<SimEvent>,
     /// The process that accepts connections.
     pub(crate) daemon: Option<Pid>,
     /// The state of each resource on this host.
-    pub(crate) shares: Vec<Share>,
+    pub(crate) sites: Vec<SiteState>,
     /// A scheduled crash of this daemon or the next: the number of actions until the crash, and the downtime after it.
     pub(crate) crash: Option<(usize, Duration)>,
     /// Set when the daemon is about to exit: the delay until the next one starts.
-    pub(crate) back_after: Option<Duration>,
+    pub(crate) restart_after: Option<Duration>,
     /// The roles that a daemon saved for its successor on `hastmonctl leave`.
-    pub(crate) roles: Roles,
+    pub(crate) roles: SavedRoles,
     /// The state read by a daemon that hangs during startup.
-    pub(crate) found: Option<Found>,
-    pub(crate) mood: Mood,
+    pub(crate) recovered: Option<RecoveredState>,
+    pub(crate) script_profile: ScriptProfile,
     pub(crate) no_processes_left: bool,
     /// How late the host's timers may fire.
     pub(crate) lateness: Duration,
     pub(crate) disk: Disk,
     /// The version of the node list in the host's configuration.
-    pub(crate) edition: u32,
-    pub(crate) is_shorter: bool,
+    pub(crate) config_version: u32,
+    pub(crate) has_short_times: bool,
 }
 
 /// The state of one resource on a host. It is lost when the host loses power.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct SiteState {
     /// The worker that holds the resource's lock. Other workers wait for it to exit.
     pub(crate) lock: Option<Pid>,
     /// The last lock holder was killed while no daemon was running to remove its lock.
-    pub(crate) is_lock_left: bool,
+    pub(crate) has_stale_lock: bool,
     /// What a worker has recorded as running in its state file.
-    pub(crate) noted: Option<Started>,
+    pub(crate) state_file: Option<StartedBy>,
     /// The daemon found a state file whose worker was still alive. The daemon's first worker must read that file.
-    pub(crate) is_note_read: bool,
+    pub(crate) must_read_state_file: bool,
     /// Whether the resource runs.
     pub(crate) runs: bool,
 }
@@ -75,11 +75,11 @@ pub(crate) struct Share {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
     /// The vote record.
-    pub(crate) record: Option<Record>,
+    pub(crate) record: Option<VoteRecord>,
     /// The pause record.
     pub(crate) pause: Option<PauseRecord>,
     /// The records as of the last snapshot.
-    pub(crate) copy: (Option<Record>, Option<PauseRecord>),
+    pub(crate) snapshot: (Option<VoteRecord>, Option<PauseRecord>),
     /// Whether the vote record is corrupt.
     pub(crate) is_damaged: bool,
     /// When the last pending write completes. Writes for other resources do not wait for it.
@@ -98,22 +98,22 @@ pub(crate) struct Disk {
     /// The maximum extra time for each access.
     pub(crate) slow: Duration,
     /// Pending writes in order, each with its process and its identifier.
-    pub(super) writes: VecDeque<(Pid, (ResourceId, u64), OnDisk)>,
+    pub(super) writes: VecDeque<(Pid, (ResourceId, u64), DiskWrite)>,
 }
 
 /// The content of a write.
 #[derive(Clone, Debug)]
-pub(crate) enum OnDisk {
-    Vote(Record),
+pub(crate) enum DiskWrite {
+    Vote(VoteRecord),
     Pause(PauseRecord),
 }
 
 impl Files {
     /// Stores a record whose write has completed.
-    pub(super) fn take(&mut self, what: OnDisk) {
+    pub(super) fn store(&mut self, what: DiskWrite) {
         match what {
-            OnDisk::Vote(record) => (self.record, self.is_damaged) = (Some(record), false),
-            OnDisk::Pause(record) => self.pause = Some(record),
+            DiskWrite::Vote(record) => (self.record, self.is_damaged) = (Some(record), false),
+            DiskWrite::Pause(record) => self.pause = Some(record),
         }
     }
 }
@@ -122,27 +122,27 @@ impl Files {
 pub(crate) const LATENESS: Duration = Duration::from_millis(1);
 
 impl Host {
-    pub(crate) fn new(name: String, config: Config, clock: Clock, mood: Mood) -> Self {
+    pub(crate) fn new(name: String, config: Config, clock: Clock, script_profile: ScriptProfile) -> Self {
         Self {
             name,
-            shares: vec![Share::default(); config.resources.len()],
+            sites: vec![SiteState::default(); config.resources.len()],
             disk: Disk { files: vec![Files::default(); config.resources.len()], ..Disk::default() },
             config,
             clock,
             up: false,
             paused: false,
-            stunned: None,
+            clock_stopped_at: None,
             deferred: Vec::new(),
             daemon: None,
             crash: None,
-            back_after: None,
-            roles: Roles::default(),
-            found: None,
-            mood,
+            restart_after: None,
+            roles: SavedRoles::default(),
+            recovered: None,
+            script_profile,
             no_processes_left: false,
             lateness: LATENESS,
-            edition: 0,
-            is_shorter: false,
+            config_version: 0,
+            has_short_times: false,
         }
     }
 }
@@ -150,39 +150,39 @@ impl Host {
 impl Host {
     /// Counts down to a scheduled crash. Returns whether the daemon crashes before its next action.
     pub(crate) fn crashes(&mut self) -> bool {
-        let Some((left, away)) = self.crash else { return false };
-        self.crash = left.checked_sub(1).map(|left| (left, away));
-        self.back_after = self.back_after.or((left == 0).then_some(away));
+        let Some((left, downtime)) = self.crash else { return false };
+        self.crash = left.checked_sub(1).map(|left| (left, downtime));
+        self.restart_after = self.restart_after.or((left == 0).then_some(downtime));
         left == 0
     }
 
     /// Adds or removes a node in the configuration.
     ///
-    /// `edition` numbers the changes. A change older than the current one is ignored.
-    pub(crate) fn change_voters(&mut self, edition: u32, new: &Config) {
-        if edition < self.edition {
+    /// `version` numbers the changes. A change older than the current one is ignored.
+    pub(crate) fn change_voters(&mut self, version: u32, new: &Config) {
+        if version < self.config_version {
             return;
         }
-        self.edition = edition;
+        self.config_version = version;
         for (resource, new) in self.config.resources.iter_mut().zip(&new.resources) {
             resource.nodes.clone_from(&new.nodes);
             resource.remotes.clone_from(&new.remotes);
             resource.friends.clone_from(&new.friends);
-            resource.others.clone_from(&new.others);
+            resource.peer_names.clone_from(&new.peer_names);
             resource.shared.clone_from(&new.shared);
         }
     }
 
     /// Removes or restores all start slots. Without a slot every resource stays queued, as it does while other
     /// resources are starting.
-    pub(crate) const fn crowd(&mut self, is_crowded: bool) {
+    pub(crate) const fn fill_start_slots(&mut self, is_crowded: bool) {
         self.config.max_hooks = if is_crowded { 0 } else { DEFAULT_MAX_HOOKS };
     }
 
     /// Shortens the configured times, or restores them if they are already shortened.
     pub(crate) fn change_times(&mut self) {
-        let shorter = self.is_shorter;
-        self.is_shorter = !shorter;
+        let shorter = self.has_short_times;
+        self.has_short_times = !shorter;
         for resource in &mut self.config.resources {
             let times = [&mut resource.heartbeat_interval, &mut resource.lease, &mut resource.stop_timeout];
             for time in times.into_iter().chain(&mut resource.kill_timeout) {
@@ -214,35 +214,35 @@ pub(crate) struct Clock {
     /// How much faster than this clock the system's slewed timers run, in parts per million.
     pub(crate) slew_ppm: i64,
     /// The total time for which the clock was stopped with its host, measured at its own rate.
-    pub(crate) stood: Duration,
+    pub(crate) stopped_for: Duration,
 }
 
 /// The maximum rate at which chronyd slews a clock, in parts per million.
-pub(crate) const MOST_SLEWED_PPM: i64 = 83_333;
+pub(crate) const MAX_SLEW_PPM: i64 = 83_333;
 const MILLION: i128 = 1_000_000;
 
 impl Clock {
     pub(crate) const fn new(origin: Duration, drift_ppm: i64) -> Self {
-        Self { origin, drift_ppm, slew_ppm: 0, stood: Duration::ZERO }
+        Self { origin, drift_ppm, slew_ppm: 0, stopped_for: Duration::ZERO }
     }
 
     /// Records that the clock was stopped from `since` until `now`.
-    pub(crate) fn stand_still(&mut self, since: Time, now: Time) {
-        self.stood += self.read(now).since(self.read(since));
+    pub(crate) fn add_stopped_time(&mut self, since: Time, now: Time) {
+        self.stopped_for += self.read(now).since(self.read(since));
     }
 
-    /// The true time at which a timer fires that is set now for the clock reading `shown`.
-    pub(crate) fn rings(self, now: Time, shown: Instant) -> Option<Time> {
-        if self.slew_ppm == 0 || shown == FOR_EVER {
-            return self.when(shown);
+    /// The true time at which a timer fires that is set now for the clock reading `reading`.
+    pub(crate) fn fires_at(self, now: Time, reading: Instant) -> Option<Time> {
+        if self.slew_ppm == 0 || reading == FOREVER {
+            return self.when(reading);
         }
         let mut at = now;
         loop {
-            let left = shown.since(self.read(at));
+            let left = reading.since(self.read(at));
             if left.is_zero() {
                 return Some(at);
             }
-            let ns = i128::try_from(look_after(left).as_nanos()).unwrap() * MILLION;
+            let ns = i128::try_from(slew_safe_wait(left).as_nanos()).unwrap() * MILLION;
             at += Duration::from_nanos(u64::try_from(ns / (MILLION + i128::from(self.slew_ppm)) + 1).ok()?);
         }
     }
@@ -251,14 +251,15 @@ impl Clock {
     pub(crate) fn read(self, now: Time) -> Instant {
         // Computed in two parts that fit into 64 bits, because 128-bit division is much slower.
         let (elapsed, million) = (i64::try_from(now.as_nanos()).unwrap(), MILLION as i64);
-        let shown = elapsed + elapsed / million * self.drift_ppm + elapsed % million * self.drift_ppm / million;
-        Instant::from_nanos(u64::try_from(self.origin.as_nanos()).unwrap() + u64::try_from(shown).unwrap()) - self.stood
+        let reading = elapsed + elapsed / million * self.drift_ppm + elapsed % million * self.drift_ppm / million;
+        Instant::from_nanos(u64::try_from(self.origin.as_nanos()).unwrap() + u64::try_from(reading).unwrap())
+            - self.stopped_for
     }
 
-    /// The true time at which the clock reads at least `shown`; `None` if that is out of range.
-    pub(crate) fn when(self, shown: Instant) -> Option<Time> {
+    /// The true time at which the clock reads at least `reading`; `None` if that is out of range.
+    pub(crate) fn when(self, reading: Instant) -> Option<Time> {
         let origin = u64::try_from(self.origin.as_nanos()).unwrap();
-        let elapsed = i128::from((shown + self.stood).as_nanos().saturating_sub(origin));
+        let elapsed = i128::from((reading + self.stopped_for).as_nanos().saturating_sub(origin));
         let rate = MILLION + i128::from(self.drift_ppm);
         let when = (elapsed * MILLION + rate - 1) / rate + 1;
         Some(Duration::from_nanos(u64::try_from(when).ok()?))
@@ -266,26 +267,26 @@ impl Clock {
 }
 
 #[test]
-fn a_deadline_has_passed_on_the_clock_when_it_is_said_to() {
+fn clock_reaches_deadline_at_the_computed_time() {
     for drift_ppm in [-10_000, -7, 0, 3, 10_000] {
         let clock = Clock::new(Duration::from_secs(77), drift_ppm);
         for ns in [1, 1_000_003, 3_600_000_000_007] {
-            let shown = Instant::from_nanos(77_000_000_000 + ns);
-            let when = clock.when(shown).unwrap();
-            assert!(clock.read(when) >= shown);
-            assert!(clock.read(when.saturating_sub(Duration::from_nanos(3))) < shown);
+            let reading = Instant::from_nanos(77_000_000_000 + ns);
+            let when = clock.when(reading).unwrap();
+            assert!(clock.read(when) >= reading);
+            assert!(clock.read(when.saturating_sub(Duration::from_nanos(3))) < reading);
         }
     }
 }
 
 #[test]
-fn an_alarm_rings_in_time_whatever_the_timers_of_the_system_are_slewed_by() {
-    for slew_ppm in [-MOST_SLEWED_PPM, 1, MOST_SLEWED_PPM] {
+fn timer_fires_on_time_despite_slewing() {
+    for slew_ppm in [-MAX_SLEW_PPM, 1, MAX_SLEW_PPM] {
         let clock = Clock { slew_ppm, ..Clock::new(Duration::from_secs(77), 0) };
         for ms in [1, 20, 1_000, 3_600_000] {
             let due = Duration::from_millis(ms);
-            let rings = clock.rings(Duration::ZERO, clock.read(due)).unwrap();
-            assert!(rings >= due && rings - due < Duration::from_millis(2), "{slew_ppm} {ms}: {rings:?}");
+            let fires = clock.fires_at(Duration::ZERO, clock.read(due)).unwrap();
+            assert!(fires >= due && fires - due < Duration::from_millis(2), "{slew_ppm} {ms}: {fires:?}");
         }
     }
 }

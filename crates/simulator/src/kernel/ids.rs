@@ -30,14 +30,14 @@ pub(crate) struct ResourceId(pub(crate) usize);
 impl ResourceId {
     pub(crate) const FIRST: Self = Self(0);
     /// The name of the first resource. The others append their index to it.
-    pub(crate) const STEM: &str = "web";
+    pub(crate) const BASE_NAME: &str = "web";
 
     pub(crate) fn of(name: &str) -> Self {
-        Self(name[Self::STEM.len()..].parse().unwrap_or(0))
+        Self(name[Self::BASE_NAME.len()..].parse().unwrap_or(0))
     }
 
     pub(crate) fn name(self) -> String {
-        if self == Self::FIRST { Self::STEM.to_string() } else { format!("{}{}", Self::STEM, self.0) }
+        if self == Self::FIRST { Self::BASE_NAME.to_string() } else { format!("{}{}", Self::BASE_NAME, self.0) }
     }
 
     /// The prefix of trace lines about this resource.

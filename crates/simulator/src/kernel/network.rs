@@ -12,11 +12,11 @@ use hastmon_core::wire::nv::List;
 
 use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::{Happening, Kernel, What};
+use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
 /// Identifies one endpoint of a connection; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct EndId(pub(crate) u64);
+pub(crate) struct EndpointId(pub(crate) u64);
 
 #[derive(Debug)]
 pub(crate) enum Packet {
@@ -27,15 +27,15 @@ pub(crate) enum Packet {
     Fin,
     Reset,
     /// Triggers the retransmission of held packets. Packets that arrived in the meantime stay behind them.
-    Resent,
+    Retransmit,
 }
 
 #[derive(Debug)]
-pub(crate) struct End {
+pub(crate) struct Endpoint {
     pub(crate) host: HostId,
     /// The process that reads from this endpoint; `None` until the connection is accepted.
     owner: Option<Pid>,
-    peer: EndId,
+    peer: EndpointId,
     pub(crate) peer_host: HostId,
     pub(crate) local: SocketAddr,
     pub(crate) remote: SocketAddr,
@@ -43,29 +43,29 @@ pub(crate) struct End {
     /// Why the connection was closed, if it was.
     closed: Option<&'static str>,
     /// The earliest arrival time for further packets to this endpoint. This keeps them in order.
-    arrives: Time,
+    last_arrival: Time,
     /// Packets for this endpoint that are held because the path is cut.
     held: Vec<Packet>,
     /// A packet was sent from this endpoint to a host without power.
-    unheard: bool,
+    sent_to_dead_host: bool,
     /// The connection was silently dropped: nothing arrives here any more.
-    is_forgotten: bool,
+    is_dropped: bool,
 }
 
 /// Held packets are retransmitted within this time after the path is restored.
-const RESENT_WITHIN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(1));
+const RETRANSMIT_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(1));
 const FIRST_EPHEMERAL_PORT: u64 = 20_000;
 
 impl Kernel {
     /// Starts connecting. The resulting events are delivered to `owner`.
-    pub(crate) fn connect(&mut self, owner: Pid, host: HostId, to: &Address) -> EndId {
+    pub(crate) fn connect(&mut self, owner: Pid, host: HostId, to: &Address) -> EndpointId {
         let Name::Ip(ip) = to.host else { panic!("{to}: the simulated network has no names") };
-        let (near, far) = (EndId(self.new_id()), EndId(self.new_id()));
+        let (near, far) = (EndpointId(self.new_id()), EndpointId(self.new_id()));
         let port = u16::try_from(FIRST_EPHEMERAL_PORT + near.0 % 40_000).unwrap();
         let local = SocketAddr::new(host.address(), port);
         let remote = SocketAddr::new(ip, to.port);
         let peer_host = HostId::of_address(ip);
-        let end = End {
+        let end = Endpoint {
             host,
             owner: Some(owner),
             peer: far,
@@ -74,12 +74,12 @@ impl Kernel {
             remote,
             inbox: VecDeque::new(),
             closed: None,
-            arrives: self.now,
+            last_arrival: self.now,
             held: Vec::new(),
-            unheard: false,
-            is_forgotten: false,
+            sent_to_dead_host: false,
+            is_dropped: false,
         };
-        let other = End {
+        let other = Endpoint {
             host: peer_host,
             owner: None,
             peer: near,
@@ -88,93 +88,93 @@ impl Kernel {
             remote: local,
             inbox: VecDeque::new(),
             closed: None,
-            arrives: self.now,
+            last_arrival: self.now,
             held: Vec::new(),
-            unheard: false,
-            is_forgotten: false,
+            sent_to_dead_host: false,
+            is_dropped: false,
         };
-        self.ends.extend([(near, end), (far, other)]);
+        self.endpoints.extend([(near, end), (far, other)]);
         self.transmit(near, far, peer_host, Packet::Syn);
         near
     }
 
-    pub(crate) fn end(&self, end: EndId) -> Option<&End> {
-        self.ends.get(&end)
+    pub(crate) fn endpoint(&self, end: EndpointId) -> Option<&Endpoint> {
+        self.endpoints.get(&end)
     }
 
     /// Sends a protocol 0 message, unless the endpoint is closed.
-    pub(crate) fn send(&mut self, end: EndId, message: List) {
+    pub(crate) fn send(&mut self, end: EndpointId, message: List) {
         self.send_as(Version::V0, end, message);
     }
 
     /// Sends a message of protocol 1.
-    pub(crate) fn send_v1(&mut self, end: EndId, message: List) {
+    pub(crate) fn send_v1(&mut self, end: EndpointId, message: List) {
         self.send_as(Version::V1, end, message);
     }
 
-    fn send_as(&mut self, version: Version, end: EndId, message: List) {
-        assert!(survives_the_wire(version, &message), "{message:?}");
-        if let Some(End { peer, peer_host, .. }) = self.ends.get(&end) {
+    fn send_as(&mut self, version: Version, end: EndpointId, message: List) {
+        assert!(round_trips(version, &message), "{message:?}");
+        if let Some(Endpoint { peer, peer_host, .. }) = self.endpoints.get(&end) {
             let (peer, peer_host) = (*peer, *peer_host);
             self.transmit(end, peer, peer_host, Packet::Data(version, message));
         }
     }
 
-    pub(crate) fn close(&mut self, end: EndId) {
-        if let Some(End { peer, peer_host, .. }) = self.ends.remove(&end) {
+    pub(crate) fn close(&mut self, end: EndpointId) {
+        if let Some(Endpoint { peer, peer_host, .. }) = self.endpoints.remove(&end) {
             self.transmit(end, peer, peer_host, Packet::Fin);
         }
     }
 
-    pub(crate) fn set_owner(&mut self, end: EndId, owner: Pid) {
-        if let Some(end) = self.ends.get_mut(&end) {
+    pub(crate) fn set_owner(&mut self, end: EndpointId, owner: Pid) {
+        if let Some(end) = self.endpoints.get_mut(&end) {
             end.owner = Some(owner);
         }
     }
 
     /// Closes all connections of a process that has exited.
     pub(crate) fn close_all_of(&mut self, pid: Pid) {
-        let own: Vec<_> = self.ends.iter().filter(|(_, end)| end.owner == Some(pid)).map(|(id, _)| *id).collect();
+        let own: Vec<_> = self.endpoints.iter().filter(|(_, end)| end.owner == Some(pid)).map(|(id, _)| *id).collect();
         own.into_iter().for_each(|end| self.close(end));
     }
 
     #[cfg(test)]
-    pub(crate) fn open_ends(&self) -> usize {
-        self.ends.len()
+    pub(crate) fn open_endpoints(&self) -> usize {
+        self.endpoints.len()
     }
 
     /// The next message that has arrived.
-    pub(crate) fn take_message(&mut self, end: EndId) -> Option<(Version, List)> {
-        self.ends.get_mut(&end)?.inbox.pop_front()
+    pub(crate) fn take_message(&mut self, end: EndpointId) -> Option<(Version, List)> {
+        self.endpoints.get_mut(&end)?.inbox.pop_front()
     }
 
     /// Why the connection was closed, if it was. Call this after reading all messages.
-    pub(crate) fn is_closed(&self, end: EndId) -> Option<&'static str> {
-        self.ends.get(&end).map_or(Some("closed here"), |end| end.closed)
+    pub(crate) fn close_reason(&self, end: EndpointId) -> Option<&'static str> {
+        self.endpoints.get(&end).map_or(Some("closed here"), |end| end.closed)
     }
 
-    fn transmit(&mut self, from: EndId, to: EndId, host: HostId, packet: Packet) {
+    fn transmit(&mut self, from: EndpointId, to: EndpointId, host: HostId, packet: Packet) {
         let mut at = self.now + self.rng.between(self.delay);
-        if let Some(end) = self.ends.get_mut(&to) {
+        if let Some(end) = self.endpoints.get_mut(&to) {
             if let Some(extra) = self.slow.get(&(end.peer_host, host)) {
                 at += self.rng.between((Duration::ZERO, *extra));
             }
-            end.arrives = end.arrives.max(at);
-            at = end.arrives;
+            end.last_arrival = end.last_arrival.max(at);
+            at = end.last_arrival;
         }
-        self.agenda.add(at, What::Packet { from, to, host, packet });
+        self.events.add(at, SimEvent::Packet { from, to, host, packet });
     }
 
-    pub(crate) fn packet_arrives(&mut self, from: EndId, to: EndId, host: HostId, packet: Packet) {
+    pub(crate) fn packet_arrives(&mut self, from: EndpointId, to: EndpointId, host: HostId, packet: Packet) {
         let power = self.host(host).up;
-        let Some(end) = self.ends.get_mut(&to) else {
-            self.arrives_nowhere(from, host, &packet);
+        let Some(end) = self.endpoints.get_mut(&to) else {
+            self.handle_unknown_connection(from, host, &packet);
             return;
         };
-        if end.is_forgotten {
+        if end.is_dropped {
             return;
         }
-        if matches!(packet, Packet::Resent) {
+        if matches!(packet, Packet::Retransmit) {
             return std::mem::take(&mut end.held)
                 .into_iter()
                 .for_each(|held| self.packet_arrives(from, to, host, held));
@@ -185,11 +185,11 @@ impl Kernel {
             return;
         }
         let (owner, peer_host) = (end.owner, end.peer_host);
-        let news = match packet {
+        let event = match packet {
             Packet::Syn => {
                 let listens = self.host(host).daemon.is_some();
                 if !listens {
-                    self.ends.remove(&to);
+                    self.endpoints.remove(&to);
                 }
                 let answer = if listens { Packet::SynAck } else { Packet::Reset };
                 self.transmit(to, from, peer_host, answer);
@@ -197,46 +197,46 @@ impl Kernel {
             }
             Packet::SynAck => {
                 self.transmit(to, from, peer_host, Packet::Ack);
-                Happening::Established(to)
+                ProcessEvent::Established(to)
             }
             Packet::Ack => {
                 let Some(daemon) = self.host(host).daemon else {
-                    self.ends.remove(&to);
+                    self.endpoints.remove(&to);
                     self.transmit(to, from, peer_host, Packet::Reset);
                     return;
                 };
                 self.set_owner(to, daemon);
-                self.soon(daemon, Happening::Accepted(to));
+                self.deliver_now(daemon, ProcessEvent::Accepted(to));
                 return;
             }
             Packet::Data(version, message) => {
                 end.inbox.push_back((version, message));
-                Happening::Readable(to)
+                ProcessEvent::Readable(to)
             }
             Packet::Fin => {
                 end.closed = Some("the other side closed the connection");
-                Happening::Closed(to)
+                ProcessEvent::Closed(to)
             }
             Packet::Reset => {
                 end.closed = Some("connection reset or refused");
-                Happening::Closed(to)
+                ProcessEvent::Closed(to)
             }
-            Packet::Resent => unreachable!("it is never held"),
+            Packet::Retransmit => unreachable!("it is never held"),
         };
         if let Some(owner) = owner {
-            self.soon(owner, news);
+            self.deliver_now(owner, event);
         }
     }
 
     /// Handles a packet for a connection that the host does not know. The host replies with a reset if it has power.
-    fn arrives_nowhere(&mut self, from: EndId, host: HostId, packet: &Packet) {
+    fn handle_unknown_connection(&mut self, from: EndpointId, host: HostId, packet: &Packet) {
         let power = self.host(host).up;
-        let Some(sender) = self.ends.get_mut(&from).filter(|sender| !sender.is_forgotten) else { return };
+        let Some(sender) = self.endpoints.get_mut(&from).filter(|sender| !sender.is_dropped) else { return };
         if !power {
-            sender.unheard = true;
+            sender.sent_to_dead_host = true;
         } else if !matches!(packet, Packet::Reset | Packet::Fin) {
             let back = sender.host;
-            self.transmit(EndId(0), from, back, Packet::Reset);
+            self.transmit(EndpointId(0), from, back, Packet::Reset);
         }
     }
 
@@ -245,13 +245,13 @@ impl Kernel {
     }
 
     /// Silently drops all established connections of a host. New connections work.
-    pub(crate) fn forget_connections(&mut self, host: HostId) {
-        let is_made = |end: &End| self.ends.get(&end.peer).is_some_and(|peer| peer.owner.is_some());
-        let of_host = self.ends.iter().filter(|(_, end)| end.host == host || end.peer_host == host);
-        let made: Vec<EndId> =
+    pub(crate) fn drop_connections(&mut self, host: HostId) {
+        let is_made = |end: &Endpoint| self.endpoints.get(&end.peer).is_some_and(|peer| peer.owner.is_some());
+        let of_host = self.endpoints.iter().filter(|(_, end)| end.host == host || end.peer_host == host);
+        let made: Vec<EndpointId> =
             of_host.filter(|(_, end)| end.owner.is_some() && is_made(end)).map(|(id, _)| *id).collect();
         for id in made {
-            self.ends.entry(id).and_modify(|end| end.is_forgotten = true);
+            self.endpoints.entry(id).and_modify(|end| end.is_dropped = true);
         }
     }
 
@@ -268,34 +268,39 @@ impl Kernel {
 
     /// Discards the endpoints of a host that has lost power, without notifying their peers.
     pub(crate) fn lose_power(&mut self, host: HostId) {
-        self.ends.retain(|_, end| end.host != host);
+        self.endpoints.retain(|_, end| end.host != host);
     }
 
     /// Handles the return of power: the host resets the connections that it no longer knows.
     pub(crate) fn gain_power(&mut self, host: HostId) {
-        let unheard: Vec<_> =
-            self.ends.iter().filter(|(_, end)| end.unheard && end.peer_host == host).map(|(id, _)| *id).collect();
+        let unheard: Vec<_> = self
+            .endpoints
+            .iter()
+            .filter(|(_, end)| end.sent_to_dead_host && end.peer_host == host)
+            .map(|(id, _)| *id)
+            .collect();
         for end in unheard {
-            let at = self.now + self.rng.between(RESENT_WITHIN);
-            let to = self.ends[&end].host;
-            self.agenda.add(at, What::Packet { from: EndId(0), to: end, host: to, packet: Packet::Reset });
+            let at = self.now + self.rng.between(RETRANSMIT_DELAY);
+            let to = self.endpoints[&end].host;
+            self.events.add(at, SimEvent::Packet { from: EndpointId(0), to: end, host: to, packet: Packet::Reset });
         }
         self.release(|end| end.host == host);
     }
 
-    fn release(&mut self, which: impl Fn(&End) -> bool) {
+    fn release(&mut self, which: impl Fn(&Endpoint) -> bool) {
         let now = self.now;
-        for (id, end) in &mut self.ends {
+        for (id, end) in &mut self.endpoints {
             if end.held.is_empty() || !which(end) {
                 continue;
             }
-            let again = now + self.rng.between(RESENT_WITHIN);
-            self.agenda.add(again, What::Packet { from: end.peer, to: *id, host: end.host, packet: Packet::Resent });
+            let again = now + self.rng.between(RETRANSMIT_DELAY);
+            self.events
+                .add(again, SimEvent::Packet { from: end.peer, to: *id, host: end.host, packet: Packet::Retransmit });
         }
     }
 }
 
-fn survives_the_wire(version: Version, message: &List) -> bool {
+fn round_trips(version: Version, message: &List) -> bool {
     let bytes = frame::encode(version, message, NETWORK_LIMIT).expect("our messages are small");
     List::decode(&bytes[HEADER_SIZE..]).as_ref() == Ok(message)
 }

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use hastmon_core::hooks::{Call, Exit, Hook};
+use hastmon_core::hooks::{Exit, Hook, HookRun};
 
 use crate::agenda::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
-use crate::kernel::{Happening, Kernel, What};
+use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
 /// Identifies one script process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ScriptId(u64);
 
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum ScriptStep {
     /// The resource starts or stops.
     Effect,
     End(Exit),
@@ -54,19 +54,19 @@ pub(crate) enum Behaviour {
 
 /// The current behaviour and duration of each hook on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mood {
+pub(crate) struct ScriptProfile {
     pub(crate) start: Behaviour,
     pub(crate) stop: Behaviour,
     pub(crate) kill: Behaviour,
     pub(crate) status: Behaviour,
-    pub(crate) notices: Behaviour,
+    pub(crate) notifications: Behaviour,
     pub(crate) start_takes: (Duration, Duration),
     pub(crate) stop_takes: (Duration, Duration),
     pub(crate) kill_takes: (Duration, Duration),
     pub(crate) status_takes: (Duration, Duration),
-    pub(crate) notices_take: (Duration, Duration),
+    pub(crate) notification_takes: (Duration, Duration),
     /// `stop` takes effect only at the moment it exits.
-    pub(crate) stops_last: bool,
+    pub(crate) stops_at_exit: bool,
     /// The behaviour of the fence script, if one is configured.
     pub(crate) fence: Behaviour,
     pub(crate) fence_takes: (Duration, Duration),
@@ -76,21 +76,21 @@ const fn ms(least: u64, most: u64) -> (Duration, Duration) {
     (Duration::from_millis(least), Duration::from_millis(most))
 }
 
-impl Mood {
+impl ScriptProfile {
     /// A profile in which all hooks are fast and succeed.
-    pub(crate) const fn good() -> Self {
+    pub(crate) const fn healthy() -> Self {
         Self {
             start: Behaviour::Works,
             stop: Behaviour::Works,
             kill: Behaviour::Works,
             status: Behaviour::Works,
-            notices: Behaviour::Works,
+            notifications: Behaviour::Works,
             start_takes: ms(5, 20),
             stop_takes: ms(5, 20),
             kill_takes: ms(5, 20),
             status_takes: ms(3, 10),
-            notices_take: ms(3, 10),
-            stops_last: false,
+            notification_takes: ms(3, 10),
+            stops_at_exit: false,
             fence: Behaviour::Works,
             fence_takes: ms(50, 500),
         }
@@ -102,24 +102,26 @@ impl Mood {
             Hook::Stop => (self.stop, self.stop_takes),
             Hook::Kill => (self.kill, self.kill_takes),
             Hook::Status => (self.status, self.status_takes),
-            Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => (self.notices, self.notices_take),
+            Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {
+                (self.notifications, self.notification_takes)
+            }
         }
     }
 }
 
 /// How long a script takes to exit after a signal.
-const DYING: (Duration, Duration) = ms(1, 10);
+const SIGNAL_EXIT_DELAY: (Duration, Duration) = ms(1, 10);
 const SIGTERM: i32 = 15;
 const SIGKILL: i32 = 9;
 
 impl Kernel {
-    pub(crate) fn run_script(&mut self, (host, resource): Site, worker: Pid, call: &Call) {
+    pub(crate) fn run_script(&mut self, (host, resource): Site, worker: Pid, call: &HookRun) {
         if self.host(host).no_processes_left {
             let exit = Exit::NotStarted("no more processes".to_string());
-            self.soon(worker, Happening::HookExited(call.id, exit));
+            self.deliver_now(worker, ProcessEvent::HookExited(call.id, exit));
             return;
         }
-        let (behaviour, takes) = self.host(host).mood.of(call.hook);
+        let (behaviour, takes) = self.host(host).script_profile.of(call.hook);
         let id = ScriptId(self.new_id());
         let (hook, since) = (call.hook, self.now);
         let (call_id, is_check) = (call.id, self.host(host).daemon == Some(worker));
@@ -139,13 +141,13 @@ impl Kernel {
         let takes = self.rng.between(takes);
         match behaviour {
             Behaviour::Works => {
-                let is_last = call.hook.ends() && self.host(host).mood.stops_last;
+                let is_last = call.hook.is_stop() && self.host(host).script_profile.stops_at_exit;
                 let effect = if is_last { takes } else { self.rng.between((Duration::ZERO, takes)) };
-                self.agenda.add(self.now + effect, What::Script(id, Step::Effect));
-                self.agenda.add(self.now + takes, What::Script(id, Step::End(Exit::Code(0))));
+                self.events.add(self.now + effect, SimEvent::Script(id, ScriptStep::Effect));
+                self.events.add(self.now + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(0))));
             }
             Behaviour::Fails(code) => {
-                self.agenda.add(self.now + takes, What::Script(id, Step::End(Exit::Code(code))));
+                self.events.add(self.now + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(code))));
             }
             Behaviour::Hangs | Behaviour::IgnoresTerm | Behaviour::Unkillable => {}
         }
@@ -164,38 +166,38 @@ impl Kernel {
     fn signal_script(&mut self, worker: Pid, call: u64, signal: i32) {
         let found = self.scripts.iter_mut().find(|(_, script)| script.worker == worker && script.call == call);
         let Some((id, script)) = found else { return };
-        let deaf = match script.behaviour {
+        let ignores_signal = match script.behaviour {
             Behaviour::Unkillable => true,
             Behaviour::IgnoresTerm => signal == SIGTERM,
             Behaviour::Works | Behaviour::Fails(_) | Behaviour::Hangs => false,
         };
-        if deaf || script.ended {
+        if ignores_signal || script.ended {
             return;
         }
         script.ended = true;
         // Half of the killed `start` hooks have already started the resource.
         let half_done = script.hook == Hook::Start && !script.done;
         let id = *id;
-        let at = self.now + self.rng.between(DYING);
+        let at = self.now + self.rng.between(SIGNAL_EXIT_DELAY);
         if half_done && self.rng.percent(50) {
-            self.agenda.add(at, What::Script(id, Step::Effect));
+            self.events.add(at, SimEvent::Script(id, ScriptStep::Effect));
         } else if let Some(script) = self.scripts.get_mut(&id) {
             script.done = true;
         }
-        self.agenda.add(at, What::Script(id, Step::End(Exit::Signal(signal))));
+        self.events.add(at, SimEvent::Script(id, ScriptStep::End(Exit::Signal(signal))));
     }
 
-    pub(crate) fn script_steps(&mut self, id: ScriptId, step: Step) {
+    pub(crate) fn advance_script(&mut self, id: ScriptId, step: ScriptStep) {
         let Some(script) = self.scripts.get_mut(&id) else { return };
         let (host, site, hook) = (script.host, (script.host, script.resource), script.hook);
         match step {
-            Step::Effect if !std::mem::replace(&mut script.done, true) => match hook {
+            ScriptStep::Effect if !std::mem::replace(&mut script.done, true) => match hook {
                 Hook::Start => self.set_runs(site, true, "started"),
                 Hook::Stop | Hook::Kill => self.set_runs(site, false, "stopped"),
                 _ => {}
             },
-            Step::Effect => {}
-            Step::End(exit) => {
+            ScriptStep::Effect => {}
+            ScriptStep::End(exit) => {
                 // A script that was terminated by a signal does not also exit normally.
                 if script.ended && !matches!(exit, Exit::Signal(_)) {
                     return;
@@ -203,36 +205,36 @@ impl Kernel {
                 let (worker, call, took) = (script.worker, script.call, self.now - script.since);
                 self.scripts.remove(&id);
                 let exit = match (hook, exit) {
-                    (Hook::Status, Exit::Code(0)) => Exit::Code(i32::from(!self.share(site).runs)),
+                    (Hook::Status, Exit::Code(0)) => Exit::Code(i32::from(!self.site_state(site).runs)),
                     (_, exit) => exit,
                 };
-                self.whisper(host, "script", || format!("{hook} ends after {took:.3?}: {exit:?}"));
-                self.soon(worker, Happening::HookExited(call, exit));
+                self.log_verbose(host, "script", || format!("{hook} ends after {took:.3?}: {exit:?}"));
+                self.deliver_now(worker, ProcessEvent::HookExited(call, exit));
             }
         }
     }
 
     /// Records that the resource starts or stops running, for any reason.
     pub(crate) fn set_runs(&mut self, site @ (host, resource): Site, runs: bool, why: &str) {
-        if self.share(site).runs == runs {
+        if self.site_state(site).runs == runs {
             return;
         }
-        self.share_mut(site).runs = runs;
+        self.site_state_mut(site).runs = runs;
         let state = if runs { "RUNS" } else { "does not run" };
-        self.tell(host, "", || format!("{}==== the resource {state}: {why}", resource.prefix()));
-        self.count_running();
+        self.log(host, "", || format!("{}==== the resource {state}: {why}", resource.prefix()));
+        self.update_exclusions();
     }
 
     /// Updates the exclusion checkers with the hosts on which each resource runs now.
-    pub(crate) fn count_running(&mut self) {
+    pub(crate) fn update_exclusions(&mut self) {
         for resource in self.resources() {
             let (now, hosts) = (self.now, self.hosts.iter().enumerate());
             let running = hosts
-                .filter(|(_, host)| host.up && !host.paused && host.shares[resource.0].runs)
+                .filter(|(_, host)| host.up && !host.paused && host.sites[resource.0].runs)
                 .map(|(at, _)| HostId(at))
                 .collect();
-            if self.exclusion_of(resource).note(now, running) {
-                self.trace.tell(self.now, "!!!!", || resource.prefix() + "the resource runs on two hosts at once");
+            if self.exclusion_of(resource).record(now, running) {
+                self.trace.log(self.now, "!!!!", || resource.prefix() + "the resource runs on two hosts at once");
             }
         }
     }
@@ -257,7 +259,7 @@ impl Kernel {
     }
 
     /// Discards all script processes of a host.
-    pub(crate) fn forget_scripts(&mut self, host: HostId) {
+    pub(crate) fn discard_scripts(&mut self, host: HostId) {
         self.scripts.retain(|_, script| script.host != host);
     }
 }

@@ -2,87 +2,93 @@
 
 use std::time::Duration;
 
-use hastmon_core::guardian::{Input, Waiting};
-use hastmon_core::succession::{Found, Left};
+use hastmon_core::guardian::{Input, WaitingWorker};
+use hastmon_core::succession::{LeftoverResource, RecoveredState};
 use hastmon_core::wire::request::Request;
 
 use super::{Process, World};
 use crate::daemon_process::DaemonProcess;
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::{HostId, Pid};
-use crate::kernel::{Happening, What};
+use crate::kernel::{ProcessEvent, SimEvent};
 
 impl World {
     pub(super) fn start_daemon(&mut self, host: HostId) {
         if self.kernel.host(host).paused {
-            return self.kernel.host_mut(host).deferred.push(What::Fault(Fault::StartDaemon(host)));
+            return self.kernel.host_mut(host).deferred.push(SimEvent::Fault(Fault::StartDaemon(host)));
         }
-        self.search(host);
-        let Some(found) = self.kernel.host_mut(host).found.take() else { return };
-        let (pid, found) = (Pid(self.kernel.new_id()), Found { pauses: self.kernel.pauses_found(host), ..found });
+        self.recover_state(host);
+        let Some(found) = self.kernel.host_mut(host).recovered.take() else { return };
+        let (pid, found) =
+            (Pid(self.kernel.new_id()), RecoveredState { pauses: self.kernel.pauses_found(host), ..found });
         let daemon = DaemonProcess::start(&mut self.kernel, pid, host, found);
         self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
-        self.happen_to(pid, Happening::Begins);
+        self.deliver(pid, ProcessEvent::Started);
     }
 
     /// The first step of a daemon's startup: finds running workers and saved state. Does nothing if no daemon can start
     /// on the host.
-    pub(super) fn search(&mut self, host: HostId) {
+    pub(super) fn recover_state(&mut self, host: HostId) {
         let there = self.kernel.host(host);
-        if !there.up || there.paused || there.daemon.is_some() || there.found.is_some() {
+        if !there.up || there.paused || there.daemon.is_some() || there.recovered.is_some() {
             return;
         }
-        let mut found = Found { roles: std::mem::take(&mut self.kernel.host_mut(host).roles), ..Found::default() };
+        let mut found = RecoveredState {
+            roles: std::mem::take(&mut self.kernel.host_mut(host).roles),
+            ..RecoveredState::default()
+        };
         for resource in self.kernel.resources() {
-            let waiting = self.kernel.share((host, resource)).lock.and_then(|holder| self.ask_worker(holder));
-            let share = self.kernel.share_mut((host, resource));
-            let noted = share.noted.clone().filter(|_| waiting.is_none());
-            let left = noted.map(|runs| Left { runs, is_in_hand: share.lock.is_some() });
-            share.is_note_read = left.as_ref().is_some_and(|left| left.is_in_hand);
+            let waiting = self.kernel.site_state((host, resource)).lock.and_then(|holder| self.query_worker(holder));
+            let site = self.kernel.site_state_mut((host, resource));
+            let recorded = site.state_file.clone().filter(|_| waiting.is_none());
+            let left =
+                recorded.map(|started_by| LeftoverResource { started_by, is_being_stopped: site.lock.is_some() });
+            site.must_read_state_file = left.as_ref().is_some_and(|left| left.is_being_stopped);
             found.waiting.extend(waiting.map(|waiting| (resource.name(), waiting)));
-            found.left.extend(left.map(|left| (resource.name(), left)));
+            found.leftovers.extend(left.map(|left| (resource.name(), left)));
         }
-        self.kernel.host_mut(host).found = Some(found);
+        self.kernel.host_mut(host).recovered = Some(found);
     }
 
     /// Asks a worker whether it can be adopted. A worker that is frozen or shutting down is dismissed.
-    fn ask_worker(&mut self, pid: Pid) -> Option<Waiting> {
+    fn query_worker(&mut self, pid: Pid) -> Option<WaitingWorker> {
         if self.frozen.contains_key(&pid) {
-            self.kernel.tell_worker(pid, Input::Dismissed);
+            self.kernel.send_to_worker(pid, Input::Dismissed);
             return None;
         }
-        self.happen_to(pid, Happening::ToWorker);
+        self.deliver(pid, ProcessEvent::ToWorker);
         let Process::Worker(worker) = self.processes.get(&pid)? else { return None };
-        let waiting = worker.core.waiting();
+        let waiting = worker.core.adoption_info();
         if waiting.is_none() {
-            self.kernel.tell_worker(pid, Input::Dismissed);
+            self.kernel.send_to_worker(pid, Input::Dismissed);
         }
         waiting
     }
 
     pub(super) fn kill_daemon(&mut self, host: HostId) {
-        self.kernel.host_mut(host).found = None;
+        self.kernel.host_mut(host).recovered = None;
         self.daemon_of(host).into_iter().for_each(|pid| self.kill(pid));
     }
 
-    pub(super) fn ask_to_leave(&mut self, host: HostId, away: Duration) {
-        self.kernel.host_mut(host).back_after = self.daemon_of(host).map(|_| away);
-        self.tell_daemon(host, Happening::Control(Request::Leave));
+    pub(super) fn ask_to_leave(&mut self, host: HostId, downtime: Duration) {
+        self.kernel.host_mut(host).restart_after = self.daemon_of(host).map(|_| downtime);
+        self.notify_daemon(host, ProcessEvent::Control(Request::Leave));
     }
 
     pub(super) fn may_crash(&self, host: HostId) -> bool {
-        self.kernel.host(host).crash.is_some() && !(self.strict && self.is_beyond_the_rule(&Fault::KillDaemon(host)))
+        self.kernel.host(host).crash.is_some()
+            && !(self.skips_unsupported_faults && self.is_unsupported(&Fault::KillDaemon(host)))
     }
 
-    pub(super) fn end_daemon(&mut self, daemon: &DaemonProcess) {
-        self.kernel.tell(daemon.host, "daemon", || "is gone".to_string());
-        daemon.leave_connections(&mut self.kernel);
+    pub(super) fn clean_up_daemon(&mut self, daemon: &DaemonProcess) {
+        self.kernel.log(daemon.host, "daemon", || "is gone".to_string());
+        daemon.pass_connections_to_workers(&mut self.kernel);
         self.kernel.close_all_of(daemon.pid);
         self.kernel.host_mut(daemon.host).daemon = None;
-        self.kernel.cut_off_writes(daemon.host, Some(daemon.pid));
-        daemon.workers.values().for_each(|worker| self.kernel.tell_worker(*worker, Input::DaemonGone));
-        if let Some(away) = self.kernel.host_mut(daemon.host).back_after.take() {
-            self.at(self.now() + away, Fault::StartDaemon(daemon.host));
+        self.kernel.interrupt_writes(daemon.host, Some(daemon.pid));
+        daemon.workers.values().for_each(|worker| self.kernel.send_to_worker(*worker, Input::DaemonGone));
+        if let Some(downtime) = self.kernel.host_mut(daemon.host).restart_after.take() {
+            self.at(self.now() + downtime, Fault::StartDaemon(daemon.host));
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The faults that are outside hastmon's guarantees. They are skipped if `gentle` or `strict` is set.
 
 use hastmon_core::lease::Voters;
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::timing::terms;
 
 use super::World;
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::host::Host;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
@@ -20,9 +20,9 @@ impl World {
     pub(super) fn would_abandon(&self, fault: &Fault) -> bool {
         let (Fault::KillDaemon(host) | Fault::KillWorker(host) | Fault::StopDaemon(host)) = fault else { return false };
         let daemon = self.kernel.host(*host).daemon.is_some();
-        let attended = self.workers(*host).any(|worker| self.kernel.is_attended(*host, worker.pid));
+        let attended = self.workers(*host).any(|worker| self.kernel.has_daemon(*host, worker.pid));
         let site = (*host, ResourceId::FIRST);
-        let busy = self.kernel.share(site).runs || self.kernel.is_starting(site);
+        let busy = self.kernel.site_state(site).runs || self.kernel.is_starting(site);
         match fault {
             Fault::KillWorker(_) => !daemon || self.kernel.is_starting(site),
             _ => busy && !attended,
@@ -30,37 +30,37 @@ impl World {
     }
 
     /// Whether a fault would leave a resource, or a script that may start it, with neither daemon nor worker able to act.
-    pub(super) fn is_beyond_the_rule(&self, fault: &Fault) -> bool {
-        self.kernel.resources().any(|resource| self.is_beyond_the_rule_for(fault, resource))
+    pub(super) fn is_unsupported(&self, fault: &Fault) -> bool {
+        self.kernel.resources().any(|resource| self.is_unsupported_for(fault, resource))
     }
 
-    fn is_beyond_the_rule_for(&self, fault: &Fault, resource: ResourceId) -> bool {
+    fn is_unsupported_for(&self, fault: &Fault, resource: ResourceId) -> bool {
         let able = |pid: &Pid| !self.frozen.contains_key(pid);
         let (host, hits_daemon, hits_workers) = match fault {
-            Fault::KillWorker(host) | Fault::Freeze(host, Whom::Workers) => (*host, false, true),
+            Fault::KillWorker(host) | Fault::Freeze(host, FreezeTarget::Workers) => (*host, false, true),
             Fault::KillDaemon(host)
             | Fault::StopDaemon(host)
             | Fault::Leave(host, _)
-            | Fault::Freeze(host, Whom::Daemon) => (*host, true, false),
+            | Fault::Freeze(host, FreezeTarget::Daemon) => (*host, true, false),
             // These faults are short, so daemon and worker both continue soon.
-            Fault::Freeze(host, Whom::All) | Fault::Pause(host) => (*host, true, true),
+            Fault::Freeze(host, FreezeTarget::All) | Fault::Pause(host) => (*host, true, true),
             // If all records are lost at once, no node knows of a lease that may still run. A pinned vote is bound for
             // longer than a voter without a record waits. The record also stores the last voter set: nodes that lose it
             // and get an old node list could form a quorum of that list.
             Fault::LoseRecords(host) => {
                 let Host { disk, config, .. } = self.kernel.host(*host);
-                let is_needed = |record: &Record| {
-                    record.kept
+                let is_needed = |record: &VoteRecord| {
+                    record.pinned
                         || record.voters != Voters::of(&config.resources[0])
-                        || self.are_times_forgotten(host.0, record)
+                        || self.would_wait_too_briefly(host.0, record)
                 };
                 return disk.files[resource.0].record.as_ref().is_some_and(is_needed)
                     || !self.others_have_voted(*host, resource)
                     || self.have_voters_changed();
             }
             // Shortening the times after a record was lost has the same effect.
-            Fault::Retime(host) => {
-                return !self.kernel.host(*host).is_shorter
+            Fault::ChangeTimes(host) => {
+                return !self.kernel.host(*host).has_short_times
                     && self.faults.contains_key("lost records")
                     && self.kernel.hosts.iter().any(|host| host.disk.files[resource.0].record.is_none());
             }
@@ -70,8 +70,9 @@ impl World {
             }
             _ => return false,
         };
-        let busy = self.kernel.share((host, resource)).runs || self.kernel.is_starting((host, resource));
-        let daemon = self.daemon_of(host).is_some_and(|pid| able(&pid)) && self.kernel.host(host).back_after.is_none();
+        let busy = self.kernel.site_state((host, resource)).runs || self.kernel.is_starting((host, resource));
+        let daemon =
+            self.daemon_of(host).is_some_and(|pid| able(&pid)) && self.kernel.host(host).restart_after.is_none();
         let worker = self.workers(host).any(|worker| worker.resource == resource && able(&worker.pid));
         let paused = self.kernel.host(host).paused;
         match (hits_daemon, hits_workers) {
@@ -94,13 +95,13 @@ impl World {
     /// Whether a voter that loses its record would wait too briefly. It waits for the hold in its own or the
     /// candidate's configuration, and both are shorter than the hold it promised. The manual avoids this by shortening
     /// the times on the primary first.
-    fn are_times_forgotten(&self, voter: usize, record: &Record) -> bool {
+    fn would_wait_too_briefly(&self, voter: usize, record: &VoteRecord) -> bool {
         let is_shorter = |host: &Host| terms(&host.config.resources[0]).hold() < record.hold;
         let mut others = self.kernel.hosts.iter().enumerate().filter(|(at, _)| *at != voter);
         is_shorter(&self.kernel.hosts[voter]) && others.any(|(_, host)| is_shorter(host))
     }
 
     fn have_voters_changed(&self) -> bool {
-        self.kernel.hosts.iter().any(|host| host.edition > 0)
+        self.kernel.hosts.iter().any(|host| host.config_version > 0)
     }
 }

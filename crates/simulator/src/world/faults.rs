@@ -1,30 +1,32 @@
 //! The effect of each fault on hosts and processes.
 
-use hastmon_core::lease::record::Record;
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::Request;
 
 use super::{Process, World};
-use crate::kernel::Happening;
-use crate::kernel::faults::{Fault, Whom};
+use crate::kernel::ProcessEvent;
+use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::host::{Files, LATENESS, RESOURCE};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
     /// Injects a fault now.
     pub(crate) fn apply(&mut self, fault: Fault) {
-        if self.gentle && self.would_abandon(&fault) || self.strict && self.is_beyond_the_rule(&fault) {
-            return;
-        }
-        if let Fault::TryVoters(host, _, config) = &fault
-            && !self.would_take(*host, config)
+        if self.skips_abandoning_faults && self.would_abandon(&fault)
+            || self.skips_unsupported_faults && self.is_unsupported(&fault)
         {
             return;
         }
-        self.kernel.trace.tell(self.kernel.now, "####", || match &fault {
-            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
-                format!("Voters({host:?}, {edition}, {:?})", config.resources[0].nodes)
+        if let Fault::TryVoters(host, _, config) = &fault
+            && !self.would_accept(*host, config)
+        {
+            return;
+        }
+        self.kernel.trace.log(self.kernel.now, "####", || match &fault {
+            Fault::Voters(host, version, config) | Fault::TryVoters(host, version, config) => {
+                format!("Voters({host:?}, {version}, {:?})", config.resources[0].nodes)
             }
             fault => format!("{fault:?}"),
         });
@@ -35,97 +37,97 @@ impl World {
             Fault::PowerLoss(host) => self.lose_power(host),
             Fault::Boot(host) => self.boot(host),
             Fault::KillDaemon(host) => self.kill_daemon(host),
-            Fault::CrashDaemon(host, actions, away) => self.kernel.host_mut(host).crash = Some((actions, away)),
-            Fault::Leave(host, away) => self.ask_to_leave(host, away),
-            Fault::HangInStart(host) => self.search(host),
+            Fault::CrashDaemon(host, actions, downtime) => self.kernel.host_mut(host).crash = Some((actions, downtime)),
+            Fault::Leave(host, downtime) => self.ask_to_leave(host, downtime),
+            Fault::HangInStart(host) => self.recover_state(host),
             Fault::StartDaemon(host) => self.start_daemon(host),
-            Fault::StopDaemon(host) => self.tell_daemon(host, Happening::Terminate),
+            Fault::StopDaemon(host) => self.notify_daemon(host, ProcessEvent::Terminate),
             Fault::KillWorker(host) => self.newest_worker(host).into_iter().for_each(|pid| self.kill(pid)),
-            Fault::Freeze(host, whom) => self.freeze(host, whom),
+            Fault::Freeze(host, target) => self.freeze(host, target),
             Fault::Thaw(host) => self.thaw(host),
             Fault::Pause(host) => self.pause(host),
-            Fault::Stun(host) => self.stun(host),
+            Fault::PauseWithClock(host) => self.pause_with_clock(host),
             Fault::Resume(host) => self.resume(host),
             Fault::Slew(host, ppm) => self.kernel.host_mut(host).clock.slew_ppm = ppm,
             Fault::Cut(from, to) => self.kernel.cut(from, to),
             Fault::Heal(from, to) => self.kernel.heal(from, to),
-            Fault::Forget(host) => self.kernel.forget_connections(host),
+            Fault::DropConnections(host) => self.kernel.drop_connections(host),
             Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
             Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
             Fault::ResourceDies(host) => self.kernel.set_runs((host, ResourceId::FIRST), false, "it died"),
-            Fault::SetMood(host, mood) => self.kernel.host_mut(host).mood = *mood,
+            Fault::SetScriptProfile(host, profile) => self.kernel.host_mut(host).script_profile = *profile,
             Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
             Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
             Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
             Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.files[0].is_damaged = true,
             Fault::LoseRecords(host) => self.replace_records(host, |_| (None, None)),
-            Fault::OldRecords(host) => self.replace_records(host, |files| {
-                std::mem::replace(&mut files.copy, (files.record.clone(), files.pause.clone()))
+            Fault::RestoreOldRecords(host) => self.replace_records(host, |files| {
+                std::mem::replace(&mut files.snapshot, (files.record.clone(), files.pause.clone()))
             }),
             Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
-            Fault::Operator(..)
+            Fault::SetRole(..)
             | Fault::Force(_)
             | Fault::PauseResource(..)
             | Fault::ResumeResource(_)
-            | Fault::Switchover(..) => self.ask(fault),
+            | Fault::Switchover(..) => self.send_command(fault),
             Fault::Hangup(_)
-            | Fault::Crowd(..)
-            | Fault::Retime(_)
+            | Fault::FillStartSlots(..)
+            | Fault::ChangeTimes(_)
             | Fault::Voters(..)
             | Fault::TryVoters(..)
-            | Fault::Reload(_) => self.change_file(fault),
+            | Fault::Reload(_) => self.change_config(fault),
         }
     }
 
     /// Sends an operator's command to a daemon.
-    fn ask(&mut self, fault: Fault) {
+    fn send_command(&mut self, fault: Fault) {
         match fault {
-            Fault::Operator(host, role) => {
+            Fault::SetRole(host, role) => {
                 let resources = self.kernel.resources().map(|resource| resource.name()).collect();
-                self.tell_daemon(host, Happening::Control(Request::SetRole { role, resources, force: false }));
+                self.notify_daemon(host, ProcessEvent::Control(Request::SetRole { role, resources, force: false }));
             }
             Fault::Force(host) => {
                 let resources = vec![RESOURCE.to_string()];
                 let request = Request::SetRole { role: Role::Primary, resources, force: true };
-                self.tell_daemon(host, Happening::Control(request));
+                self.notify_daemon(host, ProcessEvent::Control(request));
             }
             Fault::PauseResource(host, span) => {
                 let (resources, by) = (vec![RESOURCE.to_string()], "operator".to_string());
-                self.tell_daemon(host, Happening::Control(Request::Pause { resources, by, span }));
+                self.notify_daemon(host, ProcessEvent::Control(Request::Pause { resources, by, span }));
             }
             Fault::ResumeResource(host) => {
                 let resources = vec![RESOURCE.to_string()];
-                self.tell_daemon(host, Happening::Control(Request::Resume { resources }));
+                self.notify_daemon(host, ProcessEvent::Control(Request::Resume { resources }));
             }
             Fault::Switchover(host, to) => {
                 let to = to.map(|to| self.kernel.host(to).name.clone());
                 let request = Request::Switchover { resource: RESOURCE.to_string(), to };
-                self.tell_daemon(host, Happening::Control(request));
+                self.notify_daemon(host, ProcessEvent::Control(request));
             }
             _ => {}
         }
     }
 
     /// Changes the configuration of a host and sends SIGHUP to its daemon.
-    fn change_file(&mut self, fault: Fault) {
+    fn change_config(&mut self, fault: Fault) {
         match fault {
-            Fault::Hangup(host) => self.tell_daemon(host, Happening::Hangup),
-            Fault::Crowd(host, is_crowded) => {
-                self.kernel.host_mut(host).crowd(is_crowded);
-                self.tell_daemon(host, Happening::Hangup);
+            Fault::Hangup(host) => self.notify_daemon(host, ProcessEvent::Hangup),
+            Fault::FillStartSlots(host, is_crowded) => {
+                self.kernel.host_mut(host).fill_start_slots(is_crowded);
+                self.notify_daemon(host, ProcessEvent::Hangup);
             }
-            Fault::Retime(host) => {
-                self.kernel.note_retime(host);
+            Fault::ChangeTimes(host) => {
+                self.kernel.record_time_change(host);
                 self.kernel.host_mut(host).change_times();
-                self.tell_daemon(host, Happening::Hangup);
+                self.notify_daemon(host, ProcessEvent::Hangup);
             }
-            Fault::Voters(host, edition, config) | Fault::TryVoters(host, edition, config) => {
-                self.kernel.host_mut(host).change_voters(edition, &config);
-                self.tell_daemon(host, Happening::Hangup);
+            Fault::Voters(host, version, config) | Fault::TryVoters(host, version, config) => {
+                self.kernel.host_mut(host).change_voters(version, &config);
+                self.notify_daemon(host, ProcessEvent::Hangup);
             }
             Fault::Reload(host) => {
                 self.kernel.host_mut(host).change_config();
-                self.tell_daemon(host, Happening::Hangup);
+                self.notify_daemon(host, ProcessEvent::Hangup);
             }
             _ => {}
         }
@@ -133,14 +135,14 @@ impl World {
 
     /// Replaces the records on a host whose daemon is down. A node that has lost its record does not know which epochs
     /// it has seen, so epochs may then decrease.
-    fn replace_records(&mut self, host: HostId, by: impl Fn(&mut Files) -> (Option<Record>, Option<PauseRecord>)) {
+    fn replace_records(&mut self, host: HostId, by: impl Fn(&mut Files) -> (Option<VoteRecord>, Option<PauseRecord>)) {
         let is_unread = self.daemon_of(host).is_none();
         for resource in self.kernel.resources() {
             let files = &mut self.kernel.host_mut(host).disk.files[resource.0];
             let records = by(files);
             if is_unread {
                 (files.record, files.pause) = records;
-                self.kernel.exclusion_of(resource).epochs_excused = true;
+                self.kernel.exclusion_of(resource).epochs_may_decrease = true;
             }
         }
     }
@@ -153,19 +155,19 @@ impl World {
         self.processes.retain(|_, process| process.host() != host);
         let alive = &self.processes;
         self.frozen.retain(|pid, _| alive.contains_key(pid));
-        self.kernel.beginning.retain(|_, at| *at != host);
+        self.kernel.spawning.retain(|_, at| *at != host);
         self.kernel.lose_power(host);
-        self.kernel.cut_off_writes(host, None);
-        self.kernel.forget_scripts(host);
-        self.kernel.forget_fences(host);
+        self.kernel.interrupt_writes(host, None);
+        self.kernel.discard_scripts(host);
+        self.kernel.discard_fences(host);
         let lost = self.kernel.host_mut(host);
         lost.deferred.clear();
-        lost.stunned = None;
-        (lost.back_after, lost.roles) = Default::default();
-        (lost.up, lost.paused, lost.daemon, lost.found) = (false, false, None, None);
+        lost.clock_stopped_at = None;
+        (lost.restart_after, lost.roles) = Default::default();
+        (lost.up, lost.paused, lost.daemon, lost.recovered) = (false, false, None, None);
         for resource in self.kernel.resources() {
-            let share = self.kernel.share_mut((host, resource));
-            (share.noted, share.lock) = (None, None);
+            let site = self.kernel.site_state_mut((host, resource));
+            (site.state_file, site.lock) = (None, None);
             self.kernel.set_runs((host, resource), false, "no power");
         }
     }
@@ -178,11 +180,11 @@ impl World {
         self.start_daemon(host);
     }
 
-    fn freeze(&mut self, host: HostId, whom: Whom) {
+    fn freeze(&mut self, host: HostId, target: FreezeTarget) {
         let chosen = self.processes.iter().filter(|(_, process)| process.host() == host);
         let chosen = chosen.filter(|(_, process)| match process {
-            Process::Daemon(_) => whom != Whom::Workers,
-            Process::Beginner(_) | Process::Worker(_) => whom != Whom::Daemon,
+            Process::Daemon(_) => target != FreezeTarget::Workers,
+            Process::StartingWorker(_) | Process::Worker(_) => target != FreezeTarget::Daemon,
         });
         for pid in chosen.map(|(pid, _)| *pid) {
             self.frozen.entry(pid).or_default();
@@ -196,36 +198,36 @@ impl World {
         for pid in pids {
             let waiting = self.frozen.remove(&pid).unwrap_or_default();
             let (timers, mut rest): (Vec<_>, Vec<_>) =
-                waiting.into_iter().partition(|happening| matches!(happening, Happening::Wake(_)));
+                waiting.into_iter().partition(|event| matches!(event, ProcessEvent::Wake(_)));
             for timer in timers {
                 let at = self.kernel.rng.index(rest.len() + 1);
                 rest.insert(at, timer);
             }
-            rest.into_iter().for_each(|happening| self.kernel.soon(pid, happening));
+            rest.into_iter().for_each(|event| self.kernel.deliver_now(pid, event));
         }
     }
 
     fn pause(&mut self, host: HostId) {
         self.kernel.host_mut(host).paused = self.kernel.host(host).up;
-        self.kernel.count_running();
+        self.kernel.update_exclusions();
     }
 
-    fn stun(&mut self, host: HostId) {
+    fn pause_with_clock(&mut self, host: HostId) {
         let now = self.now();
         self.pause(host);
-        self.kernel.host_mut(host).stunned.get_or_insert(now);
+        self.kernel.host_mut(host).clock_stopped_at.get_or_insert(now);
     }
 
     pub(super) fn resume(&mut self, host: HostId) {
         let now = self.kernel.now;
         let resumed = self.kernel.host_mut(host);
         resumed.paused = false;
-        if let Some(since) = resumed.stunned.take() {
-            resumed.clock.stand_still(since, now);
+        if let Some(since) = resumed.clock_stopped_at.take() {
+            resumed.clock.add_stopped_time(since, now);
         }
         let deferred = std::mem::take(&mut resumed.deferred);
-        deferred.into_iter().for_each(|what| self.kernel.agenda.add(now, what));
-        self.kernel.count_running();
+        deferred.into_iter().for_each(|event| self.kernel.events.add(now, event));
+        self.kernel.update_exclusions();
     }
 
     /// Cuts a host off from all others.

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 
 use super::super::address::Host;
 use super::super::diagnostic::Problems;
-use super::super::params::Place;
+use super::super::params::Scope;
 use super::super::problem::Problem;
 use super::super::program::Part;
 use super::super::syntax::Section;
@@ -14,16 +14,16 @@ use super::super::syntax::Section;
 /// Checks the parts of all resources.
 pub(super) fn check(file: &Section, problems: &mut Problems) {
     let mut owners: BTreeMap<(&'static str, String), &str> = BTreeMap::new();
-    for resource in file.sections(Place::Resource) {
+    for resource in file.sections(Scope::Resource) {
         for line in &resource.parts {
             if let Part::Address { address, .. } = &line.part
                 && let Some(node) =
-                    file.lines.iter().find(|node| node.address.ways().any(|way| way.host == Host::Ip(*address)))
+                    file.node_lines.iter().find(|node| node.address.paths().any(|path| path.host == Host::Ip(*address)))
             {
                 problems.report(line.value.clone(), &Problem::AddressOfNode { node: &node.name });
             }
-            let Some((part, what)) = thing(&line.part) else { continue };
-            if let Some(other) = owners.insert((part, what), &resource.name) {
+            let Some((part, identity)) = exclusive_key(&line.part) else { continue };
+            if let Some(other) = owners.insert((part, identity), &resource.name) {
                 problems.report(line.value.clone(), &Problem::PartTwice { part, other });
             }
         }
@@ -32,7 +32,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
 
 /// The kind and identity of a part that only one resource may own. A device is not exclusive: it may be mounted in
 /// several directories of one host.
-fn thing(part: &Part) -> Option<(&'static str, String)> {
+fn exclusive_key(part: &Part) -> Option<(&'static str, String)> {
     match part {
         Part::Address { address, .. } => Some(("this address", address.to_string())),
         Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),

@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use super::super::cluster::names_of;
 use super::super::diagnostic::Problems;
 use super::super::limits::{DEFAULT_FENCE_DELAY, DEFAULT_FENCE_TIMEOUT, MAX_NODES};
-use super::super::params::{Name, Place};
+use super::super::params::{Name, Scope};
 use super::super::problem::Problem;
 use super::super::syntax::{Section, Setting};
 use super::super::value::Value;
@@ -26,7 +26,7 @@ pub(in super::super) fn check(file: &Section, node: &NodeName, problems: &mut Pr
 }
 
 fn no_effect(setting: &Setting, why: &'static str, problems: &mut Problems) {
-    problems.report(setting.span.clone(), &Problem::NoEffect { word: setting.parameter.word, why });
+    problems.report(setting.span.clone(), &Problem::NoEffect { word: setting.parameter.keyword, why });
 }
 
 /// A section and its `on` sections.
@@ -49,10 +49,10 @@ fn check_names(file: &Section, node: &str, problems: &mut Problems) {
             continue;
         }
         if !nodes.contains(short_name(name)) {
-            let problem = Problem::SectionOfNobody { name, nodes: nodes.iter().copied().collect() };
+            let problem = Problem::SectionForUnknownNode { name, nodes: nodes.iter().copied().collect() };
             problems.report(section.name_span.clone(), &problem);
         } else if short_name(name) == short_name(node) {
-            problems.report(section.name_span.clone(), &Problem::SectionOfOtherName { node });
+            problems.report(section.name_span.clone(), &Problem::SectionNameMismatch { node });
         }
     }
 }
@@ -116,7 +116,7 @@ fn check_failback(file: &Section, problems: &mut Problems) {
         let role = resource.setting(Name::RoleOnStart).or_else(|| file.setting(Name::RoleOnStart));
         role.is_some_and(|role| !matches!(role.value, Some(Value::Role(Role::Primary))))
     };
-    let top = file.sections(Place::Resource).all(has_other_role).then_some(file);
+    let top = file.sections(Scope::Resource).all(has_other_role).then_some(file);
     for section in file.resources.iter().filter(|resource| has_other_role(resource)).chain(top) {
         if let Some(failback) = section.setting(Name::Failback).filter(is_on) {
             no_effect(failback, WHY, problems);

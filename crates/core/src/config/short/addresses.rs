@@ -6,18 +6,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::super::address::{Address, Host};
-use super::super::params::{Name, Place};
+use super::super::params::{Name, Scope};
 use super::super::short_name;
 use super::super::syntax::Section;
 use super::super::value::Value;
 use super::super::words::quote;
 use super::super::{Config, DEFAULT_PRIORITY};
-use super::Meaning;
-use super::draft::Line;
+use super::ResolvedCluster;
+use super::draft::DraftNodeLine;
 use crate::types::Role;
 
 /// An address, and the nodes that list it.
-struct Named {
+struct ListedAddress {
     address: Address,
     /// Indexed by node: whether it lists the address as a remote, and whether it lists it at all.
     as_remote: Vec<bool>,
@@ -25,58 +25,58 @@ struct Named {
 }
 
 /// The `node` and `witness` lines; `None` if the addresses cannot be inferred, or if resources have different nodes.
-pub(super) fn lines(file: &Section, wanted: &Meaning) -> Option<Vec<Line>> {
+pub(super) fn lines(file: &Section, wanted: &ResolvedCluster) -> Option<Vec<DraftNodeLine>> {
     let count = wanted.nodes.len();
     let has_all = |config: &Config| config.resources.iter().all(|resource| resource.nodes.len() == count);
-    if wanted.for_all.is_empty() || !wanted.nodes.iter().all(has_all) {
+    if wanted.common.is_empty() || !wanted.nodes.iter().all(has_all) {
         return None;
     }
     if file.has_lines {
-        return Some(of_lines(file));
+        return Some(existing_lines(file));
     }
-    let named = named(wanted);
+    let named = listed_addresses(wanted);
     let owners = owners(&named, wanted)?;
     let line = |(node, address): (usize, &Address)| {
-        let of = |resource| watches(wanted, resource, node, address);
-        let watches: Vec<bool> = (0..wanted.for_all.len()).map(of).collect();
+        let of = |resource| is_witness_for(wanted, resource, node, address);
+        let witness_for: Vec<bool> = (0..wanted.common.len()).map(of).collect();
         let name = wanted.nodes.get(node).map(|config| config.node.clone()).unwrap_or_default();
-        let address = in_line(address);
-        Line { name, address, is_witness: !watches.contains(&false), watches }
+        let address = format_addresses(address);
+        DraftNodeLine { name, address, is_witness: !witness_for.contains(&false), witness_for }
     };
-    let lines: Vec<Line> = owners.iter().enumerate().map(line).collect();
+    let lines: Vec<DraftNodeLine> = owners.iter().enumerate().map(line).collect();
     // At least one node must be able to run resources.
     lines.iter().any(|line| !line.is_witness).then_some(lines)
 }
 
 /// The addresses of a node, separated by blanks.
-fn in_line(address: &Address) -> String {
-    address.ways().map(|way| quote(&way.text)).collect::<Vec<_>>().join(" ")
+fn format_addresses(address: &Address) -> String {
+    address.paths().map(|path| quote(&path.text)).collect::<Vec<_>>().join(" ")
 }
 
 /// The lines that the file already has.
-fn of_lines(file: &Section) -> Vec<Line> {
-    let resources: Vec<&Section> = file.sections(Place::Resource).collect();
+fn existing_lines(file: &Section) -> Vec<DraftNodeLine> {
+    let resources: Vec<&Section> = file.sections(Scope::Resource).collect();
     let runs = |resource: &Section, name: &String| match resource.setting(Name::Nodes).map(|setting| &setting.value) {
         Some(Some(Value::Names(names))) => names.iter().any(|(runner, _)| runner == name),
         _ => true,
     };
-    let line = |line: &super::super::value::NodeLine| Line {
+    let line = |line: &super::super::value::NodeLine| DraftNodeLine {
         name: line.name.clone(),
-        address: in_line(&line.address),
+        address: format_addresses(&line.address),
         is_witness: line.is_witness,
-        watches: resources.iter().map(|resource| line.is_witness || !runs(resource, &line.name)).collect(),
+        witness_for: resources.iter().map(|resource| line.is_witness || !runs(resource, &line.name)).collect(),
     };
-    file.lines.iter().map(line).collect()
+    file.node_lines.iter().map(line).collect()
 }
 
-fn named(wanted: &Meaning) -> Vec<Named> {
+fn listed_addresses(wanted: &ResolvedCluster) -> Vec<ListedAddress> {
     let none = || wanted.nodes.iter().map(|_| false).collect::<Vec<_>>();
-    let mut places: BTreeMap<String, Named> = BTreeMap::new();
+    let mut endpoints: BTreeMap<String, ListedAddress> = BTreeMap::new();
     for (node, config) in wanted.nodes.iter().enumerate() {
         for resource in &config.resources {
             let remotes = resource.remotes.iter().map(|address| (address, true));
             for (address, is_remote) in remotes.chain(resource.friends.iter().map(|address| (address, false))) {
-                let named = places.entry(address.place()).or_insert_with(|| Named {
+                let named = endpoints.entry(address.endpoint_key()).or_insert_with(|| ListedAddress {
                     address: address.clone(),
                     as_remote: none(),
                     at_all: none(),
@@ -86,34 +86,34 @@ fn named(wanted: &Meaning) -> Vec<Named> {
             }
         }
     }
-    places.into_values().collect()
+    endpoints.into_values().collect()
 }
 
 /// The address of each node. No node lists itself as a remote, but many files list all nodes as friends, including the
 /// node itself.
-fn owners(named: &[Named], wanted: &Meaning) -> Option<Vec<Address>> {
-    let mut found: Vec<Option<&Named>> = wanted.nodes.iter().map(|_| None).collect();
+fn owners(named: &[ListedAddress], wanted: &ResolvedCluster) -> Option<Vec<Address>> {
+    let mut found: Vec<Option<&ListedAddress>> = wanted.nodes.iter().map(|_| None).collect();
     // An address that matches a node's name or listen address needs no inference.
     for (owner, config) in found.iter_mut().zip(&wanted.nodes) {
-        *owner = named.iter().find(|named| is_of(&named.address, config));
+        *owner = named.iter().find(|named| belongs_to(&named.address, config));
     }
     loop {
-        let is_taken = |named: &Named| found.iter().flatten().any(|owned| core::ptr::eq(*owned, named));
-        let may_own = |named: &Named, node: usize| {
+        let is_taken = |named: &ListedAddress| found.iter().flatten().any(|owned| core::ptr::eq(*owned, named));
+        let may_own = |named: &ListedAddress, node: usize| {
             let names_itself = named.at_all.get(node) == Some(&true) && !named.at_all.iter().all(|is_named| *is_named);
             found.get(node).is_some_and(Option::is_none) && named.as_remote.get(node) == Some(&false) && !names_itself
         };
-        let mut news: Vec<(usize, &Named)> = Vec::new();
+        let mut assigned: Vec<(usize, &ListedAddress)> = Vec::new();
         for one in named.iter().filter(|named| !is_taken(named)) {
             let mut candidates = (0..wanted.nodes.len()).filter(|node| may_own(one, *node));
             if let (Some(only), None) = (candidates.next(), candidates.next()) {
-                news.push((only, one));
+                assigned.push((only, one));
             }
         }
-        if news.is_empty() {
+        if assigned.is_empty() {
             return found.into_iter().map(|owned| owned.map(|owned| owned.address.clone())).collect();
         }
-        for (node, one) in news {
+        for (node, one) in assigned {
             // Two addresses fit only this node, so one of them belongs to some other host.
             let owner = found.get_mut(node)?;
             if owner.is_some() {
@@ -124,25 +124,25 @@ fn owners(named: &[Named], wanted: &Meaning) -> Option<Vec<Address>> {
     }
 }
 
-fn is_of(address: &Address, config: &Config) -> bool {
+fn belongs_to(address: &Address, config: &Config) -> bool {
     match &address.host {
         Host::Name(name) => {
             name.eq_ignore_ascii_case(&config.node) || name.eq_ignore_ascii_case(short_name(&config.node))
         }
-        Host::Ip(ip) => !ip.is_unspecified() && address.same_place(&config.listen),
+        Host::Ip(ip) => !ip.is_unspecified() && address.shares_endpoint(&config.listen),
     }
 }
 
 /// Whether a node is a witness for a resource: it starts in that role, or it is nobody's remote and has the default
 /// role and priority.
-fn watches(wanted: &Meaning, resource: usize, node: usize, address: &Address) -> bool {
+fn is_witness_for(wanted: &ResolvedCluster, resource: usize, node: usize, address: &Address) -> bool {
     let of = |config: &Config| config.resources.get(resource).cloned();
     let Some(own) = wanted.nodes.get(node).and_then(of) else { return true };
-    let calls = |config: &Config| {
+    let lists_as_remote = |config: &Config| {
         let found = config.resources.get(resource);
-        found.is_some_and(|resource| resource.remotes.iter().any(|remote| remote.same_place(address)))
+        found.is_some_and(|resource| resource.remotes.iter().any(|remote| remote.shares_endpoint(address)))
     };
-    let is_called = wanted.nodes.iter().any(calls);
-    own.role_on_start == Role::Watchdog
-        || (!is_called && own.role_on_start == Role::Init && own.priority == DEFAULT_PRIORITY)
+    let is_remote = wanted.nodes.iter().any(lists_as_remote);
+    own.role_on_start == Role::Witness
+        || (!is_remote && own.role_on_start == Role::Init && own.priority == DEFAULT_PRIORITY)
 }

@@ -12,23 +12,23 @@ use zeroize::Zeroizing;
 use super::super::cluster::priority_of;
 use super::super::dump::{top_value, value};
 use super::super::key::Key;
-use super::super::params::{Name, PARAMETERS, Parameter, Place};
+use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::program::{Part, Program};
-use super::super::shared::is_counted;
+use super::super::shared::is_compared;
 use super::super::words::{in_quotes, quote};
 use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY};
-use super::{Meaning, OF_DAEMON};
+use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
 
 /// The contents of a `node` or `witness` line.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct DraftNodeLine {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) is_witness: bool,
     /// Indexed by resource: whether the node is only a witness for it.
-    pub(super) watches: Vec<bool>,
+    pub(super) witness_for: Vec<bool>,
 }
 
 /// Settings of one section.
@@ -36,7 +36,7 @@ pub(super) struct Line {
 struct Settings(Vec<(Name, Zeroizing<String>)>);
 
 #[derive(Debug)]
-struct Resource {
+struct DraftResource {
     name: String,
     parts: Vec<Part>,
     settings: Settings,
@@ -48,34 +48,34 @@ struct Resource {
 #[derive(Debug)]
 pub(super) struct Draft {
     nodes: Vec<String>,
-    lines: Vec<Line>,
+    lines: Vec<DraftNodeLine>,
     top: Settings,
     on: Vec<Settings>,
-    resources: Vec<Resource>,
+    resources: Vec<DraftResource>,
 }
 
 impl Draft {
     /// Starts a draft with the nodes and resources. `lines` is either empty or has all nodes.
-    pub(super) fn new(wanted: &Meaning, lines: Vec<Line>) -> Self {
+    pub(super) fn new(wanted: &ResolvedCluster, lines: Vec<DraftNodeLine>) -> Self {
         let nodes: Vec<String> = wanted.nodes.iter().map(|config| config.node.clone()).collect();
         let on = || nodes.iter().map(|_| Settings::default()).collect::<Vec<_>>();
-        let resources = wanted.for_all.iter().enumerate().map(|(at, resource)| {
+        let resources = wanted.common.iter().enumerate().map(|(at, resource)| {
             let mut settings = Settings::default();
-            let all: Vec<&Line> = lines.iter().filter(|line| !line.is_witness).collect();
-            let runners = runners(&lines, wanted, at);
-            if !runners.iter().map(|line| &line.name).eq(all.iter().map(|line| &line.name)) {
-                let names: Vec<_> = runners.iter().map(|line| quote(&line.name)).collect();
+            let all: Vec<&DraftNodeLine> = lines.iter().filter(|line| !line.is_witness).collect();
+            let eligible = eligible_nodes(&lines, wanted, at);
+            if !eligible.iter().map(|line| &line.name).eq(all.iter().map(|line| &line.name)) {
+                let names: Vec<_> = eligible.iter().map(|line| quote(&line.name)).collect();
                 settings.set(Name::Nodes, names.join(" "));
             }
             let parts = match &resource.exec {
                 Program::Parts(parts) => parts.clone(),
                 Program::Script(_) => Vec::new(),
             };
-            Resource { name: resource.name.clone(), parts, settings, on: on() }
+            DraftResource { name: resource.name.clone(), parts, settings, on: on() }
         });
         let resources = resources.collect();
         let mut top = Settings::default();
-        if !lines.is_empty() && (0..wanted.for_all.len()).all(|at| fails_back(&lines, wanted, at)) {
+        if !lines.is_empty() && (0..wanted.common.len()).all(|at| fails_back(&lines, wanted, at)) {
             top.set(Name::Failback, "on".to_owned());
         }
         Self { on: on(), nodes, lines, top, resources }
@@ -86,8 +86,8 @@ impl Draft {
     }
 
     /// Writes the keys, at the top level if every resource has one.
-    pub(super) fn write_keys(&mut self, wanted: &Meaning) {
-        let keys: Vec<Option<&Key>> = wanted.for_all.iter().map(|resource| resource.key.as_ref()).collect();
+    pub(super) fn write_keys(&mut self, wanted: &ResolvedCluster) {
+        let keys: Vec<Option<&Key>> = wanted.common.iter().map(|resource| resource.key.as_ref()).collect();
         let common = keys.first().copied().flatten().filter(|_| keys.iter().all(Option::is_some));
         if let Some(key) = common {
             self.top.set_key(key);
@@ -100,11 +100,13 @@ impl Draft {
     }
 
     /// Writes the daemon-wide settings.
-    pub(super) fn write_daemon(&mut self, wanted: &Meaning, found: &Meaning) {
-        for name in OF_DAEMON {
-            let of = |meaning: &Meaning| meaning.nodes.iter().map(|config| top_value(config, name)).collect::<Vec<_>>();
+    pub(super) fn write_daemon(&mut self, wanted: &ResolvedCluster, found: &ResolvedCluster) {
+        for name in DAEMON_SETTINGS {
+            let of = |resolved: &ResolvedCluster| {
+                resolved.nodes.iter().map(|config| top_value(config, name)).collect::<Vec<_>>()
+            };
             let (wanted, found) = (of(wanted), of(found));
-            let common = cheapest(&wanted, &found, true);
+            let common = best_common_value(&wanted, &found, true);
             if let Some(value) = &common {
                 self.top.set(name, value.clone());
             }
@@ -117,30 +119,31 @@ impl Draft {
     }
 
     /// Writes one setting for all resources, wherever the draft's value differs from the wanted one.
-    pub(super) fn write_setting(&mut self, name: Name, wanted: &Meaning, found: &Meaning) {
+    pub(super) fn write_setting(&mut self, name: Name, wanted: &ResolvedCluster, found: &ResolvedCluster) {
         let Some(parameter) = PARAMETERS.iter().find(|parameter| parameter.name == name) else { return };
         // With `node` lines, these are derived for each node.
-        let follows = self.has_lines() && matches!(name, Name::Friends | Name::RoleOnStart);
-        let for_all =
-            |meaning: &Meaning| meaning.for_all.iter().map(|resource| value(resource, name)).collect::<Vec<_>>();
+        let is_derived = self.has_lines() && matches!(name, Name::Friends | Name::RoleOnStart);
+        let for_all = |resolved: &ResolvedCluster| {
+            resolved.common.iter().map(|resource| value(resource, name)).collect::<Vec<_>>()
+        };
         let (mut goals, mut bases) = (for_all(wanted), for_all(found));
-        if !is_counted(parameter) {
+        if !is_compared(parameter) {
             // Nodes do not compare this setting, so write the most common value for all, unless some node has no value.
-            let common = |meaning: &Meaning, at| {
-                let values = meaning.values(at, name);
+            let common = |resolved: &ResolvedCluster, at| {
+                let values = resolved.values(at, name);
                 most_common(&values).flatten().filter(|_| values.iter().all(Option::is_some))
             };
             goals = (0..goals.len()).map(|at| common(wanted, at)).collect();
             bases = (0..bases.len()).map(|at| common(found, at)).collect();
         }
-        let for_all = match (follows, name) {
+        let for_all = match (is_derived, name) {
             (true, Name::RoleOnStart) => self.role_for_all(&goals, wanted, found),
             (true, _) => None,
             // These were already written with the daemon-wide settings.
             (false, Name::Friends | Name::Notify) => None,
             // On a tie, `exec` and `weight` stay in the resource.
-            _ if parameter.is_allowed(Place::Top) => {
-                cheapest(&goals, &bases, !matches!(name, Name::Exec | Name::Weight))
+            _ if parameter.is_allowed(Scope::Top) => {
+                best_common_value(&goals, &bases, !matches!(name, Name::Exec | Name::Weight))
             }
             _ => None,
         };
@@ -148,9 +151,9 @@ impl Draft {
             self.top.set(name, value.clone());
         }
         let mut written = vec![for_all.clone(); self.resources.len()];
-        let may_stand = parameter.is_allowed(Place::Resource) && !follows;
+        let is_allowed = parameter.is_allowed(Scope::Resource) && !is_derived;
         for (((resource, goal), base), written) in self.resources.iter_mut().zip(goals).zip(bases).zip(&mut written) {
-            if let Some(value) = goal.filter(|goal| may_stand && Some(goal) != for_all.as_ref().or(base.as_ref())) {
+            if let Some(value) = goal.filter(|goal| is_allowed && Some(goal) != for_all.as_ref().or(base.as_ref())) {
                 resource.settings.set(name, value.clone());
                 *written = Some(value);
             }
@@ -159,29 +162,35 @@ impl Draft {
     }
 
     /// Writes a setting into the `on` section of each node whose value differs from the common one.
-    fn write_on_nodes(&mut self, parameter: &Parameter, written: &[Option<String>], wanted: &Meaning, found: &Meaning) {
+    fn write_on_nodes(
+        &mut self,
+        parameter: &Parameter,
+        written: &[Option<String>],
+        wanted: &ResolvedCluster,
+        found: &ResolvedCluster,
+    ) {
         let name = parameter.name;
-        let is_old = !self.has_lines();
+        let without_lines = !self.has_lines();
         let differs = |at: usize, written: &Option<String>| {
             let pairs = wanted.values(at, name).into_iter().zip(found.values(at, name));
             let differing = pairs.map(|(wanted, found)| {
                 // A witness ignores a role that is set for all nodes.
-                let is_fixed = !is_old && name == Name::RoleOnStart && found.as_deref() == Some("watchdog");
+                let is_fixed = !without_lines && name == Name::RoleOnStart && found.as_deref() == Some("watchdog");
                 let now = if is_fixed || written.is_none() { &found } else { written };
-                let is_needed = *now != wanted || (is_old && name == Name::Remote);
+                let is_needed = *now != wanted || (without_lines && name == Name::Remote);
                 is_needed.then(|| wanted.unwrap_or_else(|| "none".into()))
             });
             differing.collect::<Vec<_>>()
         };
         let all: Vec<Vec<Option<String>>> =
             written.iter().enumerate().map(|(at, written)| differs(at, written)).collect();
-        let may_stand_outside = parameter.is_allowed(Place::TopNode)
+        let is_allowed_outside = parameter.is_allowed(Scope::TopNode)
             && !matches!(name, Name::Friends | Name::Notify)
             && self.resources.iter().all(|resource| !resource.settings.has(name));
         for node in 0..self.nodes.len() {
             let mut values = all.iter().map(|of| of.get(node).and_then(Option::as_ref));
             let first = values.next().flatten();
-            if may_stand_outside && all.len() > 1 && first.is_some() && values.all(|value| value == first) {
+            if is_allowed_outside && all.len() > 1 && first.is_some() && values.all(|value| value == first) {
                 if let (Some(on), Some(value)) = (self.on.get_mut(node), first) {
                     on.set(name, value.clone());
                 }
@@ -196,18 +205,23 @@ impl Draft {
     }
 
     /// The role to set for all non-witness nodes, if that is no longer than setting it for each.
-    fn role_for_all(&self, goals: &[Option<String>], wanted: &Meaning, found: &Meaning) -> Option<String> {
+    fn role_for_all(
+        &self,
+        goals: &[Option<String>],
+        wanted: &ResolvedCluster,
+        found: &ResolvedCluster,
+    ) -> Option<String> {
         let role =
             goals.first().cloned().flatten().filter(|role| goals.iter().all(|goal| goal.as_ref() == Some(role)))?;
-        let (mut as_it_is, mut with_it) = (0, 1);
+        let (mut cost_without, mut cost_with) = (0, 1);
         for at in 0..goals.len() {
             let pairs = wanted.values(at, Name::RoleOnStart).into_iter().zip(found.values(at, Name::RoleOnStart));
             for (wanted, found) in pairs.filter(|(_, found)| found.as_deref() != Some("watchdog")) {
-                as_it_is += usize::from(wanted != found);
-                with_it += usize::from(wanted.as_ref() != Some(&role));
+                cost_without += usize::from(wanted != found);
+                cost_with += usize::from(wanted.as_ref() != Some(&role));
             }
         }
-        (with_it < as_it_is || (with_it == as_it_is && as_it_is > 0)).then_some(role)
+        (cost_with < cost_without || (cost_with == cost_without && cost_without > 0)).then_some(role)
     }
 
     /// The draft as configuration text. With `masked`, secrets are hidden.
@@ -218,8 +232,8 @@ impl Draft {
             self.top.sorted().partition(|(name, _)| matches!(name, Name::Secret | Name::Key));
         secrets.into_iter().for_each(|(name, value)| write(line("", name, &shown(name, value, masked))));
         for line in &self.lines {
-            let word = if line.is_witness { "witness" } else { "node" };
-            write(format!("{word} {} {}\n", quote(&line.name), line.address));
+            let keyword = if line.is_witness { "witness" } else { "node" };
+            write(format!("{keyword} {} {}\n", quote(&line.name), line.address));
         }
         settings.into_iter().for_each(|(name, value)| write(line("", name, value)));
         for (node, settings) in self.nodes.iter().zip(&self.on).filter(|(_, settings)| !settings.0.is_empty()) {
@@ -277,21 +291,24 @@ impl Settings {
 
 /// The nodes that may run a resource: in order of preference if their priorities match those derived from that order,
 /// otherwise in line order.
-fn runners<'a>(lines: &'a [Line], wanted: &Meaning, resource: usize) -> Vec<&'a Line> {
-    let runners: Vec<&Line> = lines.iter().filter(|line| line.watches.get(resource) == Some(&false)).collect();
-    let priority = |line: &Line| wanted.on(&line.name, resource).map_or(DEFAULT_PRIORITY, |found| found.priority);
-    let mut preferred = runners.clone();
+fn eligible_nodes<'a>(lines: &'a [DraftNodeLine], wanted: &ResolvedCluster, resource: usize) -> Vec<&'a DraftNodeLine> {
+    let eligible: Vec<&DraftNodeLine> =
+        lines.iter().filter(|line| line.witness_for.get(resource) == Some(&false)).collect();
+    let priority =
+        |line: &DraftNodeLine| wanted.on(&line.name, resource).map_or(DEFAULT_PRIORITY, |found| found.priority);
+    let mut preferred = eligible.clone();
     preferred.sort_by_key(|line| priority(line));
-    let follows = preferred.iter().enumerate().all(|(rank, line)| priority_of(rank) == priority(line));
-    if follows { preferred } else { runners }
+    let is_derived = preferred.iter().enumerate().all(|(rank, line)| priority_of(rank) == priority(line));
+    if is_derived { preferred } else { eligible }
 }
 
 /// Whether the first node, and no other, starts as primary.
-fn fails_back(lines: &[Line], wanted: &Meaning, resource: usize) -> bool {
-    let is_primary =
-        |line: &Line| wanted.on(&line.name, resource).is_some_and(|found| found.role_on_start == Role::Primary);
-    let runners = runners(lines, wanted, resource);
-    runners.iter().enumerate().all(|(rank, line)| is_primary(line) == (rank == 0)) && !runners.is_empty()
+fn fails_back(lines: &[DraftNodeLine], wanted: &ResolvedCluster, resource: usize) -> bool {
+    let is_primary = |line: &DraftNodeLine| {
+        wanted.on(&line.name, resource).is_some_and(|found| found.role_on_start == Role::Primary)
+    };
+    let eligible = eligible_nodes(lines, wanted, resource);
+    eligible.iter().enumerate().all(|(rank, line)| is_primary(line) == (rank == 0)) && !eligible.is_empty()
 }
 
 /// A value for output, with its secret hidden if `masked`.
@@ -308,8 +325,8 @@ fn shown(name: Name, value: &str, masked: bool) -> Zeroizing<String> {
 }
 
 fn line(indent: &str, name: Name, value: &str) -> String {
-    let word = PARAMETERS.iter().find(|parameter| parameter.name == name).map_or("", |parameter| parameter.word);
-    format!("{indent}{word} {value}\n")
+    let keyword = PARAMETERS.iter().find(|parameter| parameter.name == name).map_or("", |parameter| parameter.keyword);
+    format!("{indent}{keyword} {value}\n")
 }
 
 /// Writes an `on NODE` section, on one line if it has a single setting.
@@ -328,11 +345,11 @@ fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, setti
 
 /// The value to set for all entries so that the fewest settings are needed in total. `None` if keeping the current
 /// values (`found`) is shorter, or if some entry has no value. `prefers_all`: set the common value on a tie, too.
-fn cheapest(wanted: &[Option<String>], found: &[Option<String>], prefers_all: bool) -> Option<String> {
-    let as_it_is = wanted.iter().zip(found).filter(|(wanted, found)| wanted != found).count();
+fn best_common_value(wanted: &[Option<String>], found: &[Option<String>], prefers_all: bool) -> Option<String> {
+    let cost_without = wanted.iter().zip(found).filter(|(wanted, found)| wanted != found).count();
     let common = most_common(wanted).flatten().filter(|_| wanted.iter().all(Option::is_some))?;
-    let with_it = 1 + wanted.iter().filter(|wanted| wanted.as_ref() != Some(&common)).count();
-    (with_it < as_it_is || (prefers_all && with_it == as_it_is && as_it_is > 0)).then_some(common)
+    let cost_with = 1 + wanted.iter().filter(|wanted| wanted.as_ref() != Some(&common)).count();
+    (cost_with < cost_without || (prefers_all && cost_with == cost_without && cost_without > 0)).then_some(common)
 }
 
 /// The most frequent value; the first one on a tie.

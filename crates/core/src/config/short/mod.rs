@@ -14,16 +14,16 @@ use zeroize::Zeroizing;
 
 use super::diagnostic::{Diagnostic, Problems};
 use super::dump;
-use super::params::{Name, PARAMETERS, Place};
+use super::params::{Name, PARAMETERS, Scope};
 use super::problem::Severity;
 use super::resolve;
 use super::syntax::{Section, tree};
-use super::{Config, Files, NodeName, Resource, Shared, load_files};
+use super::{Config, ConfigFiles, NodeName, Resource, SharedSettings, load_files};
 use draft::Draft;
 
 /// A shortened configuration.
 #[derive(Debug)]
-pub struct Short {
+pub struct ShortConfig {
     /// The text to install, with secrets.
     pub with_secrets: Zeroizing<String>,
     /// The text to display, with secrets masked.
@@ -35,18 +35,18 @@ pub struct Short {
 
 /// Why a configuration could not be shortened.
 #[derive(Debug)]
-pub enum NotShort {
+pub enum ShortenError {
     /// The file has errors on the named node.
-    Faulty(String, Vec<Diagnostic>),
+    Invalid(String, Vec<Diagnostic>),
     /// No equivalent text was found.
-    Unlike,
+    NotEquivalent,
 }
 
 /// A configuration as resolved on every node.
-struct Meaning {
+struct ResolvedCluster {
     nodes: Vec<Config>,
     /// Each resource as resolved without `on` sections.
-    for_all: Vec<Resource>,
+    common: Vec<Resource>,
 }
 
 /// Settings whose defaults depend on other settings, in two rounds: the second depends on the first. All other settings
@@ -57,7 +57,7 @@ const DEPENDENT: [&[Name]; 2] = [
 ];
 
 /// Daemon-wide settings.
-const OF_DAEMON: [Name; 10] = [
+const DAEMON_SETTINGS: [Name; 10] = [
     Name::Control,
     Name::Listen,
     Name::Statedir,
@@ -74,33 +74,33 @@ const OF_DAEMON: [Name; 10] = [
 ///
 /// # Errors
 /// If it has errors on one of its nodes, or no equivalent text is found.
-pub fn short(files: &Files) -> Result<Short, NotShort> {
+pub fn short(files: &ConfigFiles) -> Result<ShortConfig, ShortenError> {
     let file = tree(files);
     let names = names(&file);
     for name in &names {
         let outcome = load_files(files, name);
         if outcome.config.is_none() {
             let errors = outcome.diagnostics.into_iter().filter(|found| found.severity == Severity::Error);
-            return Err(NotShort::Faulty(name.as_str().into(), errors.collect()));
+            return Err(ShortenError::Invalid(name.as_str().into(), errors.collect()));
         }
     }
-    let wanted = Meaning::of(&file, &names);
+    let wanted = ResolvedCluster::of(&file, &names);
     let with_lines = addresses::lines(&file, &wanted).map(|lines| Draft::new(&wanted, lines));
     for draft in with_lines.into_iter().chain([Draft::new(&wanted, Vec::new())]) {
         if let Some(short) = write(draft, &wanted, &names) {
             return Ok(short);
         }
     }
-    Err(NotShort::Unlike)
+    Err(ShortenError::NotEquivalent)
 }
 
 /// Completes a draft; `None` if the result is not equivalent to `wanted`.
-fn write(mut draft: Draft, wanted: &Meaning, names: &[NodeName]) -> Option<Short> {
+fn write(mut draft: Draft, wanted: &ResolvedCluster, names: &[NodeName]) -> Option<ShortConfig> {
     draft.write_keys(wanted);
     draft.write_daemon(wanted, &read(&draft, names));
     let is_dependent = |name: Name| DEPENDENT.iter().any(|round| round.contains(&name));
     let has_value = |name: Name| !matches!(name, Name::Nodes | Name::Failback | Name::Secret | Name::Key | Name::On);
-    let of_resource = PARAMETERS.iter().filter(|parameter| parameter.is_allowed(Place::Resource));
+    let of_resource = PARAMETERS.iter().filter(|parameter| parameter.is_allowed(Scope::Resource));
     let others: Vec<Name> =
         of_resource.map(|parameter| parameter.name).filter(|name| has_value(*name) && !is_dependent(*name)).collect();
     for round in [others.as_slice()].into_iter().chain(DEPENDENT) {
@@ -108,20 +108,20 @@ fn write(mut draft: Draft, wanted: &Meaning, names: &[NodeName]) -> Option<Short
         round.iter().for_each(|name| draft.write_setting(*name, wanted, &found));
     }
     let text = draft.text(false);
-    let files = Files::new("", text.clone());
+    let files = ConfigFiles::new("", text.clone());
     let is_same = names
         .iter()
         .zip(&wanted.nodes)
         .all(|(name, wanted)| load_files(&files, name).config.is_some_and(|found| is_same(wanted, &found)));
-    is_same.then(|| Short {
+    is_same.then(|| ShortConfig {
         with_secrets: text,
         masked: String::clone(&draft.text(true)),
         has_lines: draft.has_lines(),
     })
 }
 
-fn read(draft: &Draft, names: &[NodeName]) -> Meaning {
-    Meaning::of(&tree(&Files::new("", draft.text(false))), names)
+fn read(draft: &Draft, names: &[NodeName]) -> ResolvedCluster {
+    ResolvedCluster::of(&tree(&ConfigFiles::new("", draft.text(false))), names)
 }
 
 /// Whether both configurations are equivalent on this node, and nodes using them would report no difference to each
@@ -131,8 +131,8 @@ fn is_same(one: &Config, other: &Config) -> bool {
         let mut config = config.clone();
         config.resources.iter_mut().for_each(|resource| {
             // Shared settings are compared below. The inferred addresses are not settings of this node.
-            (resource.shared, resource.called) = (Shared::default(), Vec::new());
-            resource.others.clear();
+            (resource.shared, resource.own_addresses) = (SharedSettings::default(), Vec::new());
+            resource.peer_names.clear();
         });
         config
     };
@@ -140,13 +140,13 @@ fn is_same(one: &Config, other: &Config) -> bool {
     bare(one) == bare(other) && one.resources.iter().zip(&other.resources).all(agree)
 }
 
-impl Meaning {
+impl ResolvedCluster {
     fn of(file: &Section, names: &[NodeName]) -> Self {
         // Problems are ignored here; the caller checks for errors separately.
         let mut problems = Problems::new("", &[]);
         let nodes = names.iter().map(|name| resolve::resolve(file, name, &mut problems)).collect();
-        let for_all = file.sections(Place::Resource).map(|section| resolve::for_all(file, section)).collect();
-        Self { nodes, for_all }
+        let common = file.sections(Scope::Resource).map(|section| resolve::resolve_common(file, section)).collect();
+        Self { nodes, common }
     }
 
     /// A resource on a node.
@@ -163,8 +163,8 @@ impl Meaning {
 
 /// All nodes named in `node` and `witness` lines, or else in resources, in file order.
 fn names(file: &Section) -> Vec<NodeName> {
-    let lines = file.lines.iter().map(|line| line.name.as_str());
-    let sections = file.sections(Place::Resource).flat_map(|resource| resource.sections(Place::ResourceNode));
+    let lines = file.node_lines.iter().map(|line| line.name.as_str());
+    let sections = file.sections(Scope::Resource).flat_map(|resource| resource.sections(Scope::ResourceNode));
     let sections = sections.filter(|_| !file.has_lines).map(|section| section.name.as_str());
     let mut seen = BTreeSet::new();
     lines.chain(sections).filter(|name| seen.insert(*name)).filter_map(|name| NodeName::new(name).ok()).collect()

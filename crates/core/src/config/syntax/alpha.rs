@@ -4,7 +4,7 @@
 use core::net::IpAddr;
 
 use super::super::lexer::Lexeme;
-use super::super::params::{self, Kind, Parameter};
+use super::super::params::{self, Parameter, ValueKind};
 use super::{Parser, Section, raw};
 
 /// The keywords of 1.0.0-alpha.1. The list never grows.
@@ -15,12 +15,12 @@ const KEYWORDS: &str = "control listen statedir history metrics realtime max_hoo
 const SWITCHES: [&str; 8] = ["on", "off", "yes", "no", "true", "false", "enabled", "disabled"];
 
 fn is_later(parameter: &Parameter) -> bool {
-    !KEYWORDS.split(' ').any(|keyword| keyword == parameter.word)
+    !KEYWORDS.split(' ').any(|keyword| keyword == parameter.keyword)
 }
 
 /// Whether the section holds a valid statement that 1.0.0-alpha.1 does not know.
 pub(super) fn has_later_syntax(section: &Section) -> bool {
-    !section.lines.is_empty()
+    !section.node_lines.is_empty()
         || !section.parts.is_empty()
         || section.settings.iter().any(|setting| setting.value.is_some() && is_later(setting.parameter))
         || section.node_sections.iter().chain(&section.resources).any(has_later_syntax)
@@ -38,7 +38,7 @@ impl Parser<'_, '_> {
             SWITCHES.iter().any(|switch| switch.eq_ignore_ascii_case(word))
                 || (word.starts_with(|c: char| c.is_ascii_digit() || c == '-') && !is_ip)
         });
-        matches!(parameter.kind, Kind::Address | Kind::Addresses { .. })
+        matches!(parameter.kind, ValueKind::Address | ValueKind::Addresses { .. })
             && params::find(raw(self.text, &next)).is_some_and(is_later)
             && !has_value
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::super::lexer::{Lexeme, Token};
-use super::super::params::{self, Kind, Name, Parameter};
+use super::super::params::{self, Name, Parameter, ValueKind};
 use super::super::problem::Problem;
 use super::super::value::Word;
 use super::{Parser, looks_like_keyword, raw};
@@ -53,8 +53,8 @@ impl<'t> Parser<'t, '_> {
             if word == "//" {
                 return self.problems.report(span.clone(), &Problem::SlashesInPart);
             }
-            if let Some(setting) = params::find(word).filter(|found| may_be_setting && found.is_allowed(self.place())) {
-                return self.problems.report(span.clone(), &Problem::ReadAsValue(setting.word));
+            if let Some(setting) = params::find(word).filter(|found| may_be_setting && found.is_allowed(self.scope())) {
+                return self.problems.report(span.clone(), &Problem::ReadAsValue(setting.keyword));
             }
         }
     }
@@ -82,15 +82,16 @@ impl<'t> Parser<'t, '_> {
 
     /// The warnings about the values of a setting, to be reported if those are valid.
     pub(super) fn doubts(&self, parameter: &'static Parameter, words: &[Word<'_>]) -> Vec<(Range<usize>, Problem<'t>)> {
-        let is_address = matches!(parameter.kind, Kind::Address | Kind::Addresses { .. });
+        let is_address = matches!(parameter.kind, ValueKind::Address | ValueKind::Addresses { .. });
         // No number or switch goes on after a `#`, and a secret has a warning of its own.
-        let is_text = is_address || matches!(parameter.kind, Kind::Path | Kind::Control | Kind::Device | Kind::Names);
+        let is_text = is_address
+            || matches!(parameter.kind, ValueKind::Path | ValueKind::Control | ValueKind::Device | ValueKind::Names);
         let mut doubts = Vec::new();
         for (at, word) in words.iter().enumerate().filter(|_| is_text) {
             doubts.extend(self.touching_hash(&word.span).map(|hash| (hash, Problem::CutByComment)));
             if is_address && let Some(like) = self.parameter_meant(word, words.get(at + 1)) {
                 let text = self.text.get(word.span.clone()).unwrap_or_default();
-                doubts.push((word.span.clone(), Problem::ReadAsHost { word: text, list: parameter.word, like }));
+                doubts.push((word.span.clone(), Problem::ReadAsHost { word: text, list: parameter.keyword, like }));
             }
         }
         doubts
@@ -107,10 +108,13 @@ impl<'t> Parser<'t, '_> {
         next.filter(|next| next.span.start < self.problems.line_end(word.span.start))?;
         if exact.is_some() {
             // `witness` and `node` are common names of hosts.
-            return exact.filter(|parameter| !matches!(parameter.kind, Kind::Node | Kind::Names | Kind::Include));
+            return exact.filter(|parameter| {
+                !matches!(parameter.kind, ValueKind::Node | ValueKind::Names | ValueKind::Include)
+            });
         }
         let begins_line = self.text.get(..word.span.start)?.trim_end_matches([' ', '\t']).ends_with('\n');
-        let near = (begins_line && looks_like_keyword(text)).then(|| params::suggest_first(text, self.place()));
-        near.flatten().filter(|parameter| parameter.is_late && !matches!(parameter.name, Name::Node | Name::Nodes))
+        let near = (begins_line && looks_like_keyword(text)).then(|| params::suggest_first(text, self.scope()));
+        near.flatten()
+            .filter(|parameter| parameter.is_contextual && !matches!(parameter.name, Name::Node | Name::Nodes))
     }
 }

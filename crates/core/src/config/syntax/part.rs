@@ -40,7 +40,7 @@ impl Parser<'_, '_> {
         }
         let end = spans.last().map_or(keyword.span.clone(), Clone::clone);
         self.warn_if_part_is_cut(&end);
-        match program::read(parameter.name, &words) {
+        match program::parse_part(parameter.name, &words) {
             Ok(_) if self.current().parts.len() == MAX_PARTS => {
                 self.problems.report(keyword.span.clone(), &Problem::TooManyParts);
             }
@@ -61,16 +61,16 @@ impl Parser<'_, '_> {
 
     /// Masks a word with invalid characters, because it may be a password. Exceptions: the part takes no passwords, or
     /// the word is a shell operator.
-    fn hide_if_secret(&mut self, keyword: &Token, faulty: &Token) {
+    fn hide_if_secret(&mut self, keyword: &Token, invalid: &Token) {
         let text = |span: Range<usize>| self.text.get(span).unwrap_or_default();
         let takes_none = matches!(text(keyword.span.clone()), "address" | "unit" | "exec");
         let is_for_shell =
-            matches!(text(faulty.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
+            matches!(text(invalid.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
         let line = text(keyword.span.start..self.problems.line_end(keyword.span.start));
         if program::is_like_secret(line) || !mask::secrets(line).is_empty() {
             self.problems.hide_line(keyword.span.start);
         } else if !takes_none && !is_for_shell {
-            self.problems.hide_line(faulty.span.start);
+            self.problems.hide_line(invalid.span.start);
         }
     }
 
@@ -78,19 +78,19 @@ impl Parser<'_, '_> {
     /// Returns `None` after reporting an invalid token.
     fn words_of_line(&mut self, keyword: &Token) -> Option<Words> {
         let (mut words, mut spans) = Words::default();
-        let mut faults = 0;
+        let mut errors = 0;
         while let Some(token) = self.next_if(|next, _| !next.first_on_line && next.kind != Lexeme::Close) {
             if token.kind == Lexeme::Open {
-                self.lost(token.span, &Problem::StrayOpen);
+                self.report_damage(token.span, &Problem::StrayOpen);
                 self.skip_block();
                 return None;
             }
             let Some(text) = token.path(self.text) else {
                 // Each error requires a scan of the whole line, and the first few are enough.
-                faults += 1;
-                if faults <= MAX_SHOWN {
+                errors += 1;
+                if errors <= MAX_SHOWN {
                     self.hide_if_secret(keyword, &token);
-                    self.fault(&token);
+                    self.report_invalid(&token);
                 }
                 continue;
             };
@@ -105,6 +105,6 @@ impl Parser<'_, '_> {
                 }
             }
         }
-        (faults == 0).then_some((words, spans))
+        (errors == 0).then_some((words, spans))
     }
 }

@@ -5,162 +5,162 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::daemon::action::{Action, LinkCall};
+use crate::daemon::action::{Action, LinkParams};
 use crate::daemon::ids::{LinkId, WorkerId};
 use crate::tenure::session::SessionId;
 use crate::time::{Duration, Instant};
-use crate::wire::bundle::{self, Bundle, Item, MAX_AGAIN};
+use crate::wire::bundle::{self, Bundle, BundleItem, MAX_REPEATED};
 use crate::wire::nv::List;
 
 /// Maximum number of unanswered messages. Further items are queued, so a slow peer gets fewer and larger messages.
-const WINDOW: usize = 16;
+const MAX_UNANSWERED: usize = 16;
 
 /// A second link is opened when a reply is overdue by the heartbeat interval divided by this number. That is in time
 /// for the next lease renewal.
-const SECOND_PARTS: u32 = 2;
+const SECOND_LINK_DIVISOR: u32 = 2;
 
 /// Minimum wait before opening a second link, because a busy host can be this late.
-const LEAST_WAIT: Duration = Duration::from_millis(50);
+const MIN_SECOND_LINK_DELAY: Duration = Duration::from_millis(50);
 
 /// The session number used by a handshake that only opens a link.
-pub(super) const NOBODY: u64 = 0;
+pub(super) const NO_SESSION: u64 = 0;
 
 /// The worker that owns a session, and the session's ID there.
-pub(crate) type Owner = (WorkerId, SessionId);
+pub(crate) type SessionOwner = (WorkerId, SessionId);
 
 /// A repeated heartbeat: the session number, the worker, and the time from which the resulting renewal counts.
-type Again = (u64, WorkerId, Instant);
+type RepeatedHeartbeat = (u64, WorkerId, Instant);
 
 /// The timing that resources require of their link.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
+pub(crate) struct LinkTiming {
     pub(crate) heartbeat: Duration,
     /// How long the peer's daemon may take to reply.
-    pub(crate) patience: Duration,
+    pub(crate) reply_timeout: Duration,
     /// How long a handshake may take.
     pub(crate) timeout: Duration,
 }
 
-impl Times {
-    pub(super) fn with(self, other: Self) -> Self {
+impl LinkTiming {
+    pub(super) fn merge(self, other: Self) -> Self {
         Self {
             heartbeat: self.heartbeat.min(other.heartbeat),
-            patience: self.patience.max(other.patience),
+            reply_timeout: self.reply_timeout.max(other.reply_timeout),
             timeout: self.timeout.min(other.timeout),
         }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Link {
-    pub(super) call: LinkCall,
-    pub(super) times: Times,
-    pub(super) state: State,
+pub(super) struct OutboundLink {
+    pub(super) params: LinkParams,
+    pub(super) times: LinkTiming,
+    pub(super) state: OutboundState,
     /// The name that the peer gave in its welcome.
     pub(super) node: Option<String>,
-    pub(super) sessions: BTreeMap<u64, Session>,
-    pub(super) items: VecDeque<(u64, Item)>,
-    pub(super) again: Vec<Again>,
-    pub(super) unanswered: VecDeque<(u64, Vec<Again>)>,
+    pub(super) sessions: BTreeMap<u64, OutboundSession>,
+    pub(super) items: VecDeque<(u64, BundleItem)>,
+    pub(super) repeated: Vec<RepeatedHeartbeat>,
+    pub(super) unanswered: VecDeque<(u64, Vec<RepeatedHeartbeat>)>,
     pub(super) last_round: u64,
     /// Since when a reply has been awaited, and when the wait before opening a second link began.
     pub(super) silence: Option<(Instant, Instant)>,
     /// The second link that is being opened alongside this one.
     pub(super) second: Option<LinkId>,
     /// The number of second links that have failed during the current silence.
-    pub(super) seconds: usize,
+    pub(super) failed_attempts: usize,
     /// Whether the peer has rejected a session waiting for this link. Each rejection takes a handshake of its own.
-    pub(super) has_unwelcome: bool,
+    pub(super) has_rejections: bool,
     /// Whether the oldest session goes next because the last rejected one was urgent. Otherwise recurring urgent
     /// sessions could starve it.
-    pub(super) goes_by_age: bool,
+    pub(super) prefers_oldest: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum OutboundState {
     Wanted,
     /// The handshake is in progress, using the hello of this session.
     Opening(u64),
     Shared,
     /// The peer does not support bundles, so the link carries a single session.
-    Plain,
+    SingleSession,
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) owner: Owner,
+pub(super) struct OutboundSession {
+    pub(super) owner: SessionOwner,
     pub(super) hello: Vec<u8>,
     pub(super) is_up: bool,
     /// Whether a lease is running out while this session waits.
     pub(super) is_urgent: bool,
 }
 
-impl Link {
-    pub(super) fn new(call: LinkCall, times: Times) -> Self {
-        let (sessions, items, again, unanswered) = Default::default();
-        let call = LinkCall { hello: List::new(), ..call };
+impl OutboundLink {
+    pub(super) fn new(params: LinkParams, times: LinkTiming) -> Self {
+        let (sessions, items, repeated, unanswered) = Default::default();
+        let params = LinkParams { hello: List::new(), ..params };
         Self {
-            call,
+            params,
             times,
-            state: State::Wanted,
+            state: OutboundState::Wanted,
             node: None,
             sessions,
             items,
-            again,
+            repeated,
             unanswered,
             last_round: 0,
             silence: None,
             second: None,
-            seconds: 0,
-            has_unwelcome: false,
-            goes_by_age: false,
+            failed_attempts: 0,
+            has_rejections: false,
+            prefers_oldest: false,
         }
     }
 
     /// Returns a new, unopened link to the same peer.
-    pub(super) fn another(&self) -> Self {
-        Self::new(self.call.clone(), self.times)
+    pub(super) fn new_like(&self) -> Self {
+        Self::new(self.params.clone(), self.times)
     }
 
-    pub(super) fn is_like(&self, other: &Self) -> bool {
-        (&self.call.address, &self.call.key) == (&other.call.address, &other.call.key)
+    pub(super) fn has_same_target(&self, other: &Self) -> bool {
+        (&self.params.address, &self.params.key) == (&other.params.address, &other.params.key)
     }
 
     /// Whether a session may wait for this link's handshake. An urgent session does not wait for one that is likely to
     /// be refused, which may take a full timeout.
-    pub(super) fn is_fresh_for(&self, session: &Session) -> bool {
+    pub(super) fn is_fresh_for(&self, session: &OutboundSession) -> bool {
         let is_as_urgent = |first| self.sessions.get(&first).is_some_and(|first| first.is_urgent);
         match self.state {
-            State::Wanted => true,
-            State::Opening(first) => !self.has_unwelcome || !session.is_urgent || is_as_urgent(first),
-            State::Shared | State::Plain => false,
+            OutboundState::Wanted => true,
+            OutboundState::Opening(first) => !self.has_rejections || !session.is_urgent || is_as_urgent(first),
+            OutboundState::Shared | OutboundState::SingleSession => false,
         }
     }
 
     /// Merges the timing and takes over the connection parameters of `other`, so that this link can serve its sessions
     /// too.
-    pub(super) fn suit(&mut self, other: &Self) {
-        self.times = self.times.with(other.times);
-        self.call.clone_from(&other.call);
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.times = self.times.merge(other.times);
+        self.params.clone_from(&other.params);
     }
 
-    pub(super) fn add(&mut self, number: u64, session: Session) {
-        if self.state == State::Shared {
-            self.items.push_back((number, Item::Open(session.hello.clone())));
+    pub(super) fn add(&mut self, number: u64, session: OutboundSession) {
+        if self.state == OutboundState::Shared {
+            self.items.push_back((number, BundleItem::Open(session.hello.clone())));
         }
         self.sessions.insert(number, session);
     }
 
     pub(super) fn remove(&mut self, number: u64) {
         self.sessions.remove(&number);
-        if self.state == State::Shared {
-            self.items.push_back((number, Item::Close));
+        if self.state == OutboundState::Shared {
+            self.items.push_back((number, BundleItem::Close));
         }
     }
 
     /// Marks the link as up, and returns the other sessions that were waiting for it.
-    pub(super) fn begin(&mut self, first: u64, is_shared: bool) -> Vec<Session> {
-        self.state = if is_shared { State::Shared } else { State::Plain };
+    pub(super) fn mark_up(&mut self, first: u64, is_shared: bool) -> Vec<OutboundSession> {
+        self.state = if is_shared { OutboundState::Shared } else { OutboundState::SingleSession };
         let mut others = core::mem::take(&mut self.sessions);
         match others.remove(&first) {
             Some(session) => _ = self.sessions.insert(first, session),
@@ -169,78 +169,83 @@ impl Link {
         others.into_values().collect()
     }
 
-    fn open(&self, id: LinkId, number: u64, session: &Session, timeout: Duration) -> Action {
+    fn open(&self, id: LinkId, number: u64, session: &OutboundSession, timeout: Duration) -> Action {
         let hello = bundle::with_first_session(List::decode(&session.hello).unwrap_or_default(), number);
-        Action::OpenLink(id, Box::new(LinkCall { hello, timeout, ..self.call.clone() }))
+        Action::OpenLink(id, Box::new(LinkParams { hello, timeout, ..self.params.clone() }))
     }
 
     /// Opens the link or sends its queued messages. A link without sessions sends its final messages without waiting
     /// for replies.
     pub(super) fn send(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
-        if self.state == State::Wanted
+        if self.state == OutboundState::Wanted
             && let Some((number, session)) =
-                self.sessions.iter().min_by_key(|(_, session)| self.goes_by_age || !session.is_urgent)
+                self.sessions.iter().min_by_key(|(_, session)| self.prefers_oldest || !session.is_urgent)
         {
-            out.push(self.open(id, *number, session, self.call.timeout));
-            self.state = State::Opening(*number);
+            out.push(self.open(id, *number, session, self.params.timeout));
+            self.state = OutboundState::Opening(*number);
         }
-        while self.state == State::Plain
-            && let Some((_, Item::Say(message))) = self.items.pop_front()
+        while self.state == OutboundState::SingleSession
+            && let Some((_, BundleItem::Message(message))) = self.items.pop_front()
         {
             let message = List::decode(&message).unwrap_or_default();
             // Only heartbeats get a reply.
             self.silence = self.silence.or(message.u64("seq").map(|_| (now, now)));
-            out.push(Action::SayOnLink(id, message));
+            out.push(Action::SendOnLink(id, message));
         }
-        while !(self.items.is_empty() && self.again.is_empty())
-            && (self.unanswered.len() < WINDOW || self.sessions.is_empty())
+        while !(self.items.is_empty() && self.repeated.is_empty())
+            && (self.unanswered.len() < MAX_UNANSWERED || self.sessions.is_empty())
         {
-            let again: Vec<Again> = self.again.drain(..self.again.len().min(MAX_AGAIN)).collect();
+            let repeated: Vec<RepeatedHeartbeat> =
+                self.repeated.drain(..self.repeated.len().min(MAX_REPEATED)).collect();
             self.last_round += 1;
-            let sessions = again.iter().map(|(number, ..)| *number).collect();
-            let bundle = Bundle { round: self.last_round, again: sessions, ..Bundle::default() }.fill(&mut self.items);
-            out.push(Action::SayOnLink(id, bundle.encode()));
-            self.unanswered.push_back((self.last_round, again));
+            let sessions = repeated.iter().map(|(number, ..)| *number).collect();
+            let bundle =
+                Bundle { round: self.last_round, repeated: sessions, ..Bundle::default() }.fill(&mut self.items);
+            out.push(Action::SendOnLink(id, bundle.encode()));
+            self.unanswered.push_back((self.last_round, repeated));
             self.silence.get_or_insert((now, now));
         }
     }
 
     /// Handles a reply, and returns the heartbeats that were repeated in the round that it answers.
-    pub(super) fn on_answer(&mut self, now: Instant, round: u64) -> Vec<Again> {
+    pub(super) fn on_reply(&mut self, now: Instant, round: u64) -> Vec<RepeatedHeartbeat> {
         let is_next = self.unanswered.front().is_some_and(|(next, _)| *next == round);
         let answered = is_next.then(|| self.unanswered.pop_front()).flatten();
         if is_next || self.unanswered.is_empty() {
             (self.silence, self.second) = (self.unanswered.front().map(|_| (now, now)), None);
-            self.seconds = 0;
+            self.failed_attempts = 0;
         }
-        answered.map_or_else(Vec::new, |(_, again)| again)
+        answered.map_or_else(Vec::new, |(_, repeated)| repeated)
     }
 
     /// Returns when the link counts as lost unless a reply arrives.
     pub(super) fn lost_at(&self) -> Option<Instant> {
-        Some(self.silence?.0 + self.times.patience)
+        Some(self.silence?.0 + self.times.reply_timeout)
     }
 
     /// Returns when a second link is opened unless a reply arrives.
     pub(super) fn second_at(&self) -> Option<Instant> {
-        Some(self.silence.filter(|_| self.second.is_none())?.1 + (self.times.heartbeat / SECOND_PARTS).max(LEAST_WAIT))
+        Some(
+            self.silence.filter(|_| self.second.is_none())?.1
+                + (self.times.heartbeat / SECOND_LINK_DIVISOR).max(MIN_SECOND_LINK_DELAY),
+        )
     }
 
     /// Opens a second link. Each attempt uses the hello of a different resource, because the peer may reject one of
     /// them. The first attempt uses the shortest timeout of all resources.
     pub(super) fn open_second(&mut self, id: LinkId, out: &mut Vec<Action>) {
         self.second = Some(id);
-        let attempt = u32::try_from(self.seconds + 1).unwrap_or(u32::MAX);
-        let timeout = self.times.timeout.saturating_mul(attempt).min(self.call.timeout.max(self.times.timeout));
-        let session = self.sessions.values().nth(self.seconds % self.sessions.len().max(1));
-        out.extend(session.map(|session| self.open(id, NOBODY, session, timeout)));
+        let attempt = u32::try_from(self.failed_attempts + 1).unwrap_or(u32::MAX);
+        let timeout = self.times.timeout.saturating_mul(attempt).min(self.params.timeout.max(self.times.timeout));
+        let session = self.sessions.values().nth(self.failed_attempts % self.sessions.len().max(1));
+        out.extend(session.map(|session| self.open(id, NO_SESSION, session, timeout)));
     }
 
     /// Records that the second link has failed. If `is_answer` is set, the peer is reachable, so the next resource is
     /// tried at once.
-    pub(super) fn lose_second(&mut self, now: Instant, is_answer: bool) {
-        (self.second, self.seconds) = (None, self.seconds + 1);
-        if !is_answer || self.seconds >= self.sessions.len() {
+    pub(super) fn on_second_failed(&mut self, now: Instant, is_answer: bool) {
+        (self.second, self.failed_attempts) = (None, self.failed_attempts + 1);
+        if !is_answer || self.failed_attempts >= self.sessions.len() {
             self.silence = self.silence.map(|(since, _)| (since, now));
         }
     }

@@ -44,7 +44,7 @@ impl Daemon {
             guarded.units.extend(units.map(|unit| (settings.name.clone(), unit.to_string())));
             guarded.is_changing |= supervisor.is_leaving() || earlier.is_some();
             // During a pause, other nodes keep running what they had before their reload.
-            if supervisor.is_paused() || supervisor.peers().have_other_parts(settings) {
+            if supervisor.is_paused() || supervisor.inbound().have_other_parts(settings) {
                 guarded.disputed.push(settings.name.clone());
             }
         }
@@ -57,7 +57,7 @@ impl Daemon {
 
     /// Remembers a call for a resource that this node does not have. A witness runs nothing, so its calls do not count.
     pub(super) fn note_call(&mut self, now: Instant, hello: &Hello) {
-        if hello.role == Role::Watchdog || self.find(&hello.resource).is_some() {
+        if hello.role == Role::Witness || self.find(&hello.resource).is_some() {
             return;
         }
         if self.connections.unknown_calls.by_resource.len() >= MAX_UNKNOWN {
@@ -101,7 +101,7 @@ mod tests {
         let mut bench = DaemonBench::made_of("unit web");
         assert_eq!(guarded(&bench).units, [(RESOURCE.to_string(), "web".to_string())]);
         let hello = |role| Hello { resource: "removed".into(), ..DaemonBench::hello_of("b", role, 1) };
-        bench.hello("b", hello(Role::Watchdog));
+        bench.hello("b", hello(Role::Witness));
         assert!(guarded(&bench).disputed.is_empty());
         bench.hello("b", hello(Role::Secondary));
         assert_eq!(guarded(&bench).disputed, ["removed"]);
@@ -113,11 +113,11 @@ mod tests {
     fn a_stranger_may_be_a_former_peer_only_when_no_resource_is_left() {
         let mut bench = DaemonBench::with_lease("", "");
         let mut config = lease_config(&["b", "c"], "", "");
-        bench.give(Input::Stranger([10, 0, 0, 9].into()));
+        bench.give(Input::UnknownClient([10, 0, 0, 9].into()));
         assert!(!guarded(&bench).all_disputed);
         config.resources.clear();
-        bench.restart(config, crate::succession::Found::default());
-        bench.give(Input::Stranger([10, 0, 0, 2].into()));
+        bench.restart(config, crate::succession::RecoveredState::default());
+        bench.give(Input::UnknownClient([10, 0, 0, 2].into()));
         assert!(guarded(&bench).all_disputed);
     }
 }

@@ -3,24 +3,25 @@
 use alloc::string::ToString;
 
 use crate::daemon::Action;
-use crate::lease::Kind;
+use crate::lease::VoteKind;
 use crate::testing::lease::lease_config;
-use crate::testing::supervised::of;
+use crate::testing::supervised::daemon_in_role;
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::types::{Role, State};
 
 #[test]
-fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
-    let begins = |bench: &mut DaemonBench| bench.take().iter().any(|action| matches!(action, Action::FindRecord(_)));
+fn renamed_resource_gets_no_vote_until_the_old_one_has_ended() {
+    let begins =
+        |bench: &mut DaemonBench| bench.take().iter().any(|action| matches!(action, Action::LoadVoteRecord(_)));
     for role in [Role::Primary, Role::Secondary] {
         for (script, waits) in [("/r", true), ("/other", false)] {
-            let mut bench = of(role, "", "");
+            let mut bench = daemon_in_role(role, "", "");
             let old = bench.worker();
             let mut config = lease_config(&["b", "c"], "", "");
             (config.resources[0].name, config.resources[0].exec) = ("new".to_string(), script.into());
             bench.reload(config);
             assert_eq!(begins(&mut bench), !waits);
-            let why = bench.daemon.resources()[0].peers().why_no_vote(bench.now, true).unwrap().to_string();
+            let why = bench.daemon.resources()[0].inbound().why_no_vote(bench.now, true).unwrap().to_string();
             assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
             bench.ends(old);
             assert_eq!(begins(&mut bench), waits);
@@ -29,36 +30,47 @@ fn a_new_name_for_the_same_script_gets_no_vote_before_the_old_one_has_ended() {
 }
 
 #[test]
-fn a_new_name_is_refused_while_votes_are_kept_for_a_holder_that_is_not_heard() {
-    let mut bench = of(Role::Secondary, "", "fence /off fence_required on");
+fn rename_is_refused_while_votes_are_pinned_to_a_silent_holder() {
+    let mut bench = daemon_in_role(Role::Secondary, "", "fence /off fence_required on");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", Kind::Renew, 1)));
-    bench.give(crate::daemon::Input::Gone { conn: b, why: None });
+    bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Renew, 1)));
+    bench.give(crate::daemon::Input::PeerClosed { conn: b, why: None });
     let mut config = lease_config(&["b", "c"], "", "fence /off fence_required on");
     config.resources[0].name = "new".to_string();
     bench.reload(config);
-    assert!(bench.told().iter().any(|event| event.to_string().contains("may still run on b")), "{:?}", bench.told());
+    assert!(
+        bench.events().iter().any(|event| event.to_string().contains("may still run on b")),
+        "{:?}",
+        bench.events()
+    );
 }
 
 #[test]
-fn a_new_name_waits_for_as_long_as_the_vote_for_the_old_one_binds_whatever_record_it_finds() {
+fn renamed_resource_waits_for_the_old_vote_regardless_of_its_own_record() {
     use crate::daemon::Input;
-    use crate::lease::{Voters, record::Record, with_drift};
+    use crate::lease::{Voters, record::VoteRecord, with_drift};
 
     for (others, hold, waits) in [(&["b", "c"][..], s(30), true), (&["b", "c"], s(0), false), (&["b"], s(30), false)] {
         let mut config = lease_config(others, "", "");
         let voters = Voters::of(&config.resources[0]);
         let found = |resource: &str, hold| {
-            let record =
-                Record { holder: "b".into(), epoch: 3, hold, voters: voters.clone(), kept: false, kept_for: None };
-            Input::RecordFound { resource: resource.to_string(), found: Ok(Some(record)) }
+            let record = VoteRecord {
+                holder: "b".into(),
+                epoch: 3,
+                hold,
+                voters: voters.clone(),
+                pinned: false,
+                pinned_for: None,
+            };
+            Input::VoteRecordLoaded { resource: resource.to_string(), found: Ok(Some(record)) }
         };
         let mut bench = DaemonBench::without_record(config.clone());
         bench.give(found(RESOURCE, hold));
         config.resources[0].name = "new".to_string();
         bench.reload(config);
         bench.give(found("new", s(0)));
-        let left = bench.daemon.resources()[0].peers().voter().unwrap().why_waits(bench.now).and_then(|why| why.left());
+        let left =
+            bench.daemon.resources()[0].inbound().voter().unwrap().why_waiting(bench.now).and_then(|why| why.left());
         assert_eq!(left, waits.then(|| with_drift(hold)), "{others:?} {hold:?}");
     }
 }

@@ -3,7 +3,7 @@
 use alloc::vec;
 
 use crate::daemon::Action;
-use crate::guardian::Command;
+use crate::guardian::WorkerCommand;
 use crate::hooks::Hook;
 use crate::supervisor::WorkerExit;
 use crate::testing::net::{A, B, Net, file};
@@ -17,13 +17,13 @@ fn restart(net: &mut Net, resources: &[&str]) {
     net.start(A, &file(resources));
 }
 
-fn new_guardians(net: &Net) -> usize {
+fn new_workers(net: &Net) -> usize {
     net.count(A, |action| matches!(action, Action::StartWorker { .. }))
 }
 
 #[test]
-fn the_next_daemon_goes_on_with_the_guardians_and_their_epochs() {
-    let mut net = Net::calm(&["q", "r"]);
+fn next_daemon_adopts_the_workers_and_keeps_their_epochs() {
+    let mut net = Net::steady(&["q", "r"]);
     let epochs = |net: &Net| ["q", "r"].map(|name| epoch(net, name).unwrap());
     let before = epochs(&net);
     for lives in [s(0), ms(10), s(1), s(20)] {
@@ -31,13 +31,13 @@ fn the_next_daemon_goes_on_with_the_guardians_and_their_epochs() {
         net.wait(lives);
     }
     net.assert_undisturbed();
-    assert_eq!((epochs(&net), new_guardians(&net)), (before, 0));
+    assert_eq!((epochs(&net), new_workers(&net)), (before, 0));
     assert!(!net.nodes[A].host.hooks.iter().any(|hook| matches!(hook, Hook::Role { .. })));
 }
 
 #[test]
-fn all_daemons_may_go_at_once() {
-    let mut net = Net::calm(&["r"]);
+fn all_daemons_may_restart_at_once() {
+    let mut net = Net::steady(&["r"]);
     (0..3).for_each(|at| net.kill(at));
     for at in 0..3 {
         net.wait(ms(200));
@@ -48,14 +48,14 @@ fn all_daemons_may_go_at_once() {
 }
 
 #[test]
-fn a_start_that_runs_goes_on_and_is_not_called_again() {
+fn start_in_progress_continues_and_is_not_repeated() {
     // `start` finishes either under the next daemon or while there is no daemon.
     for takes in [s(10), ms(50)] {
-        let mut net = Net::calm(&["r"]);
+        let mut net = Net::steady(&["r"]);
         net.nodes[A].host.slow = Some((Hook::Start, takes));
         net.nodes[A].host.running.clear();
         net.until(s(1), |net| net.calls(A, Hook::Start) == 1);
-        net.forget();
+        net.clear_logs();
         restart(&mut net, &["r"]);
         net.wait(s(20));
         net.assert_undisturbed();
@@ -64,8 +64,8 @@ fn a_start_that_runs_goes_on_and_is_not_called_again() {
 }
 
 #[test]
-fn without_a_daemon_it_ends_with_its_permit_and_another_node_takes_over_after_the_budget() {
-    let mut net = Net::calm(&["r"]);
+fn without_a_daemon_the_resource_stops_with_its_permit_and_fails_over() {
+    let mut net = Net::steady(&["r"]);
     let until = net.permit_ends("r");
     net.kill(A);
     net.until(s(3), |net| !net.runs(A, "r"));
@@ -74,8 +74,8 @@ fn without_a_daemon_it_ends_with_its_permit_and_another_node_takes_over_after_th
 }
 
 #[test]
-fn adoption_alone_prolongs_no_permit() {
-    let mut net = Net::calm(&["r"]);
+fn adoption_alone_does_not_extend_a_permit() {
+    let mut net = Net::steady(&["r"]);
     let until = net.permit_ends("r");
     net.cut_off(A);
     restart(&mut net, &["r lease 20"]);
@@ -84,9 +84,9 @@ fn adoption_alone_prolongs_no_permit() {
 }
 
 #[test]
-fn other_times_in_the_file_take_a_new_epoch_and_cost_no_lease() {
+fn changed_timing_needs_a_new_epoch_but_does_not_interrupt_the_resource() {
     for resource in ["r lease 20", "r heartbeat_interval 0.2", "r stop_timeout 2"] {
-        let mut net = Net::calm(&["r"]);
+        let mut net = Net::steady(&["r"]);
         let before = epoch(&net, "r");
         restart(&mut net, &[resource]);
         net.wait(s(30));
@@ -96,18 +96,18 @@ fn other_times_in_the_file_take_a_new_epoch_and_cost_no_lease() {
 }
 
 #[test]
-fn what_another_script_has_started_is_stopped_by_its_own_guardian() {
-    let mut net = Net::calm(&["r"]);
+fn resource_with_a_changed_script_is_stopped_by_its_old_worker() {
+    let mut net = Net::steady(&["r"]);
     restart(&mut net, &["r exec /new"]);
     net.until(s(1), |net| !net.runs(A, "r"));
-    assert_eq!(new_guardians(&net), 0);
+    assert_eq!(new_workers(&net), 0);
     net.until(s(2), |net| net.runs(A, "r"));
-    assert_eq!(new_guardians(&net), 1);
+    assert_eq!(new_workers(&net), 1);
 }
 
 #[test]
-fn what_has_left_the_file_is_stopped_and_its_votes_are_given_back() {
-    let mut net = Net::calm(&["q", "r"]);
+fn removed_resource_is_stopped_and_its_votes_are_released() {
+    let mut net = Net::steady(&["q", "r"]);
     restart(&mut net, &["q"]);
     net.until(ms(500), |net| net.runs(B, "r"));
     assert_eq!((net.runs(A, "q"), net.calls(A, Hook::Stop)), (true, 1));
@@ -115,18 +115,18 @@ fn what_has_left_the_file_is_stopped_and_its_votes_are_given_back() {
 
 #[test]
 fn an_adopted_resource_is_handed_over_at_once() {
-    let mut net = Net::calm(&["r"]);
+    let mut net = Net::steady(&["r"]);
     restart(&mut net, &["r"]);
     net.give(A, crate::daemon::Input::Stop);
     net.until(ms(500), |net| net.runs(B, "r") && !net.is_up(A));
 }
 
 #[test]
-fn a_guardian_that_has_just_replaced_another_waits_by_the_lease_of_that_one() {
-    let mut net = Net::calm(&["r"]);
+fn replacement_worker_waits_for_a_daemon_under_the_previous_lease() {
+    let mut net = Net::steady(&["r"]);
     let until = net.permit_ends("r");
     net.exits(A, "r", WorkerExit::Signal(9));
-    net.until(s(1), |net| new_guardians(net) == 1);
+    net.until(s(1), |net| new_workers(net) == 1);
     net.kill(A);
     let permit = net.nodes[A].host.waiting()["r"].permit;
     assert_eq!((permit.epoch, permit.until), (None, until));
@@ -136,8 +136,8 @@ fn a_guardian_that_has_just_replaced_another_waits_by_the_lease_of_that_one() {
 }
 
 #[test]
-fn the_lease_of_an_earlier_guardian_starts_nothing() {
-    let mut net = Net::calm(&["r"]);
+fn lease_of_an_earlier_worker_does_not_allow_a_start() {
+    let mut net = Net::steady(&["r"]);
     net.cut_off(A);
     net.nodes[A].host.running.clear();
     net.exits(A, "r", WorkerExit::Signal(9));
@@ -146,9 +146,9 @@ fn the_lease_of_an_earlier_guardian_starts_nothing() {
 }
 
 #[test]
-fn who_leaves_makes_a_short_lease_last_until_the_next_daemon() {
+fn leave_extends_a_short_lease_until_the_next_daemon_starts() {
     let resources = ["r heartbeat_interval 0.1"];
-    let mut net = Net::calm(&resources);
+    let mut net = Net::steady(&resources);
     net.control(A, &Request::Leave);
     net.until(ms(100), |net| !net.is_up(A));
     net.wait(ms(1_500));
@@ -159,34 +159,37 @@ fn who_leaves_makes_a_short_lease_last_until_the_next_daemon() {
 }
 
 #[test]
-fn what_is_forced_runs_on_under_the_next_daemon() {
+fn forced_resource_keeps_running_under_the_next_daemon() {
     let file = file(&["r"]);
     let mut net = Net::of([&file, &file, &file]);
     (1..3).for_each(|at| net.kill(at));
     net.control(A, &Request::SetRole { role: Role::Primary, resources: vec!["r".into()], force: true });
     net.until(s(10), |net| net.resource(A, "r").runs_here());
-    net.forget();
+    net.clear_logs();
     restart(&mut net, &["r"]);
     net.wait(s(20));
     net.assert_undisturbed();
 }
 
 #[test]
-fn what_has_left_the_file_does_not_get_the_settings_of_another_resource() {
-    let mut net = Net::calm(&["q", "r"]);
+fn worker_of_a_removed_resource_does_not_get_borrowed_settings() {
+    let mut net = Net::steady(&["q", "r"]);
     restart(&mut net, &["q on_stop_failure reboot"]);
-    let is_told = |name: &str| {
-        let is_it = |command: &Command| matches!(command, Command::Reconfigure(new) if new.name == name);
-        net.count(A, |action| matches!(action, Action::Brief(_, brief) if brief.commands.iter().any(is_it)))
+    let reconfigure_count = |name: &str| {
+        let is_it = |command: &WorkerCommand| matches!(command, WorkerCommand::Reconfigure(new) if new.name == name);
+        net.count(A, |action| matches!(action, Action::SendToWorker(_, request) if request.commands.iter().any(is_it)))
     };
-    assert_eq!((is_told("q"), is_told("r")), (1, 0));
+    assert_eq!((reconfigure_count("q"), reconfigure_count("r")), (1, 0));
 }
 
 #[test]
-fn what_was_left_and_has_left_the_file_is_not_stopped_with_the_reboot_of_another_resource() {
+fn removed_leftover_does_not_inherit_on_stop_failure_reboot() {
     let config = crate::testing::lease::lease_config(&["b", "c"], "", "on_stop_failure reboot");
-    let left = crate::succession::Left { runs: crate::started::Started::by(&config.resources[0]), is_in_hand: false };
-    let found = crate::succession::Found { left: [("old".into(), left)].into(), ..Default::default() };
+    let left = crate::succession::LeftoverResource {
+        started_by: crate::started::StartedBy::of(&config.resources[0]),
+        is_being_stopped: false,
+    };
+    let found = crate::succession::RecoveredState { leftovers: [("old".into(), left)].into(), ..Default::default() };
     let (daemon, _) =
         crate::testing::DaemonBench::bare(Default::default(), config, crate::daemon::PeerProtocol::Lease, found);
     let old = daemon.resources().iter().find(|other| other.settings().name == "old").unwrap();

@@ -5,57 +5,59 @@ use super::*;
 #[test]
 fn only_remotes_and_friends_are_known() {
     let bench = DaemonBench::new("");
-    let known = |ip: &str| bench.daemon.knows(ip.parse().unwrap());
+    let known = |ip: &str| bench.daemon.is_known_address(ip.parse().unwrap());
     assert!(["10.0.0.2", "10.0.0.3", "10.0.0.9", "::ffff:10.0.0.9"].into_iter().all(known));
-    assert!(![STRANGER, "10.0.0.1", "::1"].into_iter().any(known));
+    assert!(![UNKNOWN_ADDRESS, "10.0.0.1", "::1"].into_iter().any(known));
 }
 
 #[test]
-fn who_is_refused_hears_what_to_do_and_not_whether_there_is_such_a_resource() {
+fn refusal_gives_advice_without_revealing_whether_the_resource_exists() {
     let bench = DaemonBench::new("");
-    let told = |name: &str| bench.daemon.not_known(name, STRANGER.parse().unwrap());
-    assert!(told(RESOURCE).ends_with("the same file on both nodes, and type where it has changed: hastmonctl reload"));
-    assert_eq!(told("nosuch"), told(RESOURCE).replace("resource r;", "resource nosuch;"));
+    let logged = |name: &str| bench.daemon.unknown_client_text(name, UNKNOWN_ADDRESS.parse().unwrap());
+    assert!(
+        logged(RESOURCE).ends_with("the same file on both nodes, and type where it has changed: hastmonctl reload")
+    );
+    assert_eq!(logged("nosuch"), logged(RESOURCE).replace("resource r;", "resource nosuch;"));
 }
 
 #[test]
-fn a_name_is_known_when_it_has_been_looked_up_and_until_it_is_found_elsewhere() {
+fn host_is_known_from_its_lookup_until_its_name_resolves_elsewhere() {
     let mut bench = DaemonBench::new("remote tcp4://b.example friendless");
     let ip = |text: &str| text.parse::<IpAddr>().unwrap();
     assert_eq!(bench.daemon.names_to_resolve().into_iter().collect::<Vec<_>>(), ["b.example"]);
-    assert!(!bench.daemon.knows(ip("10.0.0.2")));
+    assert!(!bench.daemon.is_known_address(ip("10.0.0.2")));
     bench.give(Input::Resolved("b.example".to_string(), Ok(vec![ip("10.0.0.2")])));
-    assert!(bench.daemon.knows(ip("10.0.0.2")));
+    assert!(bench.daemon.is_known_address(ip("10.0.0.2")));
     bench.set_role(Role::Secondary);
     let conn = bench.handshake("10.0.0.2", 0);
-    assert!(matches!(bench.answer_to(conn), Some(Answer::Token(_))));
+    assert!(matches!(bench.answer_to(conn), Some(LegacyReply::Token(_))));
     bench.give(Input::Resolved("b.example".to_string(), Err("no such host".to_string())));
-    assert!(bench.daemon.knows(ip("10.0.0.2")), "a server of names that fails takes nobody's access");
+    assert!(bench.daemon.is_known_address(ip("10.0.0.2")), "a server of names that fails takes nobody's access");
     bench.give(Input::Resolved("b.example".to_string(), Ok(vec![ip("10.0.0.3")])));
-    assert!(!bench.daemon.knows(ip("10.0.0.2")));
+    assert!(!bench.daemon.is_known_address(ip("10.0.0.2")));
 }
 
 #[test]
-fn a_name_that_is_not_found_is_told_once_with_its_resources_until_it_was_found() {
+fn failed_lookup_is_logged_once_with_its_resources_until_it_succeeds() {
     let mut bench = DaemonBench::new("remote b.example friendless");
     bench.take();
     let lost = || Input::Resolved("b.example".to_string(), Err("no such host".to_string()));
     for _ in 0..3 {
         bench.give(lost());
     }
-    let told =
+    let logged =
         |was_known| Event::NameUnknown { why: "no such host".to_string(), resources: names(&[RESOURCE]), was_known };
-    assert_eq!(bench.told(), vec![told(false)]);
+    assert_eq!(bench.events(), vec![logged(false)]);
     bench.give(Input::Resolved("b.example".to_string(), Ok(Vec::new())));
     bench.give(lost());
-    assert_eq!(bench.told().last(), Some(&told(true)));
+    assert_eq!(bench.events().last(), Some(&logged(true)));
 }
 
 #[test]
 fn a_handshake_needs_a_remote_and_a_resource_that_is_known() {
     let mut bench = DaemonBench::new("role_on_start secondary");
     let denied = |bench: &DaemonBench, conn| bench.refusal(conn).map(|(text, _)| text);
-    for from in [WATCHDOG, STRANGER] {
+    for from in [WITNESS, UNKNOWN_ADDRESS] {
         let conn = bench.handshake(from, 0);
         assert_eq!(denied(&bench, conn), Some("No access to the resource.".to_string()));
         let conn = bench.token(from, [0; 16]);
@@ -75,7 +77,7 @@ fn with_a_key_both_steps_of_a_handshake_and_every_complaint_must_be_signed() {
     assert!(bench.refusal(unsigned).unwrap().0.contains("not signed"));
     let handshake = Request::Handshake { resource: RESOURCE.to_string(), priority: 0 };
     let conn = signed(&mut bench, B, &handshake, "a long secret of a test", now);
-    let Some(Answer::Token(token)) = bench.answer_to(conn) else { panic!() };
+    let Some(LegacyReply::Token(token)) = bench.answer_to(conn) else { panic!() };
     let conn = bench.token(B, token);
     assert!(bench.refusal(conn).unwrap().0.contains("not signed"));
     let joins = Request::HandshakeToken { resource: RESOURCE.to_string(), token, resuid: 0 };
@@ -83,35 +85,35 @@ fn with_a_key_both_steps_of_a_handshake_and_every_complaint_must_be_signed() {
     assert_eq!(bench.hand_overs().len(), 1);
     let mut bench = DaemonBench::new(&format!("role_on_start secondary {KEYED}"));
     for _ in 0..9 {
-        bench.complain(WATCHDOG);
+        bench.complain(WITNESS);
     }
     assert_eq!((bench.role(), is_refused(&bench)), (Role::Secondary, true));
     let complaint = Request::Complaint { resource: RESOURCE.to_string() };
     for _ in 0..4 {
-        signed(&mut bench, WATCHDOG, &complaint, "a long secret of a test", now);
+        signed(&mut bench, WITNESS, &complaint, "a long secret of a test", now);
     }
     assert_eq!(bench.role(), Role::Primary);
 }
 
 #[test]
-fn a_complaint_of_a_remote_or_friend_counts_is_not_answered_and_the_connection_closed() {
-    for from in [B, WATCHDOG] {
+fn complaint_from_a_remote_or_friend_counts_and_gets_no_reply() {
+    for from in [B, WITNESS] {
         let mut bench = DaemonBench::new("role_on_start secondary");
         let conn = bench.complain(from);
         assert!(bench.is_closed(conn) && bench.reply_to(conn).is_none());
-        assert!(bench.told().iter().any(|event| matches!(event, Event::ComplaintHeard { count: 1, .. })));
+        assert!(bench.events().iter().any(|event| matches!(event, Event::ComplaintHeard { count: 1, .. })));
     }
     let mut bench = DaemonBench::new("role_on_start secondary");
     for _ in 0..9 {
-        bench.complain(STRANGER);
+        bench.complain(UNKNOWN_ADDRESS);
         bench.control(&Request::Complaint { resource: RESOURCE.to_string() });
-        bench.network(WATCHDOG, &Request::Complaint { resource: "nosuch".to_string() });
+        bench.network(WITNESS, &Request::Complaint { resource: "nosuch".to_string() });
     }
     assert_eq!(bench.role(), Role::Secondary);
 }
 
 #[test]
-fn a_message_that_makes_no_sense_is_answered_with_its_error_or_not_at_all() {
+fn malformed_request_gets_its_error_code_or_no_reply() {
     let mut bench = DaemonBench::new("");
     let unknown_command = List::new().with_u8("type", 1).with_u8("cmd", 9);
     let no_command = List::new().with_u8("type", 1);
@@ -128,15 +130,15 @@ fn a_message_that_makes_no_sense_is_answered_with_its_error_or_not_at_all() {
 }
 
 #[test]
-fn a_flood_of_refusals_is_told_as_a_count() {
+fn flood_of_refusals_is_logged_as_a_count() {
     let mut bench = DaemonBench::new("");
     for _ in 0..1000 {
-        bench.give(Input::Refused(STRANGER.parse().unwrap(), "it is in no friends and no remote".to_string()));
+        bench.give(Input::Refused(UNKNOWN_ADDRESS.parse().unwrap(), "it is in no friends and no remote".to_string()));
     }
-    let told = bench.told().len();
-    assert!((1..100).contains(&told), "{told}");
+    let logged = bench.events().len();
+    assert!((1..100).contains(&logged), "{logged}");
     bench.take();
     bench.wait(s(60));
     bench.give(Input::Timer);
-    assert!(matches!(&bench.told()[..], [Event::Repeated { others, .. }] if *others > 900), "{:?}", bench.told());
+    assert!(matches!(&bench.events()[..], [Event::Repeated { others, .. }] if *others > 900), "{:?}", bench.events());
 }

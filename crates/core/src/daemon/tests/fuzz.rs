@@ -2,12 +2,12 @@
 
 extern crate std;
 
-use crate::guardian::{Account, Deed, Parting};
+use crate::guardian::{OrderlyExit, WorkerEvent, WorkerReport};
 use crate::hooks::Exit;
 use crate::hooks::Hook;
-use crate::hooks::{Finished, Outcome};
-use crate::originals::OriginalInput;
-use crate::succession::Found;
+use crate::hooks::{FinishedHook, HookOutcome};
+use crate::originals::LegacyInput;
+use crate::succession::RecoveredState;
 use crate::tenure::SessionId;
 use alloc::vec;
 
@@ -21,19 +21,19 @@ use crate::time::Duration;
 use crate::types::Role;
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
-use crate::wire::session::Answer;
+use crate::wire::session::LegacyReply;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum DaemonFuzzStep {
     Wait(u64),
     Backwards(u64),
     ToDeadline,
-    Ask(usize, Asked),
+    Request(usize, FuzzRequest),
     Started(usize),
-    Account(usize, usize),
+    Report(usize, usize),
     PrimaryGone(usize, usize),
     Exits(usize, usize),
     Resolved(bool),
@@ -43,7 +43,7 @@ enum Step {
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum FuzzRequest {
     Handshake(usize, i32),
     /// The second handshake step, with an issued token or a guessed one.
     Token(usize, Option<usize>),
@@ -55,7 +55,7 @@ enum Asked {
 
 const RESOURCES: [&str; 4] = ["r", "q", "all", "nosuch"];
 /// The number of clients: two remotes, a friend, an unknown address and, last, the control socket.
-const CALLERS: usize = 5;
+const CLIENTS: usize = 5;
 const CONFIGS: [&str; 4] = [
     "max_hooks 1 friends 10.0.0.9 resource r { exec /r role_on_start secondary on a { remote 10.0.0.2 10.0.0.3 } }\n\
      resource q { exec /q timeout 1 on a { remote 10.0.0.2 priority 7 } }",
@@ -70,33 +70,33 @@ fn config(at: usize) -> Config {
     ALL.get_or_init(|| CONFIGS.map(config_of).into())[at].clone()
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn any_request() -> impl Strategy<Value = FuzzRequest> {
     let resource = || 0..RESOURCES.len();
     let resources = || prop::collection::vec(resource(), 0..4);
     prop_oneof![
-        6 => (resource(), prop_oneof![Just(100), -5..200_i32]).prop_map(|(of, priority)| Asked::Handshake(of, priority)),
-        6 => (resource(), prop::option::weighted(0.9, 0..4_usize)).prop_map(|(of, token)| Asked::Token(of, token)),
-        8 => resource().prop_map(Asked::Complaint),
-        2 => resources().prop_map(Asked::Status),
-        4 => (0..4_usize, resources()).prop_map(|(role, of)| Asked::SetRole(role, of)),
-        1 => any::<(u8, u8)>().prop_map(|(kind, cmd)| Asked::Nonsense(kind, cmd)),
+        6 => (resource(), prop_oneof![Just(100), -5..200_i32]).prop_map(|(of, priority)| FuzzRequest::Handshake(of, priority)),
+        6 => (resource(), prop::option::weighted(0.9, 0..4_usize)).prop_map(|(of, token)| FuzzRequest::Token(of, token)),
+        8 => resource().prop_map(FuzzRequest::Complaint),
+        2 => resources().prop_map(FuzzRequest::Status),
+        4 => (0..4_usize, resources()).prop_map(|(role, of)| FuzzRequest::SetRole(role, of)),
+        1 => any::<(u8, u8)>().prop_map(|(kind, cmd)| FuzzRequest::Nonsense(kind, cmd)),
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DaemonFuzzStep> {
     prop_oneof![
-        3 => prop_oneof![Just(0), 0..3_000_u64, 0..10_000_000_000_u64].prop_map(Step::Wait),
-        1 => (0..5_000_u64).prop_map(Step::Backwards),
-        3 => Just(Step::ToDeadline),
-        20 => (0..CALLERS, asked()).prop_map(|(from, asked)| Step::Ask(from, asked)),
-        1 => (0..4_usize).prop_map(Step::Started),
-        3 => (0..4_usize, 0..7_usize).prop_map(|(worker, what)| Step::Account(worker, what)),
-        2 => (0..4_usize, 0..4_usize).prop_map(|(worker, link)| Step::PrimaryGone(worker, link)),
-        6 => (0..4_usize, 0..8_usize).prop_map(|(worker, how)| Step::Exits(worker, how)),
-        1 => any::<bool>().prop_map(Step::Resolved),
-        1 => Just(Step::Refused),
-        1 => (0..CONFIGS.len()).prop_map(Step::Reload),
-        1 => Just(Step::Stop),
+        3 => prop_oneof![Just(0), 0..3_000_u64, 0..10_000_000_000_u64].prop_map(DaemonFuzzStep::Wait),
+        1 => (0..5_000_u64).prop_map(DaemonFuzzStep::Backwards),
+        3 => Just(DaemonFuzzStep::ToDeadline),
+        20 => (0..CLIENTS, any_request()).prop_map(|(from, fuzz_request)| DaemonFuzzStep::Request(from, fuzz_request)),
+        1 => (0..4_usize).prop_map(DaemonFuzzStep::Started),
+        3 => (0..4_usize, 0..7_usize).prop_map(|(worker, what)| DaemonFuzzStep::Report(worker, what)),
+        2 => (0..4_usize, 0..4_usize).prop_map(|(worker, link)| DaemonFuzzStep::PrimaryGone(worker, link)),
+        6 => (0..4_usize, 0..8_usize).prop_map(|(worker, how)| DaemonFuzzStep::Exits(worker, how)),
+        1 => any::<bool>().prop_map(DaemonFuzzStep::Resolved),
+        1 => Just(DaemonFuzzStep::Refused),
+        1 => (0..CONFIGS.len()).prop_map(DaemonFuzzStep::Reload),
+        1 => Just(DaemonFuzzStep::Stop),
     ]
 }
 
@@ -106,22 +106,25 @@ fn exit(how: usize) -> WorkerExit {
         1 => WorkerExit::Code(75),
         2 => WorkerExit::Code(70),
         3 => WorkerExit::NotStarted("no memory".to_string()),
-        _ => WorkerExit::Farewell(Parting::Done.into()),
+        _ => WorkerExit::Orderly(OrderlyExit::Done.into()),
     }
 }
 
-fn deed(what: usize) -> Deed {
+fn worker_event(what: usize) -> WorkerEvent {
     let ended = |hook, code| {
-        Deed::Finished(Finished { hook, outcome: Outcome::Ended(Exit::Code(code)), took: Duration::ZERO }, Vec::new())
+        WorkerEvent::Finished(
+            FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO },
+            Vec::new(),
+        )
     };
     match what {
         0 => ended(Hook::Status, 0),
         1 => ended(Hook::Status, 1),
         2 => ended(Hook::Status, 2),
         3 => ended(Hook::Start, 1),
-        4 => Deed::Stopping,
-        5 => Deed::Closed,
-        _ => Deed::Failed,
+        4 => WorkerEvent::Stopping,
+        5 => WorkerEvent::Closed,
+        _ => WorkerEvent::Failed,
     }
 }
 
@@ -131,11 +134,11 @@ struct Fuzz {
     now: Instant,
     next_conn: u64,
     /// The connections that the daemon has not closed, with their clients.
-    open: BTreeMap<ConnId, Caller>,
+    open: BTreeMap<ConnId, Client>,
     /// The issued tokens, by the connection on which they were sent.
     tokens: BTreeMap<ConnId, [u8; 16]>,
     /// The token that the latest client presented.
-    shown: Option<(ConnId, [u8; 16])>,
+    presented: Option<(ConnId, [u8; 16])>,
     links: Vec<SessionId>,
     /// The workers that have not exited, with their resource and role.
     workers: BTreeMap<WorkerId, (String, Role)>,
@@ -147,14 +150,14 @@ struct Fuzz {
 impl Fuzz {
     fn new() -> Self {
         let now = Instant::from_nanos(1_000_000_000_000_000);
-        let (daemon, actions) = DaemonBench::bare(now, config(0), PeerProtocol::Legacy, Found::default());
+        let (daemon, actions) = DaemonBench::bare(now, config(0), PeerProtocol::Legacy, RecoveredState::default());
         let mut fuzz = Self {
             daemon,
             now,
             next_conn: 0,
             open: BTreeMap::new(),
             tokens: BTreeMap::new(),
-            shown: None,
+            presented: None,
             links: Vec::new(),
             workers: BTreeMap::new(),
             all_workers: Vec::new(),
@@ -165,86 +168,87 @@ impl Fuzz {
         fuzz
     }
 
-    fn input(&mut self, step: Step) -> Option<Input> {
+    fn input(&mut self, step: DaemonFuzzStep) -> Option<Input> {
         let worker = |at: usize| self.all_workers.iter().rev().nth(at).copied().unwrap_or(WorkerId(u64::MAX));
         Some(match step {
-            Step::Wait(ms) => {
+            DaemonFuzzStep::Wait(ms) => {
                 self.now = self.now + Duration::from_millis(ms);
                 return None;
             }
-            Step::Backwards(ms) => {
+            DaemonFuzzStep::Backwards(ms) => {
                 self.now = self.now - Duration::from_millis(ms);
                 Input::Timer
             }
-            Step::ToDeadline => {
+            DaemonFuzzStep::ToDeadline => {
                 self.now = self.daemon.next_deadline().unwrap_or(self.now).max(self.now);
                 Input::Timer
             }
-            Step::Ask(from, asked) => self.message(from, asked),
-            Step::Started(at) => Input::WorkerStarted(worker(at), 4711),
-            Step::Account(at, what) => {
-                Input::Account(worker(at), Account { number: u64::MAX, deeds: vec![deed(what)], ..Account::default() })
-            }
-            Step::PrimaryGone(at, link) => {
+            DaemonFuzzStep::Request(from, fuzz_request) => self.message(from, fuzz_request),
+            DaemonFuzzStep::Started(at) => Input::WorkerStarted(worker(at), 4711),
+            DaemonFuzzStep::Report(at, what) => Input::WorkerReport(
+                worker(at),
+                WorkerReport { number: u64::MAX, events: vec![worker_event(what)], ..WorkerReport::default() },
+            ),
+            DaemonFuzzStep::PrimaryGone(at, link) => {
                 let link = self.links.iter().rev().nth(link).copied().unwrap_or(SessionId(0));
-                Input::Original(worker(at), OriginalInput::PrimaryLost { link, why: "reset".to_string() })
+                Input::Legacy(worker(at), LegacyInput::PrimaryLost { link, why: "reset".to_string() })
             }
-            Step::Exits(at, how) => {
+            DaemonFuzzStep::Exits(at, how) => {
                 let id = worker(at);
                 self.workers.remove(&id);
                 Input::WorkerExited(id, exit(how))
             }
-            Step::Resolved(found) => {
+            DaemonFuzzStep::Resolved(found) => {
                 let found =
                     if found { Ok(Vec::from(["10.0.0.3".parse().unwrap()])) } else { Err("not found".to_string()) };
                 Input::Resolved("b.example".to_string(), found)
             }
-            Step::Refused => Input::Refused("10.9.9.9".parse().unwrap(), "stranger".to_string()),
-            Step::Reload(at) => Input::Reload(Box::new(config(at))),
-            Step::Stop => {
+            DaemonFuzzStep::Refused => Input::Refused("10.9.9.9".parse().unwrap(), "stranger".to_string()),
+            DaemonFuzzStep::Reload(at) => Input::Reload(Box::new(config(at))),
+            DaemonFuzzStep::Stop => {
                 self.stopping = true;
                 Input::Stop
             }
         })
     }
 
-    fn message(&mut self, from: usize, asked: Asked) -> Input {
-        let caller = match from {
-            4 => Caller::ControlSocket(None),
-            from => DaemonBench::caller(["10.0.0.2", "10.0.0.3", "10.0.0.9", "10.9.9.9"][from]),
+    fn message(&mut self, from: usize, fuzz_request: FuzzRequest) -> Input {
+        let client = match from {
+            4 => Client::ControlSocket(None),
+            from => DaemonBench::client_at(["10.0.0.2", "10.0.0.3", "10.0.0.9", "10.9.9.9"][from]),
         };
         let via = if from == 4 { Via::ControlSocket } else { Via::Network(None) };
         self.next_conn += 1;
         let conn = ConnId(self.next_conn);
-        self.open.insert(conn, caller);
-        self.shown = None;
+        self.open.insert(conn, client);
+        self.presented = None;
         let name = |of: usize| RESOURCES[of].to_string();
-        let request = match asked {
-            Asked::Handshake(of, priority) => Request::Handshake { resource: name(of), priority },
-            Asked::Token(of, token) => {
+        let request = match fuzz_request {
+            FuzzRequest::Handshake(of, priority) => Request::Handshake { resource: name(of), priority },
+            FuzzRequest::Token(of, token) => {
                 let token = token.and_then(|at| self.tokens.values().rev().nth(at).copied()).unwrap_or([0; 16]);
-                self.shown = Some((conn, token));
+                self.presented = Some((conn, token));
                 Request::HandshakeToken { resource: name(of), token, resuid: 7 }
             }
-            Asked::Complaint(of) => Request::Complaint { resource: name(of) },
-            Asked::Status(of) => Request::Status { resources: of.into_iter().map(name).collect() },
-            Asked::SetRole(role, of) => {
+            FuzzRequest::Complaint(of) => Request::Complaint { resource: name(of) },
+            FuzzRequest::Status(of) => Request::Status { resources: of.into_iter().map(name).collect() },
+            FuzzRequest::SetRole(role, of) => {
                 Request::SetRole { role: Role::ALL[role], resources: of.into_iter().map(name).collect(), force: false }
             }
-            Asked::Nonsense(kind, cmd) => {
+            FuzzRequest::Nonsense(kind, cmd) => {
                 let message = List::new().with_u8("type", kind).with_u8("cmd", cmd);
-                return Input::Message { conn, caller, message, unix_now_s: 0, random: [0; 16] };
+                return Input::Message { conn, client, message, unix_now_s: 0, random: [0; 16] };
             }
         };
         let random = (u128::from(conn.0) | 1 << 100).to_le_bytes();
-        Input::Message { conn, caller, message: request.encode(via), unix_now_s: 0, random }
+        Input::Message { conn, client, message: request.encode(via), unix_now_s: 0, random }
     }
 
     fn give(&mut self, input: Input) {
         let actions = self.daemon.handle(self.now, input);
         let served = actions.iter().find_map(|action| {
-            let Action::Serve { worker, link, from, .. } = action else { return None };
-            Some(Input::Original(*worker, OriginalInput::PrimaryConnected { link: *link, from: from.to_string() }))
+            let Action::ServeLegacyPrimary { worker, link, from, .. } = action else { return None };
+            Some(Input::Legacy(*worker, LegacyInput::PrimaryConnected { link: *link, from: from.to_string() }))
         });
         self.check(actions);
         served.into_iter().for_each(|input| self.give(input));
@@ -256,38 +260,38 @@ impl Fuzz {
             match action {
                 Action::Reply { conn, message, keep } => {
                     assert!(self.open.contains_key(conn), "a connection that is closed is answered");
-                    match Answer::decode(message) {
-                        Ok(Answer::Token(token)) => {
+                    match LegacyReply::decode(message) {
+                        Ok(LegacyReply::Token(token)) => {
                             assert!(*keep && self.tokens.insert(*conn, token).is_none());
                         }
                         _ => assert!(!*keep && self.open.remove(conn).is_some()),
                     }
                 }
                 Action::Close(conn) => assert!(self.open.remove(conn).is_some(), "closed twice"),
-                Action::StartWorker { id, charge } => {
-                    let name = &charge.resource.name;
+                Action::StartWorker { id, setup } => {
+                    let name = &setup.resource.name;
                     assert!(self.workers.values().all(|(of, _)| of != name), "two workers for {name}");
                     assert!(!self.all_workers.contains(id));
-                    self.workers.insert(*id, (name.clone(), charge.role));
+                    self.workers.insert(*id, (name.clone(), setup.role));
                     self.all_workers.push(*id);
                 }
-                Action::Brief(id, _)
+                Action::SendToWorker(id, _)
                 | Action::Deadline(id, _)
-                | Action::Original(id, _)
-                | Action::HearOut(id)
+                | Action::Legacy(id, _)
+                | Action::DrainWorker(id)
                 | Action::KillWorker(id) => {
                     assert!(self.workers.contains_key(id))
                 }
-                Action::Serve { worker, link, asks, answers, .. } => {
-                    self.check_hand_over(*worker, *asks, *answers);
+                Action::ServeLegacyPrimary { worker, link, request_conn, reply_conn, .. } => {
+                    self.check_hand_over(*worker, *request_conn, *reply_conn);
                     assert!(!self.links.contains(link));
                     self.links.push(*link);
                 }
                 Action::Event(..)
                 | Action::LoadConfig
-                | Action::Adopt
-                | Action::FindRecord(_)
-                | Action::RecordNames(_) => {}
+                | Action::CommitConfig
+                | Action::LoadVoteRecord(_)
+                | Action::SaveDnsCache(_) => {}
                 Action::Leave | Action::CountStatus(..) => {}
                 Action::Exit => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
@@ -313,7 +317,7 @@ impl Fuzz {
     fn check_hand_over(&mut self, worker: WorkerId, asks: ConnId, answers: ConnId) {
         let (first, second) = (self.open.remove(&asks).unwrap(), self.open.remove(&answers).unwrap());
         let token = self.tokens.remove(&asks);
-        assert_eq!(self.shown, token.map(|token| (answers, token)));
+        assert_eq!(self.presented, token.map(|token| (answers, token)));
         assert_eq!(first, second);
         assert_eq!(self.workers[&worker].1, Role::Secondary);
     }
@@ -344,7 +348,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(250))]
 
     #[test]
-    fn whatever_happens_the_daemon_keeps_its_rules_and_comes_to_its_end(
+    fn daemon_keeps_its_invariants_and_exits_for_any_inputs(
         steps in prop::collection::vec(step(), 0..200),
     ) {
         let mut fuzz = Fuzz::new();

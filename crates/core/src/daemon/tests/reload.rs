@@ -15,7 +15,7 @@ fn resources(bench: &DaemonBench) -> Vec<&str> {
 }
 
 #[test]
-fn a_resource_that_comes_takes_up_its_role_and_the_order_is_that_of_the_file() {
+fn added_resource_gets_its_role_and_configuration_order_is_used() {
     let mut bench = DaemonBench::new("role_on_start primary");
     bench.take();
     bench.reload(two("new", RESOURCE));
@@ -25,7 +25,7 @@ fn a_resource_that_comes_takes_up_its_role_and_the_order_is_that_of_the_file() {
 }
 
 #[test]
-fn a_resource_that_goes_is_stopped_first() {
+fn removed_resource_is_stopped_before_it_is_dropped() {
     let mut bench = DaemonBench::new("role_on_start primary");
     bench.take();
     let worker = bench.worker();
@@ -40,7 +40,7 @@ fn a_resource_that_goes_is_stopped_first() {
 }
 
 #[test]
-fn a_resource_that_comes_back_while_it_goes_begins_anew_when_its_worker_has_ended() {
+fn resource_added_back_during_removal_restarts_after_its_worker_exits() {
     let mut bench = DaemonBench::new("role_on_start primary");
     bench.reload(two("p", "q"));
     bench.reload(config("role_on_start secondary"));
@@ -54,13 +54,13 @@ fn a_resource_that_comes_back_while_it_goes_begins_anew_when_its_worker_has_ende
 }
 
 #[test]
-fn a_resource_in_the_role_init_goes_at_once() {
+fn removed_resource_in_role_init_is_dropped_at_once() {
     let mut bench = DaemonBench::new("");
     bench.reload(two("p", "q"));
     assert_eq!(resources(&bench), ["p", "q"]);
 }
 
-fn asks_for_reload(bench: &mut DaemonBench) -> ConnId {
+fn request_reload(bench: &mut DaemonBench) -> ConnId {
     bench.control(&Request::Reload)
 }
 
@@ -73,10 +73,10 @@ fn answer_to_reload(bench: &DaemonBench, conn: ConnId) -> Option<ReloadReply> {
 }
 
 #[test]
-fn neither_it_nor_a_switchover_is_to_be_had_over_the_network() {
+fn reload_and_switchover_are_refused_over_the_network() {
     for request in [Request::Reload, Request::Switchover { resource: RESOURCE.to_string(), to: None }] {
         let mut bench = DaemonBench::new(KEYED);
-        let conn = bench.network(WATCHDOG, &request);
+        let conn = bench.network(WITNESS, &request);
         assert_eq!(status_of(&bench, conn), StatusReply::Failed(ErrorCode::NotImplemented.to_wire()));
         assert!(is_refused(&bench));
         assert_eq!(loads(&bench), 0);
@@ -84,11 +84,11 @@ fn neither_it_nor_a_switchover_is_to_be_had_over_the_network() {
 }
 
 #[test]
-fn another_state_directory_waits_for_a_start_and_is_told_until_then() {
+fn new_state_directory_is_reported_but_not_used_until_a_restart() {
     let mut bench = DaemonBench::new("");
     let used = bench.daemon.config().statedir.clone();
     for _ in 0..2 {
-        let conn = asks_for_reload(&mut bench);
+        let conn = request_reload(&mut bench);
         bench.reload(Config { statedir: "/other".to_string(), ..config("") });
         let Some(ReloadReply::Done(changes)) = answer_to_reload(&bench, conn) else { panic!("refused") };
         assert!(changes.starts_with(&alloc::format!("1 as before. The statedir is still {used}: ")), "{changes}");
@@ -99,10 +99,10 @@ fn another_state_directory_waits_for_a_start_and_is_told_until_then() {
 }
 
 #[test]
-fn there_is_one_at_a_time_and_who_asks_meanwhile_gets_the_next() {
+fn reloads_run_one_at_a_time_and_later_requests_share_the_next() {
     let mut bench = DaemonBench::new("");
-    let first = asks_for_reload(&mut bench);
-    let later = [asks_for_reload(&mut bench), asks_for_reload(&mut bench)];
+    let first = request_reload(&mut bench);
+    let later = [request_reload(&mut bench), request_reload(&mut bench)];
     bench.give(Input::Hangup);
     assert_eq!(loads(&bench), 1);
     bench.take();
@@ -120,29 +120,29 @@ fn there_is_one_at_a_time_and_who_asks_meanwhile_gets_the_next() {
     for conn in later {
         assert_eq!(answer_to_reload(&bench, conn), Some(ReloadReply::Refused("line 1\nline 2".to_string())));
     }
-    assert_eq!(bench.told(), [Event::ReloadFailed { why: "line 1".to_string() }]);
+    assert_eq!(bench.events(), [Event::ReloadFailed { why: "line 1".to_string() }]);
     assert_eq!(loads(&bench), 0);
     bench.give(Input::Hangup);
     assert_eq!(loads(&bench), 1);
 }
 
 #[test]
-fn few_may_wait_for_one() {
+fn number_of_clients_waiting_for_a_reload_is_limited() {
     let mut bench = DaemonBench::new("");
-    let conns: Vec<_> = (0..=MAX_RELOAD_CALLERS).map(|_| asks_for_reload(&mut bench)).collect();
+    let conns: Vec<_> = (0..=MAX_RELOAD_CLIENTS).map(|_| request_reload(&mut bench)).collect();
     let refused = |conn: &ConnId| matches!(answer_to_reload(&bench, *conn), Some(ReloadReply::Refused(_)));
     assert_eq!(conns.iter().filter(|conn| refused(conn)).count(), 1);
-    assert!(refused(&conns[MAX_RELOAD_CALLERS]));
+    assert!(refused(&conns[MAX_RELOAD_CLIENTS]));
 }
 
 #[test]
-fn who_waits_for_one_hears_that_the_daemon_stops() {
+fn clients_waiting_for_a_reload_are_refused_at_shutdown() {
     let mut bench = DaemonBench::new("role_on_start primary");
-    let conns = [asks_for_reload(&mut bench), asks_for_reload(&mut bench)];
+    let conns = [request_reload(&mut bench), request_reload(&mut bench)];
     bench.give(Input::Stop);
     let stopping = || Some(ReloadReply::Refused(STOPPING.to_string()));
     assert!(conns.iter().all(|conn| answer_to_reload(&bench, *conn) == stopping()));
-    let conn = asks_for_reload(&mut bench);
+    let conn = request_reload(&mut bench);
     assert_eq!((answer_to_reload(&bench, conn), loads(&bench)), (stopping(), 1));
 }
 
@@ -151,7 +151,7 @@ fn a_file_without_any_resource_changes_nothing() {
     let mut bench = DaemonBench::new("role_on_start primary");
     bench.take();
     bench.reload(config_of(""));
-    assert!(matches!(bench.told()[..], [Event::ReloadFailed { .. }]));
+    assert!(matches!(bench.events()[..], [Event::ReloadFailed { .. }]));
     assert_eq!((bench.role(), bench.runs()), (Role::Primary, true));
 }
 
@@ -159,6 +159,6 @@ fn a_file_without_any_resource_changes_nothing() {
 fn new_friends_are_known_and_old_ones_are_not() {
     let mut bench = DaemonBench::new("");
     bench.reload(config("friends 10.0.0.8"));
-    assert!(bench.daemon.knows("10.0.0.8".parse().unwrap()));
-    assert!(!bench.daemon.knows(WATCHDOG.parse().unwrap()));
+    assert!(bench.daemon.is_known_address("10.0.0.8".parse().unwrap()));
+    assert!(!bench.daemon.is_known_address(WITNESS.parse().unwrap()));
 }

@@ -7,7 +7,7 @@ fn request(role: Role, resources: &[&str]) -> Request {
 }
 
 #[test]
-fn the_control_socket_may_and_hears_the_role_before() {
+fn control_socket_may_set_a_role_and_gets_the_previous_one() {
     let mut bench = DaemonBench::new("");
     let conn = bench.set_role(Role::Primary);
     assert_eq!((bench.role(), roles_of(&bench, conn)), (Role::Primary, entry(Ok(Role::Init))));
@@ -16,7 +16,7 @@ fn the_control_socket_may_and_hears_the_role_before() {
 }
 
 #[test]
-fn an_unknown_resource_is_error_1_beside_those_that_are_known() {
+fn unknown_resource_gets_error_1_and_known_ones_succeed() {
     let mut bench = DaemonBench::new("");
     let conn = bench.control(&request(Role::Secondary, &["nosuch", RESOURCE]));
     let Reply::Entries(entries) = roles_of(&bench, conn) else { panic!() };
@@ -24,8 +24,8 @@ fn an_unknown_resource_is_error_1_beside_those_that_are_known() {
 }
 
 #[test]
-fn the_network_may_not_whoever_asks() {
-    for from in [B, WATCHDOG, STRANGER] {
+fn unsigned_network_request_cannot_set_a_role() {
+    for from in [B, WITNESS, UNKNOWN_ADDRESS] {
         let mut bench = DaemonBench::new("");
         let conn = bench.network(from, &request(Role::Primary, &[RESOURCE]));
         assert_eq!((bench.role(), roles_of(&bench, conn)), (Role::Init, entry(Err(5))), "{from}");
@@ -34,20 +34,20 @@ fn the_network_may_not_whoever_asks() {
 }
 
 #[test]
-fn the_network_may_with_a_signature_of_a_friend_made_with_the_key_about_now() {
+fn network_request_needs_a_friend_with_a_recent_valid_signature() {
     let now = DaemonBench::new("").unix_now_s;
     let secret = "a long secret of a test";
     let cases = [
-        (WATCHDOG, secret, now, true),
+        (WITNESS, secret, now, true),
         (B, secret, now - 10, true),
         (B, secret, now - 11, false),
         (B, "another secret", now, false),
-        (STRANGER, secret, now, false),
+        (UNKNOWN_ADDRESS, secret, now, false),
     ];
-    for (from, secret, now_s, may) in cases {
+    for (from, secret, now_s, is_allowed) in cases {
         let mut bench = DaemonBench::new(KEYED);
         let conn = signed(&mut bench, from, &request(Role::Secondary, &[RESOURCE]), secret, now_s);
-        let expected = if may { (Role::Secondary, Ok(Role::Init)) } else { (Role::Init, Err(5)) };
+        let expected = if is_allowed { (Role::Secondary, Ok(Role::Init)) } else { (Role::Init, Err(5)) };
         assert_eq!((bench.role(), roles_of(&bench, conn)), (expected.0, entry(expected.1)), "{from} {secret} {now_s}");
     }
     let mut bench = DaemonBench::new("");

@@ -4,7 +4,7 @@ use super::*;
 use crate::hooks::Hook;
 
 #[test]
-fn it_exits_when_every_worker_has_ended() {
+fn daemon_exits_when_every_worker_has_exited() {
     let text = "resource r { exec /x role_on_start primary on a { remote 10.0.0.2 } }\n\
         resource q { exec /x role_on_start secondary on a { remote 10.0.0.2 } }\n\
         resource p { exec /x on a { remote 10.0.0.2 } }";
@@ -12,7 +12,7 @@ fn it_exits_when_every_worker_has_ended() {
     let workers: Vec<_> = bench.started().into_iter().map(|(id, _)| id).collect();
     bench.take();
     bench.give(Input::Stop);
-    assert_eq!((bench.left().len(), bench.exits()), (2, false));
+    assert_eq!((bench.exited_workers().len(), bench.exits()), (2, false));
     for worker in workers {
         assert!(!bench.exits());
         bench.ends(worker);
@@ -22,14 +22,14 @@ fn it_exits_when_every_worker_has_ended() {
 }
 
 #[test]
-fn it_exits_at_once_when_nothing_runs() {
+fn daemon_exits_at_once_if_nothing_runs() {
     let mut bench = DaemonBench::new("");
     bench.give(Input::Stop);
     assert!(bench.exits());
 }
 
 #[test]
-fn a_secondary_that_waits_to_be_started_again_is_not_started_any_more() {
+fn pending_worker_restart_of_a_secondary_is_cancelled() {
     let mut bench = DaemonBench::new("role_on_start secondary");
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
@@ -38,20 +38,20 @@ fn a_secondary_that_waits_to_be_started_again_is_not_started_any_more() {
 }
 
 #[test]
-fn a_secondary_that_died_before_its_resource_was_known_to_be_stopped_is_followed_by_one_that_stops_it() {
+fn dead_secondary_worker_is_replaced_to_stop_a_possibly_running_resource() {
     let mut bench = DaemonBench::new("").hanging(Hook::Status).in_role(Role::Secondary);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
     bench.give(Input::Stop);
     assert_eq!((bench.started().len(), bench.started()[0].1.role, bench.exits()), (1, Role::Secondary, false));
-    bench.go_on();
+    bench.release_hooks();
     assert_eq!(bench.calls(Hook::Stop), 1);
     bench.worker_ends();
     assert!(bench.exits());
 }
 
 #[test]
-fn a_worker_that_does_not_end_is_killed() {
+fn worker_that_does_not_exit_is_killed() {
     let mut bench = DaemonBench::new("role_on_start watchdog");
     bench.give(Input::Stop);
     bench.wait(s(600));
@@ -59,24 +59,24 @@ fn a_worker_that_does_not_end_is_killed() {
 }
 
 #[test]
-fn nothing_starts_any_more() {
+fn nothing_starts_during_shutdown() {
     let mut bench = DaemonBench::new("role_on_start secondary");
     bench.give(Input::Stop);
     bench.take();
     bench.set_role(Role::Primary);
     for _ in 0..9 {
-        bench.complain(WATCHDOG);
+        bench.complain(WITNESS);
     }
     bench.reload(config("role_on_start primary | heartbeat_interval 2"));
     let conn = bench.handshake(B, 0);
-    assert_eq!(bench.refusal(conn), Some((Refusal::Busy.to_string(), None)));
+    assert_eq!(bench.refusal(conn), Some((HandshakeRefusal::Busy.to_string(), None)));
     assert_eq!((bench.role(), bench.started().len()), (Role::Secondary, 0));
     bench.worker_ends();
     assert!(bench.exits());
 }
 
 #[test]
-fn callers_that_wait_are_closed() {
+fn pending_handshakes_are_closed() {
     let mut bench = DaemonBench::new("role_on_start secondary");
     let conn = bench.handshake(B, 0);
     bench.give(Input::Stop);

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::config::Address;
-use crate::originals::action::OriginalAction;
-use crate::originals::input::OriginalInput;
-use crate::testing::orders::Order;
+use crate::originals::action::LegacyAction;
+use crate::originals::input::LegacyInput;
+use crate::testing::orders::RoleCall;
 use crate::testing::worker::{Action, Input};
 use crate::testing::{B, Bench, C, address, ms, resource, s};
 use alloc::boxed::Box;
@@ -16,14 +16,14 @@ const RUNS: Answer = Ok((Role::Primary, State::Run));
 const STANDS_BY: Answer = Ok((Role::Secondary, State::Stopped));
 const SILENT: Answer = Err("no answer");
 
-fn watchdog() -> Bench {
-    Bench::with_script(Role::Watchdog, "")
+fn witness() -> Bench {
+    Bench::with_script(Role::Witness, "")
 }
 
 /// Returns the time and the recipient of each complaint since the last check.
 fn complaints(bench: &mut Bench) -> Vec<(core::time::Duration, Address)> {
     let complaint = |(at, action)| match action {
-        Action::Original(OriginalAction::Complain(to)) => Some((at, to)),
+        Action::Legacy(LegacyAction::Complain(to)) => Some((at, to)),
         _ => None,
     };
     bench.actions.drain(..).filter_map(complaint).collect()
@@ -35,13 +35,13 @@ fn count(bench: &Bench) -> usize {
 }
 
 #[test]
-fn it_polls_everybody_at_every_heartbeat() {
-    let mut bench = watchdog();
+fn witness_polls_every_node_at_every_heartbeat() {
+    let mut bench = witness();
     for at in 0..3 {
         let polls: Vec<_> = bench
             .actions
             .iter()
-            .filter(|(_, action)| matches!(action, Action::Original(OriginalAction::Poll(..))))
+            .filter(|(_, action)| matches!(action, Action::Legacy(LegacyAction::Poll(..))))
             .collect();
         assert!(polls.len() == 2 && polls.iter().all(|(when, _)| *when == s(at)), "{polls:?}");
         bench.polled(B, RUNS);
@@ -52,8 +52,8 @@ fn it_polls_everybody_at_every_heartbeat() {
 }
 
 #[test]
-fn while_a_primary_runs_it_nobody_hears_a_complaint() {
-    let mut bench = watchdog();
+fn no_complaint_while_a_primary_runs_the_resource() {
+    let mut bench = witness();
     for _ in 0..10 {
         bench.polled(B, RUNS);
         bench.polled(C, STANDS_BY);
@@ -63,16 +63,16 @@ fn while_a_primary_runs_it_nobody_hears_a_complaint() {
 }
 
 #[test]
-fn it_complains_as_soon_as_all_have_answered_and_to_secondaries_only() {
+fn witness_complains_once_all_have_replied_and_only_to_secondaries() {
     for other in [Ok((Role::Primary, State::Starting)), Ok((Role::Init, State::Unknown)), SILENT] {
-        let mut bench = watchdog();
+        let mut bench = witness();
         bench.polled(B, other);
         assert_eq!(complaints(&mut bench), []);
-        let mut bench = watchdog();
+        let mut bench = witness();
         bench.polled(B, other);
         bench.polled(C, STANDS_BY);
         assert_eq!(count(&bench), 1);
-        assert_eq!(bench.tenure().remotes(bench.now)[1], RemoteReport::Polled(Some(Role::Secondary), State::Stopped));
+        assert_eq!(bench.machine().remotes(bench.now)[1], RemoteReport::Polled(Some(Role::Secondary), State::Stopped));
         let actions = bench.actions.clone();
         assert_eq!(complaints(&mut bench), [(s(0), address(C))]);
         assert!(
@@ -82,8 +82,8 @@ fn it_complains_as_soon_as_all_have_answered_and_to_secondaries_only() {
 }
 
 #[test]
-fn who_has_not_answered_by_the_next_heartbeat_counts_as_silent() {
-    let mut bench = watchdog();
+fn node_without_a_reply_by_the_next_heartbeat_counts_as_silent() {
+    let mut bench = witness();
     bench.polled(C, STANDS_BY);
     bench.wait(s(1) - ms(1));
     assert_eq!(complaints(&mut bench), []);
@@ -92,9 +92,9 @@ fn who_has_not_answered_by_the_next_heartbeat_counts_as_silent() {
 }
 
 #[test]
-fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
+fn silent_primary_causes_one_complaint_per_heartbeat() {
     for timeout in [s(1) + ms(1), ms(1_500), s(2), s(3)] {
-        let mut bench = Bench::with_script(Role::Watchdog, "");
+        let mut bench = Bench::with_script(Role::Witness, "");
         let mut asked = vec![(bench.link(B), bench.now)];
         let mut times = Vec::new();
         let (step, until) = (ms(1), bench.now + s(9));
@@ -104,16 +104,14 @@ fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
             // Simulate the process, which reports each poll of B that has timed out.
             let (link, since) = asked[asked.len() - 1];
             if bench.now.since(since) == timeout {
-                bench.give(Input::Original(OriginalInput::Polled { link, answer: Err("no answer".to_string()) }));
+                bench.give(Input::Legacy(LegacyInput::Polled { link, answer: Err("no answer".to_string()) }));
             }
             for (_, action) in bench.actions.clone() {
                 match action {
-                    Action::Original(OriginalAction::Poll(link, to)) if to == address(B) => {
-                        asked.push((link, bench.now))
-                    }
-                    Action::Original(OriginalAction::Poll(link, _)) => {
+                    Action::Legacy(LegacyAction::Poll(link, to)) if to == address(B) => asked.push((link, bench.now)),
+                    Action::Legacy(LegacyAction::Poll(link, _)) => {
                         let answer = Ok((Role::Secondary, State::Stopped));
-                        bench.give(Input::Original(OriginalInput::Polled { link, answer }));
+                        bench.give(Input::Legacy(LegacyInput::Polled { link, answer }));
                     }
                     _ => {}
                 }
@@ -125,32 +123,32 @@ fn a_silent_primary_costs_one_complaint_in_each_heartbeat() {
 }
 
 #[test]
-fn an_answer_that_comes_late_counts_for_the_round_that_it_comes_in() {
-    let mut bench = watchdog();
+fn late_reply_counts_for_the_round_in_which_it_arrives() {
+    let mut bench = witness();
     bench.polled(C, STANDS_BY);
     let slow = bench.link(B);
     bench.wait(s(1));
     assert_eq!(complaints(&mut bench).len(), 1);
-    bench.give(Input::Original(OriginalInput::Polled { link: slow, answer: Ok((Role::Primary, State::Run)) }));
+    bench.give(Input::Legacy(LegacyInput::Polled { link: slow, answer: Ok((Role::Primary, State::Run)) }));
     assert_eq!(bench.state(), State::Unknown);
     bench.wait(s(1));
     assert_eq!((complaints(&mut bench), bench.state()), (Vec::new(), State::Run));
 }
 
 #[test]
-fn a_watchdog_that_wakes_late_begins_anew_instead_of_complaining() {
-    let mut bench = watchdog();
+fn witness_that_wakes_late_starts_a_new_round_instead_of_complaining() {
+    let mut bench = witness();
     bench.polled(C, STANDS_BY);
     bench.freeze(s(5));
     bench.give(Input::Timer);
     assert_eq!(count(&bench), 0);
-    assert!(bench.told().contains(&Event::WokeLate { by: s(4) }));
+    assert!(bench.events().contains(&Event::WokeLate { by: s(4) }));
     assert_eq!(bench.worker.next_deadline(), Some(bench.now + s(1)));
 }
 
 #[test]
-fn a_watchdog_that_wakes_late_does_not_count_polls_that_failed_meanwhile() {
-    let mut bench = watchdog();
+fn witness_that_wakes_late_ignores_polls_that_failed_meanwhile() {
+    let mut bench = witness();
     bench.polled(C, STANDS_BY);
     bench.freeze(s(5));
     bench.polled(B, SILENT);
@@ -161,8 +159,8 @@ fn a_watchdog_that_wakes_late_does_not_count_polls_that_failed_meanwhile() {
 }
 
 #[test]
-fn a_timer_that_is_a_little_late_is_no_reason_for_doubt() {
-    let mut bench = watchdog();
+fn slightly_late_timer_does_not_suppress_a_complaint() {
+    let mut bench = witness();
     bench.polled(C, STANDS_BY);
     bench.freeze(ms(1_500));
     bench.give(Input::Timer);
@@ -170,8 +168,8 @@ fn a_timer_that_is_a_little_late_is_no_reason_for_doubt() {
 }
 
 #[test]
-fn the_main_daemon_is_told_of_each_complaint() {
-    let mut bench = watchdog();
+fn each_complaint_produces_an_event() {
+    let mut bench = witness();
     for _ in 0..20 {
         bench.polled(B, SILENT);
         bench.polled(C, STANDS_BY);
@@ -181,37 +179,34 @@ fn the_main_daemon_is_told_of_each_complaint() {
 }
 
 #[test]
-fn why_a_remote_does_not_answer_is_told_once_until_it_changes() {
-    let mut bench = watchdog();
+fn reason_for_an_unreachable_remote_is_logged_once_until_it_changes() {
+    let mut bench = witness();
     for answer in [SILENT, SILENT, RUNS, SILENT, Err("another reason")] {
         bench.polled(B, answer);
         bench.polled(C, STANDS_BY);
         bench.wait(s(1));
     }
     let unreachable = |event: &Event| matches!(event, Event::Unreachable { .. });
-    assert_eq!(bench.told().iter().filter(|event| unreachable(event)).count(), 3);
+    assert_eq!(bench.events().iter().filter(|event| unreachable(event)).count(), 3);
 }
 
 #[test]
 fn an_answer_to_an_unknown_poll_changes_nothing() {
-    let mut bench = watchdog();
+    let mut bench = witness();
     bench.take();
-    bench.give(Input::Original(OriginalInput::Polled {
-        link: SessionId(4711),
-        answer: Ok((Role::Primary, State::Run)),
-    }));
+    bench.give(Input::Legacy(LegacyInput::Polled { link: SessionId(4711), answer: Ok((Role::Primary, State::Run)) }));
     assert_eq!(bench.take(), []);
 }
 
 #[test]
 fn new_settings_take_effect_at_once_and_answers_of_removed_remotes_are_ignored() {
-    let mut bench = Bench::with_script(Role::Watchdog, "heartbeat_interval 1h complaint_interval 10h");
+    let mut bench = Bench::with_script(Role::Witness, "heartbeat_interval 1h complaint_interval 10h");
     let b = bench.link(B);
     bench.polled(C, STANDS_BY);
     bench.take();
-    bench.order(Order::Reconfigure(Box::new(resource("remote tcp4://10.0.0.3"))));
-    bench.give(Input::Original(OriginalInput::Polled { link: b, answer: Ok((Role::Primary, State::Run)) }));
+    bench.order(RoleCall::Reconfigure(Box::new(resource("remote tcp4://10.0.0.3"))));
+    bench.give(Input::Legacy(LegacyInput::Polled { link: b, answer: Ok((Role::Primary, State::Run)) }));
     bench.wait(s(1));
     assert_eq!(complaints(&mut bench), [(s(1), address(C))]);
-    assert_eq!(bench.tenure().remotes(bench.now).len(), 1);
+    assert_eq!(bench.machine().remotes(bench.now).len(), 1);
 }

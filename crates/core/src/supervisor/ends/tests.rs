@@ -5,33 +5,37 @@ use alloc::vec::Vec;
 
 use crate::event::Event;
 use crate::hooks::Hook;
-use crate::succession::Found;
+use crate::succession::RecoveredState;
 use crate::supervisor::WorkerExit;
 use crate::testing::lease::lease_config;
-use crate::testing::supervised::of;
+use crate::testing::supervised::daemon_in_role;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::Role;
 
-fn noted(script: &str) -> crate::succession::Left {
-    crate::succession::Left { runs: script.into(), is_in_hand: false }
+fn leftover(script: &str) -> crate::succession::LeftoverResource {
+    crate::succession::LeftoverResource { started_by: script.into(), is_being_stopped: false }
 }
 
 #[test]
-fn who_only_stops_what_was_left_running_knows_that_a_lease_is_running_out() {
-    let mut bench = of(Role::Primary, "", "");
+fn cleanup_worker_knows_that_a_lease_is_running_out() {
+    let mut bench = daemon_in_role(Role::Primary, "", "");
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
     bench.set_role(Role::Init);
     let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-    assert!(cleaner.only_stops && cleaner.in_haste, "an orphaned call that ignores TERM must not outlast the votes");
+    assert!(
+        cleaner.is_stop_only && cleaner.uses_lease,
+        "an orphaned call that ignores TERM must not outlast the votes"
+    );
 }
 
 /// Starts a daemon with the script `/new` that finds the script `left` possibly running. `stop` hangs until the test
 /// releases it.
-fn finds(left: &str, role_on_start: &str) -> DaemonBench {
+fn start_with_leftover(left: &str, role_on_start: &str) -> DaemonBench {
     let config = lease_config(&["b", "c"], "", &alloc::format!("exec /new role_on_start {role_on_start}"));
     let mut bench = DaemonBench::with_lease("", "").running().hanging(Hook::Stop);
-    let found = Found { left: [(RESOURCE.to_string(), noted(left))].into(), ..Found::default() };
+    let found =
+        RecoveredState { leftovers: [(RESOURCE.to_string(), leftover(left))].into(), ..RecoveredState::default() };
     bench.restart(config, found);
     bench
 }
@@ -44,11 +48,11 @@ fn workers(bench: &mut DaemonBench) -> Vec<(Role, String)> {
 }
 
 #[test]
-fn what_another_script_has_left_is_stopped_by_that_one_before_anything_else() {
-    for role in [Role::Primary, Role::Secondary, Role::Watchdog, Role::Init] {
-        let mut bench = finds("/old", role.as_str());
-        assert!(bench.told().contains(&Event::LeftOver { runs: "/old".into() }));
-        bench.go_on();
+fn leftover_of_another_script_is_stopped_first_by_that_script() {
+    for role in [Role::Primary, Role::Secondary, Role::Witness, Role::Init] {
+        let mut bench = start_with_leftover("/old", role.as_str());
+        assert!(bench.events().contains(&Event::LeftOver { runs: "/old".into() }));
+        bench.release_hooks();
         assert!(!bench.runs(), "{role}");
         assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
         bench.worker_ends();
@@ -57,12 +61,13 @@ fn what_another_script_has_left_is_stopped_by_that_one_before_anything_else() {
 }
 
 #[test]
-fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_knows_that() {
+fn old_script_gets_kill_only_if_its_own_configuration_allowed_it() {
     let config = |lines: &str| lease_config(&["b", "c"], "", &alloc::format!("role_on_start secondary {lines}"));
     let knows_kill = |bench: &DaemonBench| bench.started().last().unwrap().1.resource.kill_timeout.is_some();
     let mut bench = DaemonBench::without_record(config("exec /new"));
     for name in [RESOURCE, "removed"] {
-        let found = Found { left: [(name.to_string(), noted("/old"))].into(), ..Found::default() };
+        let found =
+            RecoveredState { leftovers: [(name.to_string(), leftover("/old"))].into(), ..RecoveredState::default() };
         bench.restart(config("exec /new kill_timeout 1"), found);
         let old = bench.started().into_iter().find(|(_, of)| of.resource.exec == "/old".into()).unwrap();
         assert_eq!(old.1.resource.kill_timeout, None, "{name}");
@@ -79,19 +84,22 @@ fn a_script_of_before_is_called_with_kill_only_if_its_own_file_has_said_that_it_
 }
 
 #[test]
-fn what_has_left_the_file_is_not_stopped_beside_what_has_run_on_and_may_be_the_same() {
+fn removed_resource_is_not_stopped_if_a_running_one_may_be_the_same() {
     let config = lease_config(&["b", "c"], "", "exec /r");
-    let mut bench = of(Role::Primary, "", "");
-    bench.restart(config, Found { left: [("renamed".to_string(), noted("/r"))].into(), ..Found::default() });
-    assert!(bench.told().iter().any(|event| matches!(event, Event::LeftBehind { .. })));
+    let mut bench = daemon_in_role(Role::Primary, "", "");
+    bench.restart(
+        config,
+        RecoveredState { leftovers: [("renamed".to_string(), leftover("/r"))].into(), ..RecoveredState::default() },
+    );
+    assert!(bench.events().iter().any(|event| matches!(event, Event::LeftBehind { .. })));
     assert_eq!((bench.role(), bench.calls(Hook::Stop), workers(&mut bench)), (Role::Primary, 0, Vec::new()));
 }
 
 #[test]
-fn a_standby_takes_the_new_script_as_soon_as_the_old_one_has_stopped_what_it_could_not() {
-    let mut bench = finds("/old", "secondary");
+fn standby_switches_to_the_new_script_once_the_old_one_has_stopped() {
+    let mut bench = start_with_leftover("/old", "secondary");
     bench.fails(Hook::Stop);
-    bench.go_on();
+    bench.release_hooks();
     bench.worker_ends_soon();
     bench.wait(s(1));
     bench.take();
@@ -102,18 +110,18 @@ fn a_standby_takes_the_new_script_as_soon_as_the_old_one_has_stopped_what_it_cou
 }
 
 #[test]
-fn what_the_same_script_has_left_is_left_to_the_worker_that_finds_it() {
-    assert_eq!(workers(&mut finds("/new", "primary")), [(Role::Primary, "/new".into())]);
-    assert_eq!(workers(&mut finds("/new", "init")), [(Role::Secondary, "/new".into())], "there is none");
+fn leftover_of_the_same_script_is_left_to_the_normal_worker() {
+    assert_eq!(workers(&mut start_with_leftover("/new", "primary")), [(Role::Primary, "/new".into())]);
+    assert_eq!(workers(&mut start_with_leftover("/new", "init")), [(Role::Secondary, "/new".into())], "there is none");
 }
 
 #[test]
-fn what_another_script_has_left_and_cannot_stop_stays_in_its_care() {
+fn leftover_that_cannot_be_stopped_keeps_its_old_script() {
     for role in [Role::Secondary, Role::Init] {
-        let mut bench = finds("/old", role.as_str());
+        let mut bench = start_with_leftover("/old", role.as_str());
         bench.take();
         bench.fails(Hook::Stop);
-        bench.go_on();
+        bench.release_hooks();
         bench.worker_ends_soon();
         bench.wait(s(2));
         assert_eq!(workers(&mut bench), [(Role::Secondary, "/old".into())], "{role}");
@@ -121,21 +129,21 @@ fn what_another_script_has_left_and_cannot_stop_stays_in_its_care() {
 }
 
 #[test]
-fn the_worker_after_one_that_has_died_is_told_what_end_the_voters_were_promised() {
-    let mut bench = of(Role::Primary, "", "kill_timeout 300ms");
+fn replacement_worker_gets_the_stop_budget_promised_to_the_voters() {
+    let mut bench = daemon_in_role(Role::Primary, "", "kill_timeout 300ms");
     bench.wait(s(2));
     bench.lose("b c", "no answer");
     bench.reload(lease_config(&["b", "c"], "", ""));
-    let promised = Some(crate::lease::Budget { span: ms(300), kills: true });
+    let promised = Some(crate::lease::StopBudget { span: ms(300), uses_kill: true });
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
     let [(_, next)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-    assert_eq!(next.first.permit.map(|permit| permit.budget), promised);
+    assert_eq!(next.first_request.permit.map(|permit| permit.budget), promised);
 }
 
 #[test]
-fn the_pause_after_a_worker_that_has_died_at_once_ends_with_the_lease() {
-    let mut bench = of(Role::Primary, "", "");
+fn restart_delay_ends_no_later_than_the_lease() {
+    let mut bench = daemon_in_role(Role::Primary, "", "");
     bench = bench.without("b c").late();
     bench.wait(ms(2_900));
     bench.worker_exits(WorkerExit::Signal(9));

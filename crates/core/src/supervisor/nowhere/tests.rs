@@ -8,20 +8,20 @@ use crate::testing::{DaemonBench, s};
 use crate::types::{Role, State};
 
 /// The not-running alert logged within the given number of seconds, if any.
-fn told_in(bench: &mut DaemonBench, seconds: u64) -> Option<String> {
-    let mut told = None;
+fn alert_within(bench: &mut DaemonBench, seconds: u64) -> Option<String> {
+    let mut alert = None;
     for _ in 0..seconds {
         bench.wait(s(1));
-        let events = bench.told();
+        let events = bench.events();
         bench.take();
         for event in events {
             if matches!(event, Event::RunsNowhere { .. }) {
-                assert!(told.is_none() && event.is_for_notify() && event.level() == Level::Error);
-                told = Some(event.to_string());
+                assert!(alert.is_none() && event.triggers_notify() && event.level() == Level::Error);
+                alert = Some(event.to_string());
             }
         }
     }
-    told
+    alert
 }
 
 fn of(role: Role, inside: &str) -> DaemonBench {
@@ -36,76 +36,76 @@ fn refused() -> DaemonBench {
 }
 
 #[test]
-fn a_host_that_is_back_alone_after_a_power_cut_says_once_that_nobody_runs_it() {
+fn host_back_alone_after_a_power_cut_alerts_once() {
     let cases = [
         (
             Role::Secondary,
             "this node cannot take over: 1 of 3 votes in reach, needs 2 (b is not in reach; c is not in reach)",
         ),
         (Role::Primary, "this node is primary, and waiting for votes: 1 of 3 nodes in reach, needs 2"),
-        (Role::Watchdog, "not in reach: b and c"),
+        (Role::Witness, "not in reach: b and c"),
     ];
     for (role, why) in cases {
         let mut bench = DaemonBench::with_lease("", "").without("b c").in_role(role);
-        assert_eq!(told_in(&mut bench, 119), None);
-        let told = told_in(&mut bench, 600).unwrap();
+        assert_eq!(alert_within(&mut bench, 119), None);
+        let alert = alert_within(&mut bench, 600).unwrap();
         assert_eq!(
-            told,
+            alert,
             format!("nobody has run it for 120.0s, as far as this node knows: {why}. Next: hastmonctl explain")
         );
     }
 }
 
 #[test]
-fn where_an_operator_has_to_take_over_that_is_said_and_again_after_the_next_primary() {
+fn alert_names_manual_takeover_and_repeats_after_the_next_primary() {
     let mut bench = of(Role::Secondary, "auto_takeover off");
-    let told = told_in(&mut bench, 600).unwrap();
-    assert!(told.contains("this node cannot take over: auto_takeover is off, an operator has to. Next: "), "{told}");
+    let alert = alert_within(&mut bench, 600).unwrap();
+    assert!(alert.contains("this node cannot take over: auto_takeover is off, an operator has to. Next: "), "{alert}");
     bench.set_role(Role::Primary);
     bench.worker_ends();
-    assert_eq!(told_in(&mut bench, 600), None);
+    assert_eq!(alert_within(&mut bench, 600), None);
     bench.set_role(Role::Secondary);
     bench.worker_ends();
-    assert!(told_in(&mut bench, 600).is_some());
+    assert!(alert_within(&mut bench, 600).is_some());
 }
 
 #[test]
-fn the_time_that_is_told_is_true_of_a_node_that_was_about_to_take_over() {
+fn alert_reports_the_full_downtime_after_an_expected_takeover() {
     let mut bench = refused();
-    assert_eq!(told_in(&mut bench, 29), None);
+    assert_eq!(alert_within(&mut bench, 29), None);
     bench.answers(Hook::Status, Exit::Code(1), &["not ready: 20 s behind"]);
-    let told = told_in(&mut bench, 5).unwrap();
-    assert!(told.starts_with("nobody has run it for 30.0s"), "{told}");
+    let alert = alert_within(&mut bench, 5).unwrap();
+    assert!(alert.starts_with("nobody has run it for 30.0s"), "{alert}");
 }
 
 #[test]
-fn nobody_is_alarmed_in_the_moment_of_a_late_takeover() {
+fn no_alert_during_a_late_takeover() {
     let mut bench = refused();
-    assert_eq!(told_in(&mut bench, 30), None);
+    assert_eq!(alert_within(&mut bench, 30), None);
     bench.set_role(Role::Primary);
-    assert_eq!(told_in(&mut bench, 2), None);
+    assert_eq!(alert_within(&mut bench, 2), None);
 }
 
 #[test]
-fn a_watchdog_raises_no_alarm_while_a_primary_waits_for_its_turn() {
-    let mut bench = of(Role::Watchdog, "");
-    bench.on("b", |b| b.awaits.push("r"));
-    assert_eq!(told_in(&mut bench, 600), None);
-    bench.on("b", |b| b.awaits.clear());
-    assert!(told_in(&mut bench, 600).is_some());
+fn witness_does_not_alert_while_a_primary_waits_for_a_start_slot() {
+    let mut bench = of(Role::Witness, "");
+    bench.on("b", |b| b.queued.push("r"));
+    assert_eq!(alert_within(&mut bench, 600), None);
+    bench.on("b", |b| b.queued.clear());
+    assert!(alert_within(&mut bench, 600).is_some());
 }
 
 #[test]
-fn a_watchdog_that_begins_late_counts_from_then() {
-    let mut bench = DaemonBench::with_lease("", "").late().in_role(Role::Watchdog);
+fn witness_that_starts_late_counts_from_its_start() {
+    let mut bench = DaemonBench::with_lease("", "").late().in_role(Role::Witness);
     bench.wait(s(30));
     bench.begins();
-    assert_eq!(told_in(&mut bench, 2), None);
+    assert_eq!(alert_within(&mut bench, 2), None);
 }
 
 #[test]
-fn a_witness_names_the_node_whose_start_takes_long() {
-    let mut bench = of(Role::Watchdog, "");
-    bench.on("b", |other| (other.says.role, other.says.state) = (Role::Primary, State::Starting));
-    assert!(told_in(&mut bench, 130).unwrap().contains("reports starting"));
+fn witness_alert_names_the_node_whose_start_is_slow() {
+    let mut bench = of(Role::Witness, "");
+    bench.on("b", |other| (other.reply.role, other.reply.state) = (Role::Primary, State::Starting));
+    assert!(alert_within(&mut bench, 130).unwrap().contains("reports starting"));
 }

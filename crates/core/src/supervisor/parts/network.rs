@@ -9,10 +9,10 @@ use alloc::string::String;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::config::{Address, Host, Part, Program, Resource};
-use crate::link::LATE;
+use crate::link::PATH_LAG_TIMEOUT;
 use crate::routine::REST_BEATS;
-use crate::supervisor::{Common, Context, Supervisor};
-use crate::tenure::Members;
+use crate::supervisor::{Context, NodeShared, Supervisor};
+use crate::tenure::Quorum;
 use crate::time::{Duration, Instant};
 
 /// Nodes notice a dead path this many heartbeats apart: a standby rests between its own, and then has to report.
@@ -47,7 +47,7 @@ enum Reach {
 /// How long this node must be the only one that is cut off. When a network fails or returns for all, the nodes
 /// notice it at different times: a heartbeat has to be late, or a call has to time out and be made again.
 fn grace(settings: &Resource) -> Duration {
-    settings.heartbeat_interval * SKEW_BEATS + settings.timeout + LATE
+    settings.heartbeat_interval * SKEW_BEATS + settings.timeout + PATH_LAG_TIMEOUT
 }
 
 fn network_of(ip: IpAddr, prefix: u8) -> IpAddr {
@@ -59,21 +59,21 @@ fn network_of(ip: IpAddr, prefix: u8) -> IpAddr {
 }
 
 /// `None`: no connected node has an address in this subnet.
-fn reach(common: &Common, members: &Members, network: IpAddr, prefix: u8) -> Option<Reach> {
+fn reach(common: &NodeShared, members: &Quorum, network: IpAddr, prefix: u8) -> Option<Reach> {
     let is_inside = |ip: &IpAddr| network_of(*ip, prefix) == network;
     let leads_inside = |path: &&Address| match &path.host {
         Host::Ip(ip) => is_inside(ip),
-        Host::Name(name) => common.names.get(name).is_some_and(|ips| ips.iter().any(is_inside)),
+        Host::Name(name) => common.dns.get(name).is_some_and(|ips| ips.iter().any(is_inside)),
     };
     let of_node = |node: &Address| {
         let state = |path: &Address| match common.paths.get(&path.text) {
             // The node is connected, so its only path works.
-            _ if node.also.is_empty() => Reach::Reached,
+            _ if node.alternates.is_empty() => Reach::Reached,
             Some(true) => Reach::Reached,
             Some(false) => Reach::Lost,
             None => Reach::Unreported,
         };
-        node.ways().filter(leads_inside).map(state).max()
+        node.paths().filter(leads_inside).map(state).max()
     };
     members.connected_addresses().filter_map(of_node).max()
 }
@@ -81,9 +81,9 @@ fn reach(common: &Common, members: &Members, network: IpAddr, prefix: u8) -> Opt
 impl Supervisor {
     /// The subnet of the resource's addresses that is reached worst. `None` with a single network: a node that is
     /// cut off there loses its lease.
-    fn worst_subnet(&self, common: &Common) -> Option<(Reach, IpAddr, u8)> {
+    fn worst_subnet(&self, common: &NodeShared) -> Option<(Reach, IpAddr, u8)> {
         let Program::Parts(parts) = self.program() else { return None };
-        let members = self.members().filter(|_| self.settings.addresses().any(|node| !node.also.is_empty()))?;
+        let members = self.quorum().filter(|_| self.settings.addresses().any(|node| !node.alternates.is_empty()))?;
         let of_part = |part: &Part| {
             let Part::Address { address, prefix, .. } = part else { return None };
             let network = network_of(*address, *prefix);
@@ -95,25 +95,25 @@ impl Supervisor {
     /// A path to another node has failed or is back.
     pub(crate) fn on_path_changed(&mut self, cx: &mut Context<'_>) {
         if self.worst_subnet(cx.common).is_some() {
-            self.in_turn(cx, |_| {});
+            self.update_throttled(cx, |_| {});
         }
     }
 
     /// Updates what the eligibility test knows about the clients' network.
     pub(crate) fn check_network(&mut self, cx: &Context<'_>) {
         let worst = self.worst_subnet(cx.common);
-        let others_reach = |members: &Members| members.answers().any(|(_, heard)| heard.unfit.reaches_network);
-        let doubted = worst.filter(|(reach, ..)| *reach != Reach::Reached && self.members().is_some_and(others_reach));
+        let others_reach = |members: &Quorum| members.replies().any(|(_, heard)| heard.readiness.reaches_network);
+        let doubted = worst.filter(|(reach, ..)| *reach != Reach::Reached && self.quorum().is_some_and(others_reach));
         let lost = doubted.filter(|(reach, ..)| *reach == Reach::Lost);
-        let cut_off_at = lost.map(|_| self.next.network.cut_off_at.unwrap_or(cx.now + grace(&self.settings)));
+        let cut_off_at = lost.map(|_| self.carryover.network.cut_off_at.unwrap_or(cx.now + grace(&self.settings)));
         let fault = lost.filter(|_| cut_off_at.is_some_and(|at| cx.now >= at)).map(|(_, network, prefix)| {
-            let me = self.peers.me();
+            let me = self.inbound.me();
             format!(
                 "{me} reaches no other node in {network}/{prefix}, though others do: check its cable and switch port"
             )
         });
         let is_reached = matches!(worst, Some((Reach::Reached, ..)));
-        self.next.network = ClientNetwork { is_reached, is_in_doubt: doubted.is_some(), cut_off_at, fault };
+        self.carryover.network = ClientNetwork { is_reached, is_in_doubt: doubted.is_some(), cut_off_at, fault };
     }
 }
 

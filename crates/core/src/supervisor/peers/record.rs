@@ -3,32 +3,32 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Here, Owed, Peers};
+use super::{Inbound, LocalStatus, PendingVoteReply};
 use crate::config::Resource;
 use crate::daemon::action::Action;
 use crate::event::Event;
-use crate::lease::record::{NotFound, Record};
-use crate::lease::rules::{Rule, is_off};
+use crate::lease::record::{RecordLoadError, VoteRecord};
+use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::voter::Voter;
-use crate::lease::{Refusal, Verdict, Voters, with_drift};
+use crate::lease::{Refusal, VoteReply, Voters, with_drift};
 use crate::pair::is_pair;
 use crate::supervisor::context::Context;
 use crate::time::{Duration, Instant};
 use crate::timing::terms;
 
 /// The delay before a failed read or write of the record is retried. Each attempt may block a thread on the disk.
-const FIND_AGAIN: Duration = Duration::from_secs(1);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl Peers {
+impl Inbound {
     /// The resource that must end on this node before it votes.
-    pub(crate) fn follows(&self) -> Option<&str> {
-        self.follows.as_deref()
+    pub(crate) fn predecessor(&self) -> Option<&str> {
+        self.predecessor.as_deref()
     }
 
     /// Defers reading the vote record until the resource `old` has ended. With `None`, reads it now.
     pub(crate) fn vote_after(&mut self, cx: &mut Context<'_>, settings: &Resource, old: Option<String>) {
-        cx.out.extend(old.is_none().then(|| Action::FindRecord(settings.name.clone())));
-        self.follows = old;
+        cx.out.extend(old.is_none().then(|| Action::LoadVoteRecord(settings.name.clone())));
+        self.predecessor = old;
     }
 
     /// Records that the vote for an ended resource stays bound until `until`. This resource may be the same one under a
@@ -38,8 +38,8 @@ impl Peers {
     }
 
     /// Whether an earlier attempt to read the record has failed.
-    pub(crate) const fn has_looked(&self) -> bool {
-        self.no_votes.is_some()
+    pub(crate) const fn has_read_failed(&self) -> bool {
+        self.record_error.is_some()
     }
 
     /// Handles the result of reading the vote record at startup.
@@ -47,27 +47,27 @@ impl Peers {
         &mut self,
         cx: &mut Context<'_>,
         settings: &Resource,
-        found: Result<Option<Record>, NotFound>,
+        found: Result<Option<VoteRecord>, RecordLoadError>,
     ) {
         let voters = Voters::of(settings);
         self.fence.listen_for(cx.now, &self.me, settings);
         if let Ok(Some(record)) = &found
             && !record.hold.is_zero()
         {
-            self.fence.voted(&record.holder, record.epoch, record.hold);
-            self.before = Some((record.holder.clone(), record.epoch));
+            self.fence.on_voted(&record.holder, record.epoch, record.hold);
+            self.startup_vote = Some((record.holder.clone(), record.epoch));
         }
         self.voter = Some(match found {
             Ok(Some(record)) => Voter::new(cx.now, voters, Some(record)).in_doubt(cx.now, terms(settings).hold()),
             Ok(None) => Voter::new_or_lost(cx.now, voters, terms(settings).hold()),
-            Err(NotFound::Unreadable(why)) => {
-                self.find_again = Some(cx.now + FIND_AGAIN);
-                if self.no_votes.replace(why.clone()).is_none() {
+            Err(RecordLoadError::Unreadable(why)) => {
+                self.retry_read_at = Some(cx.now + RECORD_RETRY_DELAY);
+                if self.record_error.replace(why.clone()).is_none() {
                     cx.event(settings, Event::RecordUnreadable { why });
                 }
                 return;
             }
-            Err(NotFound::Damaged(why)) => {
+            Err(RecordLoadError::Damaged(why)) => {
                 let hold = terms(settings).hold();
                 cx.event(settings, Event::RecordLost { why, wait: with_drift(hold) });
                 Voter::without_record(cx.now, voters, hold)
@@ -79,32 +79,32 @@ impl Peers {
         {
             voter.wait_until(until);
         }
-        if self.no_votes.take().is_some() {
+        if self.record_error.take().is_some() {
             cx.event(settings, Event::VotesAgain);
         }
-        self.mind_lost_vote(cx.now, settings);
+        self.check_lost_vote(cx.now, settings);
     }
 
     /// Tells the voter whether a pause may be in effect. A lost record may have held a pinned vote, and its holder
     /// keeps running until it learns that the pause is over.
-    pub(super) fn mind_lost_vote(&mut self, now: Instant, settings: &Resource) {
+    pub(super) fn check_lost_vote(&mut self, now: Instant, settings: &Resource) {
         let is_paused = self.pause.is_paused() || self.may_still_be_paused(now).is_some();
-        self.voter.iter_mut().for_each(|voter| voter.pause(now, is_paused, terms(settings).hold()));
+        self.voter.iter_mut().for_each(|voter| voter.set_paused(now, is_paused, terms(settings).hold()));
     }
 
     /// A node that has not yet seen the end of a pause during which this node had no record. `None` if a node is known
     /// to hold the lease.
     pub(super) fn may_still_be_paused(&self, now: Instant) -> Option<&str> {
-        let voter = self.voter.as_ref().filter(|voter| voter.waits_for_a_pause() && !self.pause.is_paused())?;
-        let knows = |node: &&str| *node == self.me || self.know_of_pause().any(|known| known == *node);
-        let is_held = voter.bound(now).is_some_and(|bound| bound.holds);
+        let voter = self.voter.as_ref().filter(|voter| voter.waits_for_pause_end() && !self.pause.is_paused())?;
+        let knows = |node: &&str| *node == self.me || self.nodes_knowing_pause().any(|known| known == *node);
+        let is_held = voter.bound(now).is_some_and(|bound| bound.is_renewed);
         voter.configured().iter().find(|node| !knows(node)).filter(|_| !is_held)
     }
 
-    pub(super) fn record(&mut self, cx: &mut Context<'_>, settings: &Resource, record: Record) -> u64 {
+    pub(super) fn write_record(&mut self, cx: &mut Context<'_>, settings: &Resource, record: VoteRecord) -> u64 {
         let id = cx.new_id();
         self.writing.push((id, record.clone()));
-        cx.out.push(Action::Record { id, resource: settings.name.clone(), record });
+        cx.out.push(Action::RecordVote { id, resource: settings.name.clone(), record });
         id
     }
 
@@ -115,33 +115,33 @@ impl Peers {
         settings: &Resource,
         id: u64,
         result: Result<(), String>,
-        here: Here,
+        local: LocalStatus,
     ) {
-        let result = if is_off(Rule::NotRecorded) { Ok(()) } else { result };
+        let result = if is_disabled(Rule::NotRecorded) { Ok(()) } else { result };
         let written = self.writing.extract_if(.., |(written, _)| *written <= id).filter(|(written, _)| *written == id);
         if let (Some((_, record)), Some(voter), Ok(())) = (written.last(), &mut self.voter, &result) {
             voter.recorded(&record);
             let vote = (record.holder, record.epoch);
             // The record of a released vote has a hold of zero.
-            if !record.hold.is_zero() && self.told_vote.as_ref() != Some(&vote) {
+            if !record.hold.is_zero() && self.logged_vote.as_ref() != Some(&vote) {
                 cx.event(settings, Event::VoteGiven { to: vote.0.clone(), epoch: vote.1 });
-                self.told_vote = Some(vote);
+                self.logged_vote = Some(vote);
             }
         }
-        let due: Vec<Owed> = self.owed.extract_if(.., |owed| owed.id == id).collect();
+        let due: Vec<PendingVoteReply> = self.pending_replies.extract_if(.., |pending| pending.id == id).collect();
         // Free the memory: the next vote may be months away, and a node may have a thousand resources.
-        self.owed.shrink_to_fit();
+        self.pending_replies.shrink_to_fit();
         self.writing.shrink_to_fit();
-        for owed in due {
-            let refused = result.is_err().then_some(Refusal::NotRecorded).or(owed.verdict.refused);
-            self.give(cx, settings, owed.to, Verdict { refused, ..owed.verdict }, here);
+        for pending in due {
+            let refused = result.is_err().then_some(Refusal::NotRecorded).or(pending.reply.refused);
+            self.send_vote_reply(cx, settings, pending.to, VoteReply { refused, ..pending.reply }, local);
         }
         match result {
-            Ok(()) if self.no_votes.take().is_some() => cx.event(settings, Event::VotesAgain),
+            Ok(()) if self.record_error.take().is_some() => cx.event(settings, Event::VotesAgain),
             Ok(()) => {}
             Err(why) => {
-                self.write_again = cx.now + FIND_AGAIN;
-                if self.no_votes.replace(why.clone()).is_none() {
+                self.retry_write_at = cx.now + RECORD_RETRY_DELAY;
+                if self.record_error.replace(why.clone()).is_none() {
                     cx.event(settings, Event::NotRecorded { why });
                 }
             }
@@ -149,17 +149,17 @@ impl Peers {
     }
 
     /// Retries reading an unreadable record, and writes a newly activated voter set.
-    pub(crate) fn mind_record(&mut self, cx: &mut Context<'_>, settings: &Resource) {
-        if self.find_again.take_if(|at| cx.now >= *at).is_some() {
-            cx.out.push(Action::FindRecord(settings.name.clone()));
+    pub(crate) fn check_record(&mut self, cx: &mut Context<'_>, settings: &Resource) {
+        if self.retry_read_at.take_if(|at| cx.now >= *at).is_some() {
+            cx.out.push(Action::LoadVoteRecord(settings.name.clone()));
         }
-        self.mind_lost_vote(cx.now, settings);
+        self.check_lost_vote(cx.now, settings);
         self.voter.iter_mut().for_each(|voter| voter.on_timer(cx.now));
         if let Some(record) = self.voter.as_ref().and_then(|voter| voter.unrecorded(cx.now))
-            && cx.now >= self.write_again
+            && cx.now >= self.retry_write_at
             && !self.writing.iter().any(|(_, writing)| writing.voters == record.voters)
         {
-            self.record(cx, settings, record);
+            self.write_record(cx, settings, record);
         }
     }
 }

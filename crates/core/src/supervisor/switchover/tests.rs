@@ -3,7 +3,7 @@ use crate::daemon::Input;
 use crate::event::Event;
 use crate::hooks::{Exit, Hook};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
-use crate::wire::peer::Said;
+use crate::wire::peer::PeerMessage;
 use crate::wire::request::Request;
 
 fn primary() -> DaemonBench {
@@ -26,25 +26,25 @@ fn refused(bench: &DaemonBench, conn: ConnId) -> String {
 /// Lets the worker stop the resource and release the lease for `b`.
 fn handed_over(bench: &mut DaemonBench) {
     bench.wait(s(1));
-    bench.go_on();
+    bench.release_hooks();
     assert_eq!(bench.successor(), Some("b"));
     bench.worker_ends();
     assert_eq!(bench.role(), Role::Secondary);
 }
 
 #[test]
-fn it_is_over_when_the_new_primary_answers_that_it_runs_though_its_calls_do_not_arrive() {
+fn switchover_completes_on_the_new_primarys_reply_without_its_heartbeats() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    bench.on("b c", |other| other.is_bound_to("b"));
+    bench.on("b c", |other| other.bind_to("b"));
     assert!(reply(&bench, conn).is_none());
-    bench.on("b", |b| b.is(Role::Primary, State::Run));
+    bench.on("b", |b| b.set_status(Role::Primary, State::Run));
     assert_eq!(reply(&bench, conn).unwrap().outcome, Ok(()));
 }
 
 #[test]
-fn each_step_is_told_with_its_time() {
+fn each_step_is_reported_with_its_duration() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     let conn = ask(&mut bench, Some("b"));
@@ -61,17 +61,17 @@ fn each_step_is_told_with_its_time() {
 }
 
 #[test]
-fn a_node_that_does_not_hold_the_lease_says_who_does() {
+fn node_without_the_lease_names_the_holder() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", crate::lease::Kind::Vote, 1)));
+    bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", crate::lease::VoteKind::Vote, 1)));
     let conn = ask(&mut bench, None);
     assert_eq!(refused(&bench, conn), "this node is secondary and not primary: ask b, which holds the lease");
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_the_reason() {
+fn impossible_switchover_is_refused_with_the_reason() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("x"));
     assert_eq!(refused(&bench, conn), "x is no node of the resource: a b c");
@@ -92,22 +92,22 @@ fn what_cannot_be_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_refusal_where_nothing_ran_tells_of_no_step() {
+fn refusal_reports_no_steps_if_nothing_was_running() {
     let mut bench = DaemonBench::with_lease("", "").without("b c");
     bench.set_role(Role::Primary);
     let conn = ask(&mut bench, None);
     bench.wait(s(1));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
     // The same applies to a switchover from a node that does not run the resource.
-    let (mut bench, b) = served_by_b();
-    bench.beat(b, 2, State::Stopped, Some(DaemonBench::ask_of("b", crate::lease::Kind::Renew, 1)));
+    let (mut bench, b) = following_b();
+    bench.beat(b, 2, State::Stopped, Some(DaemonBench::vote_request_from("b", crate::lease::VoteKind::Renew, 1)));
     let conn = ask(&mut bench, Some("a"));
-    bench.on("b", |b| b.says.no_fetch = Some("no".to_string()));
+    bench.on("b", |b| b.reply.handover_refusal = Some("no".to_string()));
     assert_eq!(reply(&bench, conn).unwrap().steps, []);
 }
 
 #[test]
-fn the_end_of_the_daemon_ends_a_switchover() {
+fn daemon_shutdown_aborts_a_switchover() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     bench.give(Input::Stop);
@@ -115,7 +115,7 @@ fn the_end_of_the_daemon_ends_a_switchover() {
 }
 
 #[test]
-fn a_target_that_gives_up_gives_the_resource_back() {
+fn resource_returns_if_the_target_gives_up() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     let conn = ask(&mut bench, Some("b"));
@@ -125,8 +125,8 @@ fn a_target_that_gives_up_gives_the_resource_back() {
     bench.take();
     let release =
         crate::lease::Release { node: "b".to_string(), epoch: 2, successor: None, reserve: s(2), was_held: true };
-    bench.said(b, &Said::Release(release));
-    assert!(bench.stands());
+    bench.peer_sends(b, &PeerMessage::Release(release));
+    assert!(bench.is_campaigning());
     bench.worker_ends();
     let reply = reply(&bench, conn).expect("an answer");
     assert_eq!(reply.outcome, Err("b could not start it".to_string()));
@@ -134,28 +134,28 @@ fn a_target_that_gives_up_gives_the_resource_back() {
 }
 
 #[test]
-fn the_way_back_is_open_until_it_runs_there_though_an_operator_has_to_take_over() {
+fn resource_can_return_until_it_runs_on_the_target_despite_manual_takeover() {
     let mut bench = DaemonBench::with_lease("", "auto_takeover off");
     bench.set_role(Role::Primary);
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    let mut told_by = |state| {
+    let mut reported_in = |state| {
         let b = bench.peer("b", Role::Primary, 100, state);
         bench.take();
         bench.beat(b, 2, state, None);
-        bench.heard(b).pop().unwrap().unfit.takeover
+        bench.heartbeat_replies(b).pop().unwrap().readiness.takeover
     };
     // Otherwise `b` would retry its start forever.
-    assert_eq!(told_by(State::Starting), None);
-    assert_eq!(told_by(State::Run), Some("auto_takeover is off, an operator has to".into()));
+    assert_eq!(reported_in(State::Starting), None);
+    assert_eq!(reported_in(State::Run), Some("auto_takeover is off, an operator has to".into()));
 }
 
 #[test]
-fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
+fn failed_stop_is_not_blamed_on_the_target() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
-    bench.go_on();
+    bench.release_hooks();
     bench.answers(Hook::Stop, Exit::Code(1), &["target is busy"]);
     let conn = ask(&mut bench, Some("b"));
     bench.worker_ends_soon();
@@ -166,16 +166,16 @@ fn a_stop_that_fails_is_not_the_fault_of_the_other_node() {
         "{why}"
     );
     assert_eq!(reply.steps.last().unwrap().0, "stop has failed here");
-    let told = bench.told();
-    let changed = told.iter().find(|event| matches!(event, Event::RoleChanged { new: Role::Secondary, .. })).unwrap();
+    let logged = bench.events();
+    let changed = logged.iter().find(|event| matches!(event, Event::RoleChanged { new: Role::Secondary, .. })).unwrap();
     assert!(changed.to_string().contains("but stop has failed") && !changed.to_string().contains(" handed over to b:"));
 }
 
 #[test]
-fn a_node_whose_stop_could_not_even_be_started_does_not_take_it_back() {
+fn node_whose_stop_could_not_be_started_does_not_take_the_resource_back() {
     for (exit, holds_off) in [(Exit::NotStarted("no such file".to_string()), true), (Exit::Code(1), false)] {
         let mut bench = primary();
-        bench.go_on();
+        bench.release_hooks();
         bench.answers(Hook::Stop, exit, &[]);
         ask(&mut bench, Some("b"));
         bench.worker_ends_soon();
@@ -184,13 +184,13 @@ fn a_node_whose_stop_could_not_even_be_started_does_not_take_it_back() {
             bench.beat(b, seq, State::Stopped, None);
             bench.wait(s(1));
         }
-        assert_eq!(bench.stands(), !holds_off);
+        assert_eq!(bench.is_campaigning(), !holds_off);
     }
 }
 
 #[test]
-fn a_node_that_asks_for_it_hears_that_stop_has_failed_where_it_runs() {
-    let (mut bench, b) = served_by_b();
+fn requesting_node_learns_that_stop_failed_on_the_primary() {
+    let (mut bench, b) = following_b();
     let conn = ask(&mut bench, Some("a"));
     bench.beat(b, 3, State::Failed, None);
     let why = refused(&bench, conn);
@@ -198,7 +198,7 @@ fn a_node_that_asks_for_it_hears_that_stop_has_failed_where_it_runs() {
 }
 
 #[test]
-fn nobody_waits_for_ever() {
+fn switchover_times_out() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
@@ -213,19 +213,19 @@ fn nobody_waits_for_ever() {
 }
 
 /// A secondary whose primary `b` runs the resource under the lease.
-fn served_by_b() -> (DaemonBench, ConnId) {
+fn following_b() -> (DaemonBench, ConnId) {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
-    bench.on("b", |b| b.is(Role::Primary, State::Run));
+    bench.on("b", |b| b.set_status(Role::Primary, State::Run));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
-    bench.beat(b, 2, State::Run, Some(DaemonBench::ask_of("b", crate::lease::Kind::Vote, 1)));
+    bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", crate::lease::VoteKind::Vote, 1)));
     bench.take();
     (bench, b)
 }
 
-fn release_of_b(epoch: u64) -> Said {
+fn release_of_b(epoch: u64) -> PeerMessage {
     let (node, successor) = ("b".to_string(), Some("a".to_string()));
-    Said::Release(crate::lease::Release { node, epoch, successor, reserve: s(2), was_held: true })
+    PeerMessage::Release(crate::lease::Release { node, epoch, successor, reserve: s(2), was_held: true })
 }
 
 /// Lets `b` release the lease for this node, which then wins it.
@@ -233,9 +233,9 @@ fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
     bench.wait(s(1));
     bench.beat(b, 3, State::Stopped, None);
     bench.wait(ms(100));
-    bench.on("b", |b| b.is(Role::Secondary, State::Stopped));
+    bench.on("b", |b| b.set_status(Role::Secondary, State::Stopped));
     bench.on("b c", |other| other.is_mute = true);
-    bench.said(b, &release_of_b(1));
+    bench.peer_sends(b, &release_of_b(1));
     bench.wait(ms(499));
     bench.on("b c", |other| other.is_mute = false);
     bench.host.hangs = Some(Hook::Start);
@@ -243,15 +243,15 @@ fn won_from_b(bench: &mut DaemonBench, b: ConnId) {
 }
 
 #[test]
-fn a_node_that_wants_it_for_itself_tells_each_step() {
-    let (mut bench, b) = served_by_b();
+fn switchover_to_this_node_reports_each_step() {
+    let (mut bench, b) = following_b();
     let conn = ask(&mut bench, Some("a"));
-    assert!(bench.has_said(&Said::Fetch));
+    assert!(bench.has_sent(&PeerMessage::RequestHandover));
     won_from_b(&mut bench, b);
-    assert!(bench.stands());
+    assert!(bench.is_campaigning());
     assert_eq!((bench.role(), reply(&bench, conn)), (Role::Primary, None));
     bench.wait(s(1));
-    bench.go_on();
+    bench.release_hooks();
     let reply = reply(&bench, conn).unwrap();
     assert_eq!(reply.outcome, Ok(()));
     let steps: Vec<(&str, u128)> = reply.steps.iter().map(|(step, took)| (step.as_str(), took.as_millis())).collect();
@@ -265,8 +265,8 @@ fn a_node_that_wants_it_for_itself_tells_each_step() {
 }
 
 #[test]
-fn a_node_that_cannot_start_what_it_wanted_says_where_it_runs_again() {
-    let (mut bench, b) = served_by_b();
+fn target_that_cannot_start_reports_where_the_resource_runs_again() {
+    let (mut bench, b) = following_b();
     let conn = ask(&mut bench, Some("a"));
     won_from_b(&mut bench, b);
     bench.wait(s(1));
@@ -280,46 +280,46 @@ fn a_node_that_cannot_start_what_it_wanted_says_where_it_runs_again() {
 }
 
 #[test]
-fn a_node_that_is_not_ready_does_not_ask_for_itself() {
+fn node_that_is_not_ready_does_not_request_the_resource() {
     let mut bench = DaemonBench::with_lease("", "");
     let conn = ask(&mut bench, Some("a"));
     assert_eq!(refused(&bench, conn), "this node is init, and not ready to take it");
     bench.set_role(Role::Secondary);
     let conn = ask(&mut bench, Some("a"));
     assert_eq!(refused(&bench, conn), "no primary is connected: hastmonctl explain r");
-    let (mut bench, _) = served_by_b();
+    let (mut bench, _) = following_b();
     let conn = ask(&mut bench, Some("a"));
-    bench.on("b", |b| b.says.no_fetch = Some("no".to_string()));
+    bench.on("b", |b| b.reply.handover_refusal = Some("no".to_string()));
     assert_eq!(refused(&bench, conn), "b does not hand it over: no");
 }
 
 /// The handover refusal in the reply to the next heartbeat, if any.
-fn no_fetch(bench: &mut DaemonBench, conn: ConnId, seq: u64) -> Option<String> {
+fn handover_refusal(bench: &mut DaemonBench, conn: ConnId, seq: u64) -> Option<String> {
     bench.take();
     bench.beat(conn, seq, State::Stopped, None);
     bench.actions.iter().find_map(|action| match action {
-        Action::Tell { message, .. } => crate::wire::peer::Heard::decode(message).unwrap().no_fetch,
+        Action::Send { message, .. } => crate::wire::peer::HeartbeatReply::decode(message).unwrap().handover_refusal,
         _ => None,
     })
 }
 
 #[test]
-fn a_primary_hands_over_to_a_node_that_asks_or_says_why_not() {
+fn primary_hands_over_on_request_or_says_why_not() {
     let mut bench = primary();
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
     bench.on("b", |b| b.is_mute = true);
-    bench.said(b, &Said::Fetch);
+    bench.peer_sends(b, &PeerMessage::RequestHandover);
     let conn = ask(&mut bench, Some("c"));
     assert_eq!(refused(&bench, conn), "another switchover is under way");
-    bench.on("b", |b| (b.is_mute, b.says.state) = (false, State::Failed));
-    assert_eq!(no_fetch(&mut bench, b, 2).as_deref(), Some("the resource is failed on b"));
-    assert_eq!(no_fetch(&mut bench, b, 3), None, "it is told once");
-    bench.on("b", |b| b.says.state = State::Stopped);
-    bench.said(b, &Said::Fetch);
+    bench.on("b", |b| (b.is_mute, b.reply.state) = (false, State::Failed));
+    assert_eq!(handover_refusal(&mut bench, b, 2).as_deref(), Some("the resource is failed on b"));
+    assert_eq!(handover_refusal(&mut bench, b, 3), None, "it is told once");
+    bench.on("b", |b| b.reply.state = State::Stopped);
+    bench.peer_sends(b, &PeerMessage::RequestHandover);
     handed_over(&mut bench);
-    bench.said(b, &Said::Fetch);
+    bench.peer_sends(b, &PeerMessage::RequestHandover);
     let why = "this node is secondary and not primary, and knows of none: hastmonctl explain r";
-    assert_eq!(no_fetch(&mut bench, b, 4).as_deref(), Some(why));
+    assert_eq!(handover_refusal(&mut bench, b, 4).as_deref(), Some(why));
 }
 
 fn pause(bench: &mut DaemonBench) {
@@ -333,7 +333,7 @@ fn names_the_pause(why: &str) -> bool {
 }
 
 #[test]
-fn what_is_paused_is_not_handed_over() {
+fn paused_resource_is_not_handed_over() {
     let mut bench = primary();
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     pause(&mut bench);
@@ -346,22 +346,22 @@ fn what_is_paused_is_not_handed_over() {
 }
 
 #[test]
-fn what_is_paused_is_not_asked_for() {
-    let (mut bench, _) = served_by_b();
+fn paused_resource_is_not_requested() {
+    let (mut bench, _) = following_b();
     pause(&mut bench);
     let conn = ask(&mut bench, Some("a"));
     let why = refused(&bench, conn);
     assert!(names_the_pause(&why), "{why}");
-    assert!(!bench.has_said(&Said::Fetch));
+    assert!(!bench.has_sent(&PeerMessage::RequestHandover));
 }
 
 #[test]
-fn a_node_that_has_not_heard_of_the_pause_does_not_get_what_it_asks_for() {
+fn request_from_a_node_unaware_of_the_pause_is_refused() {
     let mut bench = primary();
     let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
     pause(&mut bench);
-    bench.said(b, &Said::Fetch);
+    bench.peer_sends(b, &PeerMessage::RequestHandover);
     assert_eq!(bench.calls(Hook::Stop), 0);
-    let why = no_fetch(&mut bench, b, 2).unwrap();
+    let why = handover_refusal(&mut bench, b, 2).unwrap();
     assert!(names_the_pause(&why), "{why}");
 }

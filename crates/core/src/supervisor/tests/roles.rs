@@ -5,20 +5,20 @@ use crate::hooks::Hook;
 
 #[test]
 fn a_worker_runs_in_every_role_but_init_from_the_moment_the_role_is_set() {
-    for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
+    for role in [Role::Primary, Role::Secondary, Role::Witness] {
         let mut bench = DaemonBench::new("");
         bench.set_role(role);
-        let [(_, charge)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-        assert_eq!((charge.role, charge.changed_from()), (role, Some(Role::Init)));
+        let [(_, setup)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
+        assert_eq!((setup.role, setup.changed_from()), (role, Some(Role::Init)));
     }
     assert_eq!(DaemonBench::new("").started().len(), 0);
 }
 
 #[test]
-fn the_role_at_the_start_is_taken_up() {
+fn role_on_start_is_applied() {
     let bench = DaemonBench::new("role_on_start watchdog");
-    assert_eq!(bench.started()[0].1.role, Role::Watchdog);
-    assert!(matches!(bench.told()[0], Event::RoleChanged { reason: RoleReason::Start, .. }));
+    assert_eq!(bench.started()[0].1.role, Role::Witness);
+    assert!(matches!(bench.events()[0], Event::RoleChanged { reason: RoleReason::Start, .. }));
 }
 
 #[test]
@@ -32,29 +32,29 @@ fn the_worker_of_the_old_role_ends_before_the_new_one_starts() {
         assert_eq!((bench.role(), bench.started().len()), (new, 0), "{old} {new}");
         // After a secondary, only a primary would detect a resource that it failed to stop.
         let leaves = old == Role::Secondary && new != Role::Primary;
-        bench.go_on();
+        bench.release_hooks();
         assert_eq!(bench.calls(Hook::Stop), usize::from(leaves || old == Role::Primary), "{old} {new}");
         bench.worker_ends();
-        let [(_, charge)] = &bench.started()[..] else { panic!("{old} {new}: {:?}", bench.actions) };
-        assert_eq!((charge.role, charge.changed_from()), (new, Some(old)));
+        let [(_, setup)] = &bench.started()[..] else { panic!("{old} {new}: {:?}", bench.actions) };
+        assert_eq!((setup.role, setup.changed_from()), (new, Some(old)));
     }
 }
 
 #[test]
-fn the_role_that_it_has_is_set_without_any_effect() {
+fn setting_the_current_role_has_no_effect() {
     for role in Role::ALL {
         let mut bench = daemon(role);
         bench.set_role(role);
         let actions = bench.take();
-        let told = |action: &Action| matches!(action, Action::Event(_, Event::Commanded { .. }));
-        assert!(matches!(&actions[..], [asked, Action::Reply { .. }] if told(asked)), "{role}");
+        let is_logged = |action: &Action| matches!(action, Action::Event(_, Event::Commanded { .. }));
+        assert!(matches!(&actions[..], [asked, Action::Reply { .. }] if is_logged(asked)), "{role}");
     }
 }
 
 #[test]
 fn the_last_of_several_quick_changes_counts() {
     let mut bench = daemon(Role::Primary);
-    for role in [Role::Secondary, Role::Init, Role::Watchdog, Role::Secondary] {
+    for role in [Role::Secondary, Role::Init, Role::Witness, Role::Secondary] {
         bench.set_role(role);
     }
     assert_eq!((bench.calls(Hook::Stop), bench.started().len()), (1, 0));
@@ -65,7 +65,7 @@ fn the_last_of_several_quick_changes_counts() {
 }
 
 #[test]
-fn a_change_there_and_back_is_not_told_to_the_script() {
+fn role_change_that_is_undone_is_not_announced_to_the_script() {
     let mut bench = daemon(Role::Primary);
     bench.set_role(Role::Secondary);
     bench.set_role(Role::Primary);
@@ -74,7 +74,7 @@ fn a_change_there_and_back_is_not_told_to_the_script() {
 }
 
 #[test]
-fn after_init_is_told_nothing_runs() {
+fn no_worker_runs_after_the_role_init_is_announced() {
     let mut bench = daemon(Role::Primary);
     bench.set_role(Role::Init);
     bench.worker_ends();
@@ -85,7 +85,7 @@ fn after_init_is_told_nothing_runs() {
 }
 
 #[test]
-fn a_worker_that_does_not_end_is_killed_after_all_that_it_may_still_do() {
+fn worker_that_does_not_exit_is_killed_after_the_maximum_exit_time() {
     let mut bench = DaemonBench::new("").late().in_role(Role::Primary);
     bench.set_role(Role::Init);
     let id = bench.worker();
@@ -97,7 +97,7 @@ fn a_worker_that_does_not_end_is_killed_after_all_that_it_may_still_do() {
     assert!(!killed(&bench));
     bench.wait(ms(1));
     assert!(killed(&bench));
-    assert!(bench.told().contains(&Event::WorkerKilled(WorkerFault::DoesNotEnd)));
+    assert!(bench.events().contains(&Event::WorkerKilled(WorkerFault::DoesNotEnd)));
     bench.take();
     bench.wait(s(600));
     assert!(bench.take().is_empty(), "once");

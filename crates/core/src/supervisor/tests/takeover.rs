@@ -1,27 +1,27 @@
 //! Tests of when complaints make a secondary take over.
 
 use super::*;
-use crate::daemon::Loss;
+use crate::daemon::LinkError;
 use crate::hooks::Hook;
-use crate::originals::OriginalInput;
+use crate::originals::LegacyInput;
 use crate::tenure::SessionId;
 
-fn breaks(bench: &mut DaemonBench, link: SessionId) {
-    bench.give(Input::Original(bench.worker(), OriginalInput::PrimaryLost { link, why: "reset".to_string() }));
+fn lose_primary(bench: &mut DaemonBench, link: SessionId) {
+    bench.give(Input::Legacy(bench.worker(), LegacyInput::PrimaryLost { link, why: "reset".to_string() }));
 }
 
 #[test]
-fn it_needs_more_complaints_than_the_count() {
+fn takeover_needs_more_complaints_than_complaint_count() {
     let mut bench = daemon(Role::Secondary).hanging(Hook::Complain);
     complain(&mut bench, 3);
-    assert_eq!((bench.role(), bench.told().len()), (Role::Secondary, 3));
+    assert_eq!((bench.role(), bench.events().len()), (Role::Secondary, 3));
     complain(&mut bench, 1);
     assert_eq!(bench.role(), Role::Primary);
     assert!(matches!(
-        bench.told().last(),
+        bench.events().last(),
         Some(Event::RoleChanged { reason: RoleReason::Takeover { complaints: 4 }, .. })
     ));
-    assert!(bench.within(s(1), DaemonBench::has_left), "a script that is slow to take note is not waited for");
+    assert!(bench.within(s(1), DaemonBench::has_worker_exited), "a script that is slow to take note is not waited for");
 }
 
 #[test]
@@ -38,22 +38,22 @@ fn complaints_older_than_the_interval_do_not_count() {
 
 #[test]
 fn only_a_secondary_takes_over() {
-    for role in [Role::Init, Role::Primary, Role::Watchdog] {
+    for role in [Role::Init, Role::Primary, Role::Witness] {
         let mut bench = daemon(role);
         complain(&mut bench, 10);
-        assert_eq!((bench.role(), bench.told().len()), (role, 0));
+        assert_eq!((bench.role(), bench.events().len()), (role, 0));
     }
 }
 
 #[test]
-fn the_script_of_the_secondary_hears_of_each_complaint() {
+fn each_complaint_runs_the_hook_on_the_secondary() {
     let mut bench = daemon(Role::Secondary);
     complain(&mut bench, 2);
     assert_eq!(bench.calls(Hook::Complain), 2);
 }
 
 #[test]
-fn a_connection_from_a_primary_clears_the_complaints_and_forbids_it() {
+fn connection_from_a_primary_clears_complaints_and_prevents_takeover() {
     let mut bench = daemon(Role::Secondary);
     complain(&mut bench, 3);
     bench.connect(B, 100);
@@ -66,11 +66,11 @@ fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
     let mut bench = daemon(Role::Secondary);
     let link = bench.connect(B, 100);
     for seq in 1..=10 {
-        bench.give(Input::Original(bench.worker(), OriginalInput::Heartbeat { link, seq }));
+        bench.give(Input::Legacy(bench.worker(), LegacyInput::Heartbeat { link, seq }));
         complain(&mut bench, 1);
         bench.wait(s(1));
     }
-    breaks(&mut bench, link);
+    lose_primary(&mut bench, link);
     // Of the earlier complaints, only the one from the last heartbeat counts.
     complain(&mut bench, 2);
     assert_eq!(bench.role(), Role::Secondary);
@@ -79,10 +79,10 @@ fn complaints_that_came_long_before_the_connection_broke_do_not_count() {
 }
 
 #[test]
-fn the_remote_whose_connection_was_lost_is_replaced() {
+fn takeover_does_not_wait_for_the_primary_whose_connection_was_lost() {
     let mut bench = daemon(Role::Secondary);
     let link = bench.connect(C, 100);
-    breaks(&mut bench, link);
+    lose_primary(&mut bench, link);
     complain(&mut bench, 4);
     bench.on("c", |c| c.is_mute = true);
     bench.worker_ends();
@@ -90,7 +90,7 @@ fn the_remote_whose_connection_was_lost_is_replaced() {
 }
 
 #[test]
-fn a_remote_whose_connection_ended_with_our_own_worker_is_not_taken_for_dead() {
+fn primary_disconnected_by_our_own_worker_exit_is_not_considered_dead() {
     let mut bench = daemon(Role::Secondary);
     bench.connect(B, 100);
     bench.on("b", |b| b.is_mute = true);
@@ -104,13 +104,13 @@ fn the_loss_of_a_connection_that_has_been_replaced_changes_nothing() {
     let mut bench = daemon(Role::Secondary);
     let old = bench.connect(B, 100);
     bench.connect(C, 100);
-    breaks(&mut bench, old);
+    lose_primary(&mut bench, old);
     complain(&mut bench, 9);
     assert_eq!((bench.role(), stays(&bench)), (Role::Secondary, Some(StaysSecondary::Connected)));
 }
 
 #[test]
-fn a_secondary_that_has_not_finished_its_change_stays() {
+fn secondary_does_not_take_over_during_its_role_change() {
     let mut bench = daemon(Role::Primary);
     bench.set_role(Role::Secondary);
     complain(&mut bench, 9);
@@ -118,7 +118,7 @@ fn a_secondary_that_has_not_finished_its_change_stays() {
 }
 
 #[test]
-fn complaints_that_came_while_it_became_secondary_do_not_count() {
+fn complaints_received_during_the_change_to_secondary_do_not_count() {
     let mut bench = daemon(Role::Primary);
     bench.set_role(Role::Secondary);
     complain(&mut bench, 9);
@@ -130,7 +130,7 @@ fn complaints_that_came_while_it_became_secondary_do_not_count() {
 }
 
 #[test]
-fn after_failed_starts_it_holds_off_for_the_complaint_interval() {
+fn node_holds_off_for_complaint_interval_after_failed_starts() {
     let mut bench = daemon_with(Role::Primary, "complaint_interval 30");
     bench.gives_up();
     assert_eq!(bench.role(), Role::Secondary);
@@ -154,13 +154,13 @@ fn an_operator_ends_the_hold_off() {
 }
 
 #[test]
-fn who_gave_up_for_another_reason_does_not_hold_off() {
+fn node_that_gave_up_for_another_reason_does_not_hold_off() {
     // The cases: no peer is reachable, or a preferred primary refuses this node.
-    for why in [Loss::Failed, Loss::Refused] {
+    for why in [LinkError::Failed, LinkError::Refused] {
         let mut bench = DaemonBench::new("lease 10");
         bench.on("b c", |other| other.away = Some(why("no".to_string())));
         bench.set_role(Role::Primary);
-        bench.poll(WATCHDOG, RESOURCE);
+        bench.poll(WITNESS, RESOURCE);
         bench.worker_ends_soon();
         assert_eq!(bench.role(), Role::Secondary);
         complain(&mut bench, 4);
@@ -169,7 +169,7 @@ fn who_gave_up_for_another_reason_does_not_hold_off() {
 }
 
 #[test]
-fn complaints_from_before_it_was_secondary_do_not_count() {
+fn complaints_from_before_the_secondary_role_do_not_count() {
     let mut bench = daemon(Role::Primary);
     complain(&mut bench, 9);
     bench.set_role(Role::Secondary);
@@ -182,7 +182,7 @@ fn complaints_from_before_it_was_secondary_do_not_count() {
 }
 
 #[test]
-fn who_has_yielded_to_an_equal_holds_off_for_a_while_that_is_left_to_chance() {
+fn node_that_yielded_to_an_equal_priority_holds_off_for_a_random_time() {
     // The test bench uses the connection number as its random value: 5 of 8. That many heartbeats are added to
     // `complaint_count` + 1.
     let mut bench = daemon_after(Role::Secondary, Role::Primary);
@@ -204,7 +204,7 @@ fn who_has_yielded_to_an_equal_holds_off_for_a_while_that_is_left_to_chance() {
 }
 
 #[test]
-fn a_worker_that_waits_to_be_started_again_does_not_delay_it() {
+fn pending_worker_restart_does_not_delay_a_takeover() {
     let mut bench = daemon(Role::Secondary);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();

@@ -1,15 +1,15 @@
 //! Tests of workers that exit, hang or cannot be started.
 
 use super::*;
-use crate::guardian::{Account, Deed};
+use crate::guardian::{WorkerEvent, WorkerReport};
 use crate::hooks::Hook;
-use crate::originals::OriginalInput;
+use crate::originals::LegacyInput;
 use crate::tenure::SessionId;
 
 #[test]
-fn one_that_is_killed_or_ends_with_75_is_started_again_after_a_second() {
+fn worker_that_is_killed_or_exits_with_75_is_restarted_after_a_second() {
     for exit in [WorkerExit::Signal(9), WorkerExit::Signal(6), WorkerExit::Code(75), WorkerExit::Code(0)] {
-        for role in [Role::Primary, Role::Secondary, Role::Watchdog] {
+        for role in [Role::Primary, Role::Secondary, Role::Witness] {
             let mut bench = daemon(role);
             bench.worker_exits(exit.clone());
             bench.wait(s(1) - ms(1));
@@ -21,7 +21,7 @@ fn one_that_is_killed_or_ends_with_75_is_started_again_after_a_second() {
 }
 
 #[test]
-fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
+fn crash_looping_worker_does_not_fill_the_log() {
     let ends_within = |role| {
         let mut bench = DaemonBench::with_lease("", "").in_role(role).late();
         let (until, end) = (bench.now + s(3), bench.now + s(600));
@@ -49,13 +49,13 @@ fn one_that_ends_at_once_again_and_again_does_not_fill_the_log() {
 }
 
 #[test]
-fn one_that_cannot_be_started_is_tried_again_after_a_second_and_tells_the_role_then() {
+fn failed_worker_spawn_is_retried_after_a_second_with_the_role_change() {
     let mut bench = DaemonBench::new("").late().in_role(Role::Primary);
-    for (why, told) in [("no memory", 1), ("no memory", 0), ("no descriptors", 1)] {
+    for (why, logged) in [("no memory", 1), ("no memory", 0), ("no descriptors", 1)] {
         bench.worker_exits(WorkerExit::NotStarted(why.to_string()));
-        let events = bench.told();
+        let events = bench.events();
         assert!(events.iter().all(|event| matches!(event, Event::WorkerNotStarted { .. })));
-        assert_eq!(events.len(), told, "the same reason is told once: {events:?}");
+        assert_eq!(events.len(), logged, "the same reason is told once: {events:?}");
         bench.take();
         bench.wait(s(1));
         assert_eq!(bench.started()[0].1.changed_from(), Some(Role::Init));
@@ -63,7 +63,7 @@ fn one_that_cannot_be_started_is_tried_again_after_a_second_and_tells_the_role_t
 }
 
 #[test]
-fn one_that_was_started_for_a_last_stop_and_dies_at_once_is_followed_after_a_pause() {
+fn cleanup_worker_that_dies_at_once_is_replaced_after_a_delay() {
     let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.wait(s(60));
     bench.set_role(Role::Init);
@@ -77,9 +77,8 @@ fn one_that_was_started_for_a_last_stop_and_dies_at_once_is_followed_after_a_pau
 }
 
 #[test]
-fn any_other_end_leads_back_to_the_previous_role() {
-    for (previous, role) in
-        [(Role::Init, Role::Primary), (Role::Secondary, Role::Primary), (Role::Init, Role::Watchdog)]
+fn other_exit_codes_restore_the_previous_role() {
+    for (previous, role) in [(Role::Init, Role::Primary), (Role::Secondary, Role::Primary), (Role::Init, Role::Witness)]
     {
         let mut bench = daemon_after(previous, role);
         bench.worker_exits(WorkerExit::Code(70));
@@ -88,8 +87,8 @@ fn any_other_end_leads_back_to_the_previous_role() {
 }
 
 #[test]
-fn failing_makes_nobody_primary() {
-    let mut bench = daemon_after(Role::Primary, Role::Watchdog);
+fn worker_failure_never_makes_a_node_primary() {
+    let mut bench = daemon_after(Role::Primary, Role::Witness);
     bench.worker_exits(WorkerExit::Code(70));
     assert_eq!(bench.role(), Role::Secondary);
     let mut bench = daemon_after(Role::Primary, Role::Secondary);
@@ -101,7 +100,7 @@ fn failing_makes_nobody_primary() {
 }
 
 #[test]
-fn news_of_a_worker_that_is_no_more_change_nothing() {
+fn messages_from_a_former_worker_are_ignored() {
     let mut bench = daemon(Role::Secondary);
     let old = bench.worker();
     bench.worker_exits(WorkerExit::Signal(9));
@@ -110,15 +109,15 @@ fn news_of_a_worker_that_is_no_more_change_nothing() {
     bench.give(Input::WorkerExited(old, WorkerExit::Code(70)));
     bench.give(Input::WorkerStarted(old, 4711));
     let before = bench.detail();
-    bench.give(Input::Original(old, OriginalInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
-    bench.give(Input::Account(old, Account { deeds: vec![Deed::Failed], ..Account::default() }));
+    bench.give(Input::Legacy(old, LegacyInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
+    bench.give(Input::WorkerReport(old, WorkerReport { events: vec![WorkerEvent::Failed], ..WorkerReport::default() }));
     assert!(bench.take().is_empty());
     assert_eq!(bench.detail(), before);
 }
 
 #[test]
-fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
-    for role in [Role::Init, Role::Watchdog] {
+fn leftover_of_a_dead_primary_is_stopped_if_no_other_worker_would() {
+    for role in [Role::Init, Role::Witness] {
         let mut bench = daemon(Role::Primary);
         bench.worker_exits(WorkerExit::Signal(9));
         bench.take();
@@ -126,7 +125,7 @@ fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
         let [(_, cleaner)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
         // A secondary never starts the resource, and stops it on exit unless it is known to be stopped.
         assert_eq!((cleaner.role, cleaner.changed_from()), (Role::Secondary, None));
-        assert!(bench.has_left() && !bench.runs());
+        assert!(bench.has_worker_exited() && !bench.runs());
         bench.take();
         bench.worker_ends();
         assert_eq!((bench.started()[0].1.role, bench.started()[0].1.changed_from()), (role, Some(Role::Primary)));
@@ -134,7 +133,7 @@ fn what_a_dead_primary_has_left_running_is_stopped_when_no_other_worker_will() {
 }
 
 #[test]
-fn what_a_dead_primary_has_left_running_is_stopped_before_the_daemon_exits() {
+fn leftover_of_a_dead_primary_is_stopped_before_the_daemon_exits() {
     let mut bench = daemon(Role::Primary);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.take();
@@ -145,14 +144,14 @@ fn what_a_dead_primary_has_left_running_is_stopped_before_the_daemon_exits() {
 }
 
 #[test]
-fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_is_said_loudly() {
+fn worker_dying_during_stop_is_replaced_until_the_limit_then_logged() {
     let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.give(Input::Stop);
-    for _ in 0..MAX_LAST_WORKERS {
+    for _ in 0..MAX_CLEANUP_WORKERS {
         bench.take();
         bench.worker_exits(WorkerExit::Signal(9));
-        assert!(matches!(bench.told()[..], [Event::WorkerDied { then: WorkerNext::Restart, .. }]));
-        bench.wait(RESTART_PAUSE - ms(1));
+        assert!(matches!(bench.events()[..], [Event::WorkerDied { then: WorkerRecovery::Restart, .. }]));
+        bench.wait(RESTART_DELAY - ms(1));
         assert_eq!((bench.started().len(), bench.exits()), (0, false));
         bench.wait(ms(1));
         let [(_, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
@@ -162,36 +161,36 @@ fn one_that_dies_while_it_stops_the_resource_is_followed_by_another_and_then_it_
     }
     bench.take();
     bench.worker_exits(WorkerExit::Signal(9));
-    bench.wait(RESTART_PAUSE);
+    bench.wait(RESTART_DELAY);
     assert_eq!((bench.started().len(), bench.exits()), (0, true));
-    assert!(matches!(bench.told()[..], [Event::WorkerDied { .. }, Event::MayStillRun]));
-    assert_eq!(bench.daemon.left_to_itself(), [RESOURCE]);
+    assert!(matches!(bench.events()[..], [Event::WorkerDied { .. }, Event::MayStillRun]));
+    assert_eq!(bench.daemon.unstopped_resources(), [RESOURCE]);
 }
 
 #[test]
-fn what_a_reload_could_not_stop_is_not_told_again_at_the_end() {
+fn resource_that_a_reload_could_not_stop_is_not_reported_again_at_exit() {
     let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.reload(config_of("resource other { exec /x on a { remote 10.0.0.2 } }"));
     while let Some(worker) = bench.daemon.resources().iter().find_map(Supervisor::worker) {
         bench.exit_of(worker, WorkerExit::Signal(9));
-        bench.wait(RESTART_PAUSE);
+        bench.wait(RESTART_DELAY);
     }
-    assert!(bench.told().contains(&Event::MayStillRun));
+    assert!(bench.events().contains(&Event::MayStillRun));
     bench.give(Input::Stop);
-    assert!(bench.exits() && bench.daemon.left_to_itself().is_empty());
+    assert!(bench.exits() && bench.daemon.unstopped_resources().is_empty());
 }
 
 #[test]
-fn the_last_worker_is_one_of_three_only_while_the_daemon_or_the_resource_goes() {
+fn cleanup_worker_limit_applies_only_while_the_resource_is_leaving() {
     let mut bench = daemon(Role::Primary).hanging(Hook::Stop);
     bench.set_role(Role::Init);
     for _ in 0..10 {
         bench.take();
         bench.worker_exits(WorkerExit::Signal(9));
-        bench.wait(RESTART_PAUSE);
+        bench.wait(RESTART_DELAY);
         assert_eq!((bench.started().len(), bench.started()[0].1.role), (1, Role::Secondary));
     }
-    bench.go_on();
+    bench.release_hooks();
     bench.worker_ends();
     assert_eq!(bench.started().last().unwrap().1.role, Role::Init);
 }
@@ -207,8 +206,8 @@ fn not_stopped(role: Role) -> DaemonBench {
 }
 
 #[test]
-fn what_could_not_be_stopped_is_stopped_again_after_growing_pauses_until_that_works() {
-    for role in [Role::Init, Role::Watchdog] {
+fn failed_stop_is_retried_with_backoff_until_it_succeeds() {
+    for role in [Role::Init, Role::Witness] {
         let mut bench = not_stopped(role);
         for pause in [1, 2, 4, 8, 8, 8] {
             bench.wait(s(pause) - ms(1));
@@ -216,7 +215,7 @@ fn what_could_not_be_stopped_is_stopped_again_after_growing_pauses_until_that_wo
             bench.take();
             bench.wait(ms(1));
             let [(_, follower)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
-            assert_eq!((follower.role, follower.changed_from(), follower.is_again), (Role::Secondary, None, true));
+            assert_eq!((follower.role, follower.changed_from(), follower.is_stop_retry), (Role::Secondary, None, true));
             assert_eq!(bench.calls(Hook::Stop), 1);
             bench.take();
             bench.worker_ends_soon();
@@ -230,19 +229,19 @@ fn what_could_not_be_stopped_is_stopped_again_after_growing_pauses_until_that_wo
 }
 
 #[test]
-fn what_could_not_be_stopped_is_found_by_the_worker_of_a_role_that_looks_after_it() {
+fn unstopped_resource_is_left_to_the_worker_of_a_supervising_role() {
     for role in [Role::Primary, Role::Secondary] {
         let mut bench = not_stopped(Role::Init);
         bench.take();
         bench.set_role(role);
         let [(_, started)] = &bench.started()[..] else { panic!("{:?}", bench.actions) };
         assert_eq!(started.role, role);
-        assert!(!bench.within(s(30), DaemonBench::has_left));
+        assert!(!bench.within(s(30), DaemonBench::has_worker_exited));
     }
 }
 
 #[test]
-fn what_could_not_be_stopped_is_tried_by_one_more_worker_when_the_daemon_ends() {
+fn failed_stop_gets_one_more_worker_at_daemon_shutdown() {
     let mut bench = not_stopped(Role::Init);
     bench.take();
     bench.give(Input::Stop);
@@ -252,7 +251,7 @@ fn what_could_not_be_stopped_is_tried_by_one_more_worker_when_the_daemon_ends() 
 }
 
 #[test]
-fn a_dead_worker_whose_resource_was_found_stopped_since_needs_no_other() {
+fn no_cleanup_worker_is_needed_once_the_resource_was_seen_stopped() {
     let mut bench = daemon(Role::Primary);
     bench.worker_exits(WorkerExit::Signal(9));
     bench.set_role(Role::Secondary);

@@ -9,12 +9,12 @@ use crate::lease::Release;
 use crate::testing::{DaemonBench, ms, s};
 use crate::time::Duration;
 use crate::types::State;
-use crate::wire::peer::Said;
+use crate::wire::peer::PeerMessage;
 
 /// A witness whose worker has just started.
-fn watchdog(inside: &str) -> DaemonBench {
+fn witness(inside: &str) -> DaemonBench {
     let mut bench = DaemonBench::with_lease("", inside);
-    bench.set_role(Role::Watchdog);
+    bench.set_role(Role::Witness);
     bench.take();
     bench
 }
@@ -25,14 +25,17 @@ fn count(bench: &DaemonBench) -> u32 {
 
 /// The times, relative to `since`, of the complaints sent to `c` since the last `take`.
 fn complaints(bench: &DaemonBench, since: Instant) -> Vec<Duration> {
-    let all =
-        bench.others.sent.iter().filter(|sent| sent.to == "c" && sent.said == Said::Complaint { released: false });
+    let all = bench
+        .others
+        .sent
+        .iter()
+        .filter(|sent| sent.to == "c" && sent.message == PeerMessage::Complaint { released: false });
     all.map(|sent| sent.at.since(since)).collect()
 }
 
 #[test]
-fn silence_is_complained_of_at_each_heartbeat_and_the_complaint_that_is_enough_comes_early() {
-    let mut bench = watchdog("");
+fn witness_complains_each_heartbeat_and_sends_the_deciding_complaint_early() {
+    let mut bench = witness("");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     assert_eq!(bench.detail().nodes[0].state, Some(State::Run));
     bench.take();
@@ -45,32 +48,32 @@ fn silence_is_complained_of_at_each_heartbeat_and_the_complaint_that_is_enough_c
     bench.wait(ms(5_100));
     let early = Duration::from_micros(62_500);
     assert_eq!(complaints(&bench, since), [ms(1_500), ms(2_500), ms(3_500), s(4) + early, s(5) + early]);
-    assert!(bench.told().contains(&Event::Complaining { count: 5 }) && count(&bench) == 5);
+    assert!(bench.events().contains(&Event::Complaining { count: 5 }) && count(&bench) == 5);
     bench.take();
     bench.beat(b, 20, State::Run, None);
     assert_eq!(bench.detail().nodes[0].state, Some(State::Run));
 }
 
 #[test]
-fn a_primary_that_does_not_run_it_is_complained_of_and_its_release_at_once() {
-    let mut bench = watchdog("");
+fn witness_complains_about_an_idle_primary_and_reports_a_release_at_once() {
+    let mut bench = witness("");
     let (b, since) = (bench.peer("b", Role::Primary, 100, State::Starting), bench.now);
     bench.wait(s(2));
     assert_eq!(complaints(&bench, since), [ms(1_500)]);
     bench.beat(b, 2, State::Run, None);
     bench.take();
     let release = Release { node: "b".to_string(), epoch: 1, successor: None, reserve: s(2), was_held: true };
-    bench.said(b, &Said::Release(release));
-    assert_eq!((bench.has_said(&Said::Complaint { released: true }), count(&bench)), (true, 2));
+    bench.peer_sends(b, &PeerMessage::Release(release));
+    assert_eq!((bench.has_sent(&PeerMessage::Complaint { released: true }), count(&bench)), (true, 2));
     bench.take();
     bench.peer("c", Role::Primary, 100, State::Run);
     assert_eq!(bench.detail().nodes[0].state, Some(State::Run));
 }
 
 #[test]
-fn a_worker_is_told_nothing_before_it_has_reported() {
+fn witness_does_not_complain_before_its_worker_has_reported() {
     let mut bench = DaemonBench::with_lease("", "").late();
-    bench.set_role(Role::Watchdog);
+    bench.set_role(Role::Witness);
     bench.take();
     bench.wait(s(3));
     let b = bench.peer("b", Role::Primary, 100, State::Run);
@@ -81,9 +84,9 @@ fn a_worker_is_told_nothing_before_it_has_reported() {
 }
 
 #[test]
-fn a_primary_that_only_answers_is_not_complained_of_until_it_answers_no_more() {
-    let mut bench = watchdog("");
-    bench.on("b", |b| b.is(Role::Primary, State::Run));
+fn no_complaint_while_the_primary_still_replies() {
+    let mut bench = witness("");
+    bench.on("b", |b| b.set_status(Role::Primary, State::Run));
     bench.wait(s(10));
     assert_eq!(count(&bench), 0, "the worker goes on asking");
     let last = bench.now;
@@ -93,21 +96,21 @@ fn a_primary_that_only_answers_is_not_complained_of_until_it_answers_no_more() {
 }
 
 #[test]
-fn a_daemon_that_wakes_late_begins_anew_instead_of_complaining() {
-    let mut bench = watchdog("");
+fn stalled_daemon_restarts_the_silence_instead_of_complaining() {
+    let mut bench = witness("");
     bench.now = bench.now + ms(2_100);
     let since = bench.now;
     bench.give(Input::Timer);
-    assert!(bench.told().contains(&Event::WokeLate { by: ms(600) }));
+    assert!(bench.events().contains(&Event::WokeLate { by: ms(600) }));
     bench.wait(s(2));
     assert_eq!(complaints(&bench, since), [ms(1_500)]);
 }
 
 #[test]
-fn what_waits_for_its_turn_on_some_node_is_not_complained_of_for_as_long_as_a_complaint_counts() {
-    let mut bench = watchdog("complaint_interval 20");
+fn queued_resource_suppresses_complaints_for_complaint_interval() {
+    let mut bench = witness("complaint_interval 20");
     let wait = |bench: &mut DaemonBench, seconds, is_awaited: bool| {
-        bench.on("b", |b| b.awaits = Vec::from_iter(is_awaited.then_some("r")));
+        bench.on("b", |b| b.queued = Vec::from_iter(is_awaited.then_some("r")));
         bench.wait(s(seconds));
     };
     wait(&mut bench, 20, true);
@@ -125,10 +128,10 @@ fn what_waits_for_its_turn_on_some_node_is_not_complained_of_for_as_long_as_a_co
 }
 
 #[test]
-fn complaints_are_forgotten_after_the_interval_whatever_the_worker_says() {
+fn complaints_expire_after_the_interval() {
     let mut bench = DaemonBench::new("role_on_start watchdog complaint_interval 60");
     for (state, span) in [(State::Run, 48), (State::Stopped, 1), (State::Run, 1)] {
-        bench.on("b", |b| b.is(Role::Primary, state));
+        bench.on("b", |b| b.set_status(Role::Primary, state));
         bench.wait(s(span));
     }
     let count = |after| bench.daemon.resources()[0].complaints(bench.now + after);

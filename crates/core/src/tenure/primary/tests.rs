@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::hooks::Exit;
-use crate::originals::action::OriginalAction;
-use crate::tenure::{Assignment, Farewell};
-use crate::testing::orders::Order;
+use crate::originals::action::LegacyAction;
+use crate::tenure::{ExitReason, RoleSetup};
+use crate::testing::orders::RoleCall;
 use crate::testing::worker::{Action, Input};
-use crate::testing::{B, Bench, C, Script, WATCHDOG, address, assignment, ms, resource, s};
+use crate::testing::{B, Bench, C, Script, WITNESS, address, ms, resource, role_setup, s};
 use crate::types::Role;
-use crate::wire::session::Refusal;
+use crate::wire::session::HandshakeRefusal;
 use alloc::boxed::Box;
 
 const TWO_NODES: &str = "remote tcp4://10.0.0.2";
@@ -29,12 +29,12 @@ fn running() -> (Bench, SessionId) {
 
 fn replacing(remote: &str) -> Bench {
     let (changed_from, replaces) = (Some(Role::Secondary), Some(address(remote)));
-    let assignment = Assignment { changed_from, replaces, ..assignment(Role::Primary, "") };
+    let assignment = RoleSetup { changed_from, replaces, ..role_setup(Role::Primary, "") };
     Bench::of(assignment, Some(Script::GOOD))
 }
 
 #[test]
-fn with_one_remote_it_starts_as_soon_as_that_says_stopped() {
+fn primary_starts_as_soon_as_its_only_remote_reports_stopped() {
     let mut bench = two_nodes();
     assert_eq!(bench.state(), State::Stopped);
     bench.connect(B, State::Stopped);
@@ -43,21 +43,21 @@ fn with_one_remote_it_starts_as_soon_as_that_says_stopped() {
 }
 
 #[test]
-fn with_one_remote_that_is_in_another_role_it_starts() {
+fn primary_starts_if_its_only_remote_is_in_another_role() {
     let mut bench = two_nodes();
     bench.refuse(B, "Remote node acts as init for the resource and not as secondary.", None);
     assert_eq!(bench.state(), State::Run);
 }
 
 #[test]
-fn with_one_remote_that_cannot_be_reached_it_starts_as_soon_as_that_is_known() {
+fn primary_starts_as_soon_as_its_only_remote_is_found_unreachable() {
     let mut bench = two_nodes();
     bench.fail(B);
     assert_eq!(bench.state(), State::Run);
 }
 
 #[test]
-fn with_nobody_else_it_starts_at_once_and_silence_means_nothing() {
+fn primary_without_remotes_starts_at_once_and_ignores_silence() {
     let mut bench = Bench::with_script(Role::Primary, ALONE);
     assert_eq!(bench.state(), State::Run);
     bench.wait(s(3600));
@@ -65,23 +65,23 @@ fn with_nobody_else_it_starts_at_once_and_silence_means_nothing() {
 }
 
 #[test]
-fn it_waits_for_the_first_answer_of_every_remote() {
+fn start_waits_for_the_first_reply_of_every_remote() {
     let mut bench = Bench::with_script(Role::Primary, "");
     let c = bench.link(C);
     let b = bench.connect(B, State::Stopped);
     let waits = |event: &Event| matches!(event, Event::StartWaits { why } if why.contains(C));
-    assert!(!bench.told().iter().any(waits), "that may be over at once");
+    assert!(!bench.events().iter().any(waits), "that may be over at once");
     bench.wait_connected(s(1), &[(b, State::Stopped)]);
-    assert!(bench.told().iter().any(waits));
+    assert!(bench.events().iter().any(waits));
     assert_eq!(bench.state(), State::Stopped);
-    bench.news(c, SessionEvent::Up);
+    bench.session_event(c, SessionEvent::Up);
     assert_eq!(bench.state(), State::Stopped);
     bench.answer(c, 1, State::Stopped);
     assert_eq!(bench.state(), State::Run);
 }
 
 #[test]
-fn it_waits_for_an_attempt_that_comes_to_nothing_no_longer_than_twice_the_timeout() {
+fn start_waits_at_most_twice_the_timeout_for_a_connection_attempt() {
     let mut bench = Bench::with_script(Role::Primary, "");
     let link = bench.connect(B, State::Stopped);
     bench.wait_connected(s(4) - ms(1), &[(link, State::Stopped)]);
@@ -91,7 +91,7 @@ fn it_waits_for_an_attempt_that_comes_to_nothing_no_longer_than_twice_the_timeou
 }
 
 #[test]
-fn it_does_not_wait_for_the_remote_that_it_replaces() {
+fn start_does_not_wait_for_the_replaced_remote() {
     let mut bench = replacing(C);
     assert_eq!(bench.state(), State::Stopped);
     bench.connect(B, State::Stopped);
@@ -99,7 +99,7 @@ fn it_does_not_wait_for_the_remote_that_it_replaces() {
 }
 
 #[test]
-fn a_secondary_that_knows_nothing_yet_gets_one_more_heartbeat() {
+fn secondary_with_unknown_state_gets_one_more_heartbeat() {
     let mut bench = two_nodes();
     let link = bench.connect(B, State::Unknown);
     assert_eq!(bench.state(), State::Stopped);
@@ -109,7 +109,7 @@ fn a_secondary_that_knows_nothing_yet_gets_one_more_heartbeat() {
 }
 
 #[test]
-fn it_does_not_start_while_a_remote_says_that_it_runs_starts_or_stops() {
+fn start_waits_while_a_remote_is_running_starting_or_stopping() {
     for state in [State::Run, State::Starting, State::Stopping] {
         let mut bench = two_nodes();
         let link = bench.connect(B, state);
@@ -121,14 +121,14 @@ fn it_does_not_start_while_a_remote_says_that_it_runs_starts_or_stops() {
 }
 
 #[test]
-fn a_remote_that_is_busy_is_alive_and_is_waited_for_as_long_as_a_stop_may_take() {
-    let busy = Refusal::Busy.to_string();
+fn busy_remote_is_awaited_for_as_long_as_a_stop_may_take() {
+    let busy = HandshakeRefusal::Busy.to_string();
     let mut bench = two_nodes();
     bench.refuse(B, &busy, None);
     for _ in 0..15 {
         assert_eq!(bench.state(), State::Stopped);
         // A poll arrives, so the primary is not isolated.
-        bench.order(Order::Polled);
+        bench.order(RoleCall::Polled);
         bench.wait(s(1));
         bench.refuse(B, &busy, None);
     }
@@ -138,9 +138,9 @@ fn a_remote_that_is_busy_is_alive_and_is_waited_for_as_long_as_a_stop_may_take()
 }
 
 #[test]
-fn a_busy_remote_that_has_stopped_is_not_waited_for_any_more() {
+fn busy_remote_is_no_longer_awaited_once_it_has_stopped() {
     let mut bench = two_nodes();
-    bench.refuse(B, &Refusal::Busy.to_string(), None);
+    bench.refuse(B, &HandshakeRefusal::Busy.to_string(), None);
     bench.wait(s(1));
     assert_eq!(bench.state(), State::Stopped);
     bench.connect(B, State::Stopped);
@@ -148,21 +148,21 @@ fn a_busy_remote_that_has_stopped_is_not_waited_for_any_more() {
 }
 
 #[test]
-fn a_slow_start_counts_one_attempt_however_many_heartbeats_pass() {
+fn slow_start_counts_as_one_attempt() {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.ends(Hook::Status, 1);
     bench.wait(s(59));
     assert_eq!(bench.hooks(), [(s(0), Hook::Status), (s(0), Hook::Start)]);
-    let report = bench.tenure();
+    let report = bench.machine();
     assert_eq!((report.state(), report.attempts()), (State::Starting, 1));
     bench.ends(Hook::Start, 0);
     bench.ends(Hook::Status, 0);
-    let report = bench.tenure();
+    let report = bench.machine();
     assert_eq!((report.state(), report.attempts()), (State::Run, 0));
 }
 
 #[test]
-fn the_check_right_after_a_start_counts_no_attempt() {
+fn status_right_after_a_start_counts_no_attempt() {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.ends(Hook::Status, 1);
     bench.ends(Hook::Start, 0);
@@ -172,57 +172,57 @@ fn the_check_right_after_a_start_counts_no_attempt() {
     bench.wait(s(1));
     bench.ends(Hook::Status, 1);
     assert_eq!(bench.runs(), Some(Hook::Start));
-    assert_eq!(bench.tenure().attempts(), 2);
+    assert_eq!(bench.machine().attempts(), 2);
 }
 
 #[test]
-fn an_unclear_status_counts_as_not_running() {
+fn inconclusive_status_counts_as_not_running() {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.ends(Hook::Status, 3);
     assert_eq!(bench.runs(), Some(Hook::Start));
 }
 
 #[test]
-fn a_start_that_outlives_its_limit_is_a_failed_attempt_and_status_decides() {
+fn status_decides_after_a_start_times_out() {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.ends(Hook::Status, 1);
     bench.wait(s(60));
     assert!(bench.take().iter().any(|action| matches!(action, Action::TerminateHook(_))));
     bench.is_signalled(15);
     bench.ends(Hook::Status, 0);
-    assert_eq!((bench.state(), bench.tenure().attempts()), (State::Run, 0));
+    assert_eq!((bench.state(), bench.machine().attempts()), (State::Run, 0));
 }
 
 #[test]
-fn after_its_attempts_it_stops_and_only_then_gives_up() {
+fn primary_stops_the_resource_before_giving_up_after_failed_starts() {
     let mut bench = Bench::new(Role::Primary, "attempts 2 remote none friendless");
     for attempt in 1..=2 {
         bench.ends(Hook::Status, 1);
-        assert_eq!(bench.tenure().attempts(), attempt);
+        assert_eq!(bench.machine().attempts(), attempt);
         bench.ends(Hook::Start, 1);
         bench.ends(Hook::Status, 1);
         bench.wait(s(1));
     }
     bench.ends(Hook::Status, 1);
     assert_eq!((bench.runs(), bench.state()), (Some(Hook::Stop), State::Stopping));
-    assert_eq!(bench.farewell, None);
+    assert_eq!(bench.exit_reason, None);
     bench.ends(Hook::Stop, 0);
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::StartsFailed(2))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::StartsFailed(2))));
 }
 
 #[test]
-fn a_resource_that_runs_again_resets_the_count() {
+fn running_resource_resets_the_attempt_count() {
     let mut bench = Bench::with_script(Role::Primary, "attempts 2 remote none friendless");
     for _ in 0..10 {
         bench.script.as_mut().unwrap().runs = false;
         bench.wait(s(2));
-        assert_eq!((bench.state(), bench.tenure().attempts()), (State::Run, 0));
+        assert_eq!((bench.state(), bench.machine().attempts()), (State::Run, 0));
     }
     assert_eq!(bench.calls(Hook::Start), 11);
 }
 
 #[test]
-fn a_resource_that_dies_is_started_at_the_next_heartbeat() {
+fn dead_resource_is_restarted_at_the_next_heartbeat() {
     let (mut bench, link) = running();
     bench.wait_connected(ms(500), &[(link, State::Stopped)]);
     bench.script.as_mut().unwrap().runs = false;
@@ -232,18 +232,18 @@ fn a_resource_that_dies_is_started_at_the_next_heartbeat() {
 }
 
 #[test]
-fn a_status_that_takes_long_is_not_called_twice() {
+fn slow_status_is_not_run_twice() {
     let mut bench = Bench::new(Role::Primary, ALONE);
     bench.wait(s(4));
     assert_eq!(bench.hooks(), [(s(0), Hook::Status)]);
 }
 
 #[test]
-fn when_a_remote_runs_it_too_it_stops_and_does_not_start_until_that_ends() {
+fn primary_stops_while_a_remote_runs_the_resource_too() {
     let (mut bench, link) = running();
     bench.wait_connected(s(2), &[(link, State::Run)]);
-    let told = bench.actions.clone();
-    assert!(told.iter().any(|(_, a)| matches!(a, Action::Event(Event::RemoteRunsToo { state: State::Run, .. }))));
+    let actions = bench.actions.clone();
+    assert!(actions.iter().any(|(_, a)| matches!(a, Action::Event(Event::RemoteRunsToo { state: State::Run, .. }))));
     assert_eq!(bench.state(), State::Stopped);
     bench.wait_connected(s(10), &[(link, State::Run)]);
     assert_eq!((bench.calls(Hook::Start), bench.state()), (0, State::Stopped));
@@ -252,7 +252,7 @@ fn when_a_remote_runs_it_too_it_stops_and_does_not_start_until_that_ends() {
 }
 
 #[test]
-fn a_start_that_runs_is_ended_when_a_remote_says_that_it_runs() {
+fn running_start_is_terminated_if_a_remote_runs_the_resource() {
     let mut bench = Bench::new(Role::Primary, TWO_NODES);
     bench.ends(Hook::Status, 1);
     let link = bench.connect(B, State::Stopped);
@@ -266,95 +266,95 @@ fn a_start_that_runs_is_ended_when_a_remote_says_that_it_runs() {
 }
 
 #[test]
-fn a_secondary_that_stops_something_does_not_stop_a_primary_that_runs_well() {
+fn stopping_secondary_does_not_stop_a_healthy_primary() {
     let (mut bench, link) = running();
     bench.wait_connected(s(5), &[(link, State::Stopping)]);
     assert_eq!((bench.calls(Hook::Stop), bench.state()), (0, State::Run));
 }
 
 #[test]
-fn a_stop_that_fails_is_told_and_the_state_stays_failed_until_it_is_known_to_be_stopped() {
+fn failed_stop_is_logged_and_stays_failed_until_known_stopped() {
     let (mut bench, link) = running();
     bench.script.as_mut().unwrap().stop_works = false;
     bench.wait_connected(s(1), &[(link, State::Run)]);
-    let told = |bench: &mut Bench| bench.told().contains(&Event::MayStillRun);
-    assert!(told(&mut bench));
+    let has_logged = |bench: &mut Bench| bench.events().contains(&Event::MayStillRun);
+    assert!(has_logged(&mut bench));
     bench.script.as_mut().unwrap().runs = false;
     bench.wait_connected(s(2), &[(link, State::Run)]);
     assert_eq!(bench.state(), State::Stopped);
 }
 
 #[test]
-fn unheard_from_the_beginning_it_gives_up_after_exactly_three_heartbeats() {
+fn primary_without_any_contact_gives_up_after_three_heartbeats() {
     let mut bench = two_nodes();
     bench.fail(B);
     bench.wait(s(3) - ms(1));
-    assert_eq!(bench.farewell, None);
+    assert_eq!(bench.exit_reason, None);
     bench.wait(ms(1));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn silence_begins_with_the_last_heartbeat_at_which_a_remote_may_still_answer() {
+fn silence_counts_from_the_last_heartbeat_at_which_a_remote_could_reply() {
     // The connection attempt times out at 2 s, so the last such heartbeat was at 1 s.
     let mut bench = two_nodes();
     bench.wait(s(4) - ms(1));
-    assert_eq!(bench.farewell, None);
+    assert_eq!(bench.exit_reason, None);
     bench.wait(ms(1));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn it_gives_up_exactly_three_heartbeats_after_the_last_answer_and_stops_the_resource() {
+fn primary_stops_and_gives_up_three_heartbeats_after_the_last_reply() {
     let (mut bench, link) = running();
     bench.wait_connected(s(10), &[(link, State::Stopped)]);
     bench.take();
     bench.wait(s(3) - ms(1));
-    assert_eq!((bench.calls(Hook::Stop), bench.farewell.clone()), (0, None));
+    assert_eq!((bench.calls(Hook::Stop), bench.exit_reason.clone()), (0, None));
     bench.wait(ms(1));
     assert_eq!(bench.calls(Hook::Stop), 1);
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn a_connection_that_is_only_open_is_no_contact() {
+fn open_connection_without_replies_is_not_contact() {
     let mut bench = Bench::with_script(Role::Primary, "remote tcp4://10.0.0.2 timeout 60");
     let link = bench.link(B);
-    bench.news(link, SessionEvent::Up);
+    bench.session_event(link, SessionEvent::Up);
     bench.wait(s(3));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn a_poll_from_the_network_is_contact() {
+fn poll_from_the_network_counts_as_contact() {
     let mut bench = two_nodes();
     bench.fail(B);
     for _ in 0..10 {
         bench.wait(s(2));
-        bench.order(Order::Polled);
+        bench.order(RoleCall::Polled);
     }
-    assert_eq!((bench.state(), bench.farewell.clone()), (State::Run, None));
+    assert_eq!((bench.state(), bench.exit_reason.clone()), (State::Run, None));
     bench.wait(s(3));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn with_a_complaint_count_of_one_an_answer_may_be_late_by_a_heartbeat() {
+fn complaint_count_of_one_tolerates_a_reply_one_heartbeat_late() {
     let mut bench = Bench::with_script(Role::Primary, &format!("{TWO_NODES} complaint_count 1"));
     bench.fail(B);
     bench.wait(s(2) - ms(1));
-    assert_eq!(bench.farewell, None);
+    assert_eq!(bench.exit_reason, None);
     bench.wait(ms(1));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(2)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(2)))));
 }
 
 #[test]
-fn after_a_freeze_it_stops_at_once_whatever_it_hears_first() {
+fn primary_stops_at_once_after_a_freeze_whatever_input_comes_first() {
     let stale = |link| {
         [
             Input::Timer,
-            Input::Link(link, SessionEvent::Answer { seq: 1, state: Ok(State::Stopped) }),
-            Input::Order(Order::Polled),
+            Input::Link(link, SessionEvent::LegacyReply { seq: 1, state: Ok(State::Stopped) }),
+            Input::Call(RoleCall::Polled),
             Input::Link(link, SessionEvent::Failed("closed".to_string())),
         ]
     };
@@ -363,28 +363,28 @@ fn after_a_freeze_it_stops_at_once_whatever_it_hears_first() {
         bench.freeze(s(5));
         bench.give(stale(link)[at].clone());
         assert_eq!(bench.calls(Hook::Stop), 1, "{at}");
-        assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(5)))));
+        assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(5)))));
     }
 }
 
 #[test]
-fn a_better_primary_makes_it_give_up_and_no_other_refusal_does() {
+fn only_a_refusal_from_a_better_primary_makes_the_primary_give_up() {
     let text = "Remote node acts as primary with higher priority (prioty number 5).";
     for (priority, gives_up) in [(Some(5), true), (Some(0), true), (Some(7), false), (Some(9), false), (None, false)] {
         let mut bench = Bench::with_script(Role::Primary, "remote tcp4://10.0.0.2 priority 7");
         bench.refuse(B, text, priority);
-        let why = GiveUp::Outranked { remote: B.to_string(), theirs: priority.unwrap_or_default(), ours: 7 };
-        assert_eq!(bench.farewell == Some(Farewell::GaveUp(why)), gives_up, "{priority:?}");
+        let why = GiveUpReason::Outranked { remote: B.to_string(), theirs: priority.unwrap_or_default(), ours: 7 };
+        assert_eq!(bench.exit_reason == Some(ExitReason::GaveUp(why)), gives_up, "{priority:?}");
     }
 }
 
 #[test]
-fn an_answer_with_an_error_or_to_a_heartbeat_that_was_never_sent_ends_the_connection() {
+fn error_reply_or_reply_to_an_unsent_heartbeat_closes_the_connection() {
     for (seq, state) in [(1, Err(22)), (2, Ok(State::Stopped)), (u64::MAX, Ok(State::Run))] {
         let mut bench = two_nodes();
         let link = bench.link(B);
-        bench.news(link, SessionEvent::Up);
-        bench.news(link, SessionEvent::Answer { seq, state });
+        bench.session_event(link, SessionEvent::Up);
+        bench.session_event(link, SessionEvent::LegacyReply { seq, state });
         assert!(bench.take().contains(&Action::Disconnect(link)));
         bench.wait(s(1));
         assert_ne!(bench.link(B), link, "it connects again at the next heartbeat");
@@ -392,14 +392,14 @@ fn an_answer_with_an_error_or_to_a_heartbeat_that_was_never_sent_ends_the_connec
 }
 
 #[test]
-fn a_connection_without_an_answer_for_the_timeout_is_dropped_and_made_again() {
+fn connection_without_a_reply_within_the_timeout_is_reopened() {
     let (mut bench, link) = running();
     bench.wait_connected(s(1), &[(link, State::Stopped)]);
     bench.take();
-    bench.order(Order::Polled);
+    bench.order(RoleCall::Polled);
     bench.wait(s(3) - ms(1));
     assert!(!bench.actions.iter().any(|(_, action)| *action == Action::Disconnect(link)));
-    bench.order(Order::Polled);
+    bench.order(RoleCall::Polled);
     bench.wait(ms(1));
     // The heartbeat sent at 2 s times out at 4 s.
     assert!(bench.actions.contains(&(s(4), Action::Disconnect(link))));
@@ -408,9 +408,9 @@ fn a_connection_without_an_answer_for_the_timeout_is_dropped_and_made_again() {
 }
 
 #[test]
-fn the_script_is_told_of_each_connection_made_and_lost() {
+fn script_is_notified_of_each_connect_and_disconnect() {
     let (mut bench, link) = running();
-    bench.news(link, SessionEvent::Failed("closed".to_string()));
+    bench.session_event(link, SessionEvent::Failed("closed".to_string()));
     assert_eq!(bench.calls(Hook::Disconnect), 1);
     bench.wait(s(1));
     bench.connect(B, State::Stopped);
@@ -418,57 +418,57 @@ fn the_script_is_told_of_each_connection_made_and_lost() {
 }
 
 #[test]
-fn why_there_is_no_connection_is_told_once_until_it_changes() {
+fn unreachable_reason_is_logged_once_until_it_changes() {
     let mut bench = two_nodes();
     let unreachable = |event: &Event| matches!(event, Event::Unreachable { .. });
     for _ in 0..5 {
         bench.fail(B);
-        bench.order(Order::Polled);
+        bench.order(RoleCall::Polled);
         bench.wait(s(1));
     }
     bench.refuse(B, "No access to the resource.", None);
-    assert_eq!(bench.told().iter().filter(|event| unreachable(event)).count(), 2);
+    assert_eq!(bench.events().iter().filter(|event| unreachable(event)).count(), 2);
 }
 
 #[test]
-fn news_of_a_connection_that_is_over_change_nothing() {
+fn events_of_a_closed_connection_are_ignored() {
     let (mut bench, link) = running();
-    bench.news(link, SessionEvent::Failed("closed".to_string()));
+    bench.session_event(link, SessionEvent::Failed("closed".to_string()));
     bench.take();
     let unknown = SessionId(4711);
     for old in [link, unknown] {
-        bench.news(old, SessionEvent::Up);
+        bench.session_event(old, SessionEvent::Up);
         bench.answer(old, 1, State::Run);
-        bench.news(old, SessionEvent::Refused { message: String::new(), priority: Some(0) });
-        bench.news(old, SessionEvent::Failed(String::new()));
+        bench.session_event(old, SessionEvent::Refused { message: String::new(), priority: Some(0) });
+        bench.session_event(old, SessionEvent::Failed(String::new()));
     }
     assert_eq!(bench.take(), []);
 }
 
 #[test]
-fn a_heartbeat_goes_out_at_once_and_then_every_interval_with_the_state_here() {
+fn heartbeat_with_the_local_state_is_sent_at_once_and_at_every_interval() {
     let (mut bench, link) = running();
     bench.wait_connected(s(3), &[(link, State::Stopped)]);
     let sent: Vec<_> = bench
         .actions
         .iter()
-        .filter(|(_, a)| matches!(a, Action::Original(OriginalAction::SendHeartbeat { .. })))
+        .filter(|(_, a)| matches!(a, Action::Legacy(LegacyAction::SendHeartbeat { .. })))
         .cloned()
         .collect();
-    let heartbeat = |at, seq| (s(at), Action::Original(OriginalAction::SendHeartbeat { link, state: State::Run, seq }));
+    let heartbeat = |at, seq| (s(at), Action::Legacy(LegacyAction::SendHeartbeat { link, state: State::Run, seq }));
     assert_eq!(sent, [heartbeat(1, 2), heartbeat(2, 3), heartbeat(3, 4)]);
 }
 
 #[test]
-fn new_settings_keep_connections_to_remotes_that_stay_and_close_the_others() {
+fn reload_keeps_connections_to_remaining_remotes_and_closes_the_others() {
     let mut bench = Bench::with_script(Role::Primary, "");
     let c = bench.link(C);
     let b = bench.connect(B, State::Stopped);
-    bench.news(c, SessionEvent::Up);
+    bench.session_event(c, SessionEvent::Up);
     bench.answer(c, 1, State::Stopped);
     bench.take();
     let new = resource("remote tcp4://10.0.0.4 tcp4://10.0.0.3 heartbeat_interval 2");
-    bench.order(Order::Reconfigure(Box::new(new)));
+    bench.order(RoleCall::Reconfigure(Box::new(new)));
     let done = bench.take();
     assert!(done.contains(&Action::Disconnect(b)) && !done.contains(&Action::Disconnect(c)));
     assert_eq!(bench.state(), State::Run);
@@ -478,57 +478,56 @@ fn new_settings_keep_connections_to_remotes_that_stay_and_close_the_others() {
 }
 
 #[test]
-fn a_shorter_heartbeat_counts_from_now_on() {
+fn shorter_heartbeat_interval_applies_at_once() {
     let mut bench = Bench::with_script(Role::Primary, "remote none friendless heartbeat_interval 1h");
     bench.take();
-    bench.order(Order::Reconfigure(Box::new(resource(ALONE))));
+    bench.order(RoleCall::Reconfigure(Box::new(resource(ALONE))));
     bench.wait(s(3));
     assert_eq!(bench.hooks(), [(s(1), Hook::Status), (s(2), Hook::Status), (s(3), Hook::Status)]);
 }
 
 #[test]
-fn the_first_remote_of_a_primary_that_had_none_makes_it_not_isolated_at_once() {
+fn adding_the_first_remote_does_not_make_the_primary_isolated_at_once() {
     let mut bench = Bench::with_script(Role::Primary, ALONE);
     bench.wait(s(3600));
-    bench.order(Order::Reconfigure(Box::new(resource(TWO_NODES))));
+    bench.order(RoleCall::Reconfigure(Box::new(resource(TWO_NODES))));
     bench.wait(s(2));
-    assert_eq!((bench.state(), bench.farewell.clone()), (State::Run, None));
+    assert_eq!((bench.state(), bench.exit_reason.clone()), (State::Run, None));
     bench.wait(s(1));
-    assert!(bench.farewell.is_some());
+    assert!(bench.exit_reason.is_some());
 }
 
 #[test]
-fn a_friend_who_may_poll_makes_silence_mean_something() {
-    let mut bench = Bench::with_script(Role::Primary, &format!("remote none friends {WATCHDOG}"));
+fn silence_counts_if_a_friend_may_poll() {
+    let mut bench = Bench::with_script(Role::Primary, &format!("remote none friends {WITNESS}"));
     bench.wait(s(3));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::Isolated(s(3)))));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::Isolated(s(3)))));
 }
 
 #[test]
-fn while_it_stops_for_good_it_keeps_its_secondaries_waiting_and_makes_no_new_connection() {
+fn final_stop_keeps_sending_heartbeats_and_opens_no_connections() {
     let mut bench = Bench::new(Role::Primary, "");
     bench.ends(Hook::Status, 1);
     let (b, c) = (bench.link(B), bench.link(C));
-    bench.news(b, SessionEvent::Up);
+    bench.session_event(b, SessionEvent::Up);
     bench.answer(b, 1, State::Stopped);
     bench.end();
     assert!(bench.take().contains(&Action::Disconnect(c)), "an attempt to connect is given up");
     bench.ends(Hook::Connect, 0);
     // The secondary keeps replying, because it would otherwise be dropped after `timeout`.
     bench.wait_connected(s(5), &[(b, State::Stopped)]);
-    let sent = |action: &Action| {
-        matches!(action, Action::Original(OriginalAction::SendHeartbeat { state: State::Stopping, .. }))
-    };
+    let sent =
+        |action: &Action| matches!(action, Action::Legacy(LegacyAction::SendHeartbeat { state: State::Stopping, .. }));
     assert_eq!(bench.actions.iter().filter(|(_, action)| sent(action)).count(), 5);
     assert!(!bench.take().iter().any(|action| matches!(action, Action::Connect(..))));
     bench.ends(Hook::Stop, 0);
     assert!(bench.take().contains(&Action::Disconnect(b)));
     bench.ends(Hook::Disconnect, 0);
-    assert_eq!(bench.farewell, Some(Farewell::AsOrdered));
+    assert_eq!(bench.exit_reason, Some(ExitReason::Requested));
 }
 
 #[test]
-fn a_hook_that_cannot_be_started_counts_as_one_that_failed() {
+fn hook_that_cannot_be_started_counts_as_failed() {
     let mut bench = Bench::new(Role::Primary, "attempts 1 remote none friendless");
     let fail = |bench: &mut Bench, hook| {
         assert_eq!(bench.runs(), Some(hook));
@@ -545,6 +544,6 @@ fn a_hook_that_cannot_be_started_counts_as_one_that_failed() {
         fail(&mut bench, Hook::Status);
         bench.wait(s(1));
     }
-    assert!(bench.told().contains(&Event::MayStillRun));
-    assert_eq!(bench.farewell, Some(Farewell::GaveUp(GiveUp::StartsFailed(1))));
+    assert!(bench.events().contains(&Event::MayStillRun));
+    assert_eq!(bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::StartsFailed(1))));
 }

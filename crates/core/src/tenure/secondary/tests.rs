@@ -1,52 +1,52 @@
 //! Tests of the secondary on a virtual clock, with a heartbeat of 1 s.
 
 use super::*;
-use crate::originals::action::OriginalAction;
-use crate::originals::input::OriginalInput;
-use crate::tenure::Assignment;
+use crate::originals::action::LegacyAction;
+use crate::originals::input::LegacyInput;
+use crate::tenure::RoleSetup;
 use crate::tenure::SessionId;
-use crate::testing::orders::Order;
+use crate::testing::orders::RoleCall;
 use crate::testing::worker::{Action, Input};
-use crate::testing::{B, Bench, Script, assignment, ms, resource, s};
+use crate::testing::{B, Bench, Script, ms, resource, role_setup, s};
 use crate::time::Duration;
 use crate::types::Role;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 
 fn secondary(script: &Script) -> Bench {
-    Bench::of(assignment(Role::Secondary, ""), Some(script.clone()))
+    Bench::of(role_setup(Role::Secondary, ""), Some(script.clone()))
 }
 
 /// Takes the heartbeat replies that were sent since the last check.
-fn answers(bench: &mut Bench) -> Vec<(u64, State)> {
+fn replies(bench: &mut Bench) -> Vec<(u64, State)> {
     let answer = |action| match action {
-        Action::Original(OriginalAction::AnswerHeartbeat { seq, state, .. }) => Some((seq, state)),
+        Action::Legacy(LegacyAction::AnswerHeartbeat { seq, state, .. }) => Some((seq, state)),
         _ => None,
     };
     bench.take().into_iter().filter_map(answer).collect()
 }
 
-fn without_watch(bench: &Bench) -> Vec<(Duration, Action)> {
+fn without_monitor(bench: &Bench) -> Vec<(Duration, Action)> {
     bench.actions.iter().filter(|(_, action)| !matches!(action, Action::Watch { .. })).cloned().collect()
 }
 
 #[test]
-fn what_runs_when_the_role_begins_is_stopped_at_once() {
+fn resource_running_when_the_role_begins_is_stopped_at_once() {
     let mut bench = secondary(&Script { runs: true, ..Script::GOOD });
     assert_eq!(bench.hooks(), [(s(0), Hook::Status), (s(0), Hook::Stop), (s(0), Hook::Status)]);
     assert_eq!(bench.state(), State::Stopped);
 }
 
 #[test]
-fn what_a_killed_primary_has_left_running_is_worth_a_warning() {
+fn resource_left_by_a_killed_primary_causes_a_warning() {
     let mut bench = Bench::new(Role::Secondary, "");
-    bench.order(Order::MustStop);
+    bench.order(RoleCall::MustStop);
     bench.ends(Hook::Status, 0);
-    assert!(bench.told().contains(&Event::RunsWithoutLease));
+    assert!(bench.events().contains(&Event::RunsWithoutLease));
 }
 
 #[test]
-fn what_starts_to_run_later_is_stopped_at_the_next_heartbeat() {
+fn resource_started_later_is_stopped_at_the_next_heartbeat() {
     let mut bench = secondary(&Script::GOOD);
     bench.wait(ms(2_500));
     bench.script.as_mut().unwrap().runs = true;
@@ -56,30 +56,30 @@ fn what_starts_to_run_later_is_stopped_at_the_next_heartbeat() {
 }
 
 #[test]
-fn a_stopped_resource_is_checked_once_in_a_heartbeat_and_nothing_is_told() {
+fn stopped_resource_is_checked_every_heartbeat_without_logging() {
     let mut bench = secondary(&Script::GOOD);
     bench.take();
     bench.wait(s(10));
-    assert_eq!(without_watch(&bench).len(), 10);
+    assert_eq!(without_monitor(&bench).len(), 10);
     assert_eq!(bench.calls(Hook::Status), 10);
 }
 
 #[test]
-fn it_tells_the_script_of_the_role_before_it_looks() {
-    let assignment = Assignment { changed_from: Some(Role::Primary), ..assignment(Role::Secondary, "") };
+fn role_hook_runs_before_the_first_status() {
+    let assignment = RoleSetup { changed_from: Some(Role::Primary), ..role_setup(Role::Secondary, "") };
     let mut bench = Bench::of(assignment, None);
     bench.primary_connects(1);
     bench.ends(Hook::Role { old: Role::Primary, new: Role::Secondary }, 0);
     assert_eq!(bench.runs(), Some(Hook::Status));
     bench.heartbeat(1, 1);
-    assert_eq!(answers(&mut bench), [(1, State::Stopping)], "until it has looked");
+    assert_eq!(replies(&mut bench), [(1, State::Stopping)], "until it has looked");
 }
 
 #[test]
-fn a_stop_that_fails_is_told_once_and_tried_again_at_every_heartbeat() {
+fn failed_stop_is_logged_once_and_retried_at_every_heartbeat() {
     let mut bench = secondary(&Script { runs: true, stop_works: false, ..Script::GOOD });
     assert_eq!(bench.state(), State::Failed);
-    assert_eq!(bench.told().iter().filter(|event| **event == Event::MayStillRun).count(), 1);
+    assert_eq!(bench.events().iter().filter(|event| **event == Event::MayStillRun).count(), 1);
     bench.wait(s(5));
     let hooks: Vec<_> =
         (1..=5).flat_map(|at| [Hook::Status, Hook::Stop, Hook::Status].map(|hook| (s(at), hook))).collect();
@@ -93,7 +93,7 @@ fn a_stop_that_fails_is_told_once_and_tried_again_at_every_heartbeat() {
 }
 
 #[test]
-fn a_stop_that_says_it_worked_but_did_not_leaves_the_state_failed() {
+fn stop_that_wrongly_reports_success_leaves_the_state_failed() {
     let mut bench = Bench::new(Role::Secondary, "");
     bench.ends(Hook::Status, 0);
     bench.ends(Hook::Stop, 0);
@@ -102,7 +102,7 @@ fn a_stop_that_says_it_worked_but_did_not_leaves_the_state_failed() {
 }
 
 #[test]
-fn a_stop_that_times_out_is_tried_again_at_the_next_heartbeat() {
+fn timed_out_stop_is_retried_at_the_next_heartbeat() {
     let mut bench = Bench::new(Role::Secondary, "");
     bench.ends(Hook::Status, 0);
     bench.wait(s(10));
@@ -116,12 +116,12 @@ fn a_stop_that_times_out_is_tried_again_at_the_next_heartbeat() {
 }
 
 #[test]
-fn a_script_that_never_says_stopped_neither_flaps_nor_alarms() {
+fn script_that_never_reports_stopped_causes_no_flapping_or_alarm() {
     let mut bench = secondary(&Script { stopped: 3, ..Script::GOOD });
     assert_eq!(bench.state(), State::Unknown);
     bench.take();
     bench.wait(s(10));
-    let mut actions = without_watch(&bench);
+    let mut actions = without_monitor(&bench);
     actions.retain(|(_, action)| !matches!(action, Action::Event(Event::HookEnded { hook: Hook::Stop, .. })));
     assert_eq!(actions.len(), 30, "only status, stop, status at each heartbeat: {actions:?}");
     assert_eq!(bench.calls(Hook::Stop), 10);
@@ -129,7 +129,7 @@ fn a_script_that_never_says_stopped_neither_flaps_nor_alarms() {
 }
 
 #[test]
-fn a_status_that_hangs_is_not_called_twice_and_its_end_means_unknown() {
+fn hung_status_is_not_run_twice_and_counts_as_unknown() {
     let mut bench = Bench::new(Role::Secondary, "");
     bench.wait(s(5));
     assert_eq!(bench.calls(Hook::Status), 1);
@@ -138,40 +138,40 @@ fn a_status_that_hangs_is_not_called_twice_and_its_end_means_unknown() {
 }
 
 #[test]
-fn until_it_has_looked_it_answers_stopping_so_that_no_primary_starts() {
+fn secondary_replies_stopping_until_its_first_status() {
     let mut bench = Bench::new(Role::Secondary, "");
     bench.primary_connects(1);
     bench.heartbeat(1, 1);
-    assert_eq!(answers(&mut bench), [(1, State::Stopping)]);
+    assert_eq!(replies(&mut bench), [(1, State::Stopping)]);
     assert_eq!(bench.state(), State::Unknown, "status says what is known");
     bench.ends(Hook::Status, 1);
     bench.heartbeat(1, 2);
-    assert_eq!(answers(&mut bench), [(2, State::Stopped)]);
+    assert_eq!(replies(&mut bench), [(2, State::Stopped)]);
 }
 
 #[test]
-fn a_script_that_gives_no_answer_is_told_to_the_primary_as_unknown() {
+fn inconclusive_status_is_reported_to_the_primary_as_unknown() {
     let mut bench = secondary(&Script { stopped: 3, ..Script::GOOD });
     bench.primary_connects(1);
     bench.heartbeat(1, 1);
-    assert_eq!(answers(&mut bench), [(1, State::Unknown)]);
+    assert_eq!(replies(&mut bench), [(1, State::Unknown)]);
 }
 
 #[test]
-fn the_script_is_told_of_a_primary_that_connects_and_of_its_loss() {
+fn script_is_notified_when_a_primary_connects_and_disconnects() {
     let mut bench = secondary(&Script::GOOD);
     bench.take();
     bench.primary_connects(1);
-    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(true));
+    assert_eq!(bench.machine().remotes(bench.now)[0], RemoteReport::Connected(true));
     assert_eq!(bench.calls(Hook::Connect), 1);
-    bench.give(Input::Original(OriginalInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
-    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(false));
+    bench.give(Input::Legacy(LegacyInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
+    assert_eq!(bench.machine().remotes(bench.now)[0], RemoteReport::Connected(false));
     assert!(bench.actions.iter().any(|(_, action)| *action == Action::Disconnect(SessionId(1))));
     assert_eq!(bench.calls(Hook::Disconnect), 1);
 }
 
 #[test]
-fn two_heartbeats_of_silence_end_the_connection() {
+fn two_heartbeats_of_silence_close_the_connection() {
     let mut bench = secondary(&Script::GOOD);
     bench.primary_connects(1);
     bench.wait(ms(1_500));
@@ -188,7 +188,7 @@ fn two_heartbeats_of_silence_end_the_connection() {
 }
 
 #[test]
-fn a_newer_connection_takes_the_place_of_the_older_one() {
+fn newer_connection_replaces_the_older_one() {
     let mut bench = secondary(&Script::GOOD);
     bench.primary_connects(1);
     bench.take();
@@ -196,43 +196,43 @@ fn a_newer_connection_takes_the_place_of_the_older_one() {
     let actions = bench.take();
     assert!(actions.contains(&Action::Disconnect(SessionId(1))) && actions.contains(&Action::Disconnect(SessionId(1))));
     bench.heartbeat(1, 1);
-    bench.give(Input::Original(OriginalInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
+    bench.give(Input::Legacy(LegacyInput::PrimaryLost { link: SessionId(1), why: "closed".to_string() }));
     assert_eq!(bench.take(), []);
     bench.heartbeat(2, 1);
-    assert_eq!(answers(&mut bench), [(1, State::Stopped)]);
-    assert_eq!(bench.tenure().remotes(bench.now)[0], RemoteReport::Connected(true));
+    assert_eq!(replies(&mut bench), [(1, State::Stopped)]);
+    assert_eq!(bench.machine().remotes(bench.now)[0], RemoteReport::Connected(true));
 }
 
 #[test]
-fn a_complaint_is_told_to_the_script() {
+fn complaint_is_passed_to_the_script() {
     let mut bench = secondary(&Script::GOOD);
-    bench.order(Order::Complaint);
+    bench.order(RoleCall::Complaint);
     assert_eq!(bench.calls(Hook::Complain), 1);
 }
 
 #[test]
-fn a_primary_that_asks_faster_than_hooks_run_is_always_answered() {
+fn heartbeats_are_answered_while_hooks_are_running() {
     let mut bench = Bench::new(Role::Secondary, "");
     bench.primary_connects(1);
     for seq in 1..1000 {
         bench.heartbeat(1, seq);
     }
-    assert_eq!(answers(&mut bench).len(), 999);
+    assert_eq!(replies(&mut bench).len(), 999);
 }
 
 #[test]
-fn the_remote_that_is_connected_is_the_one_that_is_reported() {
+fn only_the_connected_remote_is_reported_as_connected() {
     let mut bench = secondary(&Script::GOOD);
-    bench.give(Input::Original(OriginalInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
-    let report = bench.tenure();
+    bench.give(Input::Legacy(LegacyInput::PrimaryConnected { link: SessionId(1), from: B.to_string() }));
+    let report = bench.machine();
     assert_eq!(report.remotes(bench.now), [RemoteReport::Connected(true), RemoteReport::Connected(false)]);
 }
 
 #[test]
-fn a_shorter_heartbeat_counts_from_now_on() {
+fn shorter_heartbeat_interval_applies_at_once() {
     let mut bench = Bench::with_script(Role::Secondary, "heartbeat_interval 1h complaint_interval 10h");
     bench.take();
-    bench.order(Order::Reconfigure(Box::new(resource(""))));
+    bench.order(RoleCall::Reconfigure(Box::new(resource(""))));
     bench.wait(s(2));
     assert_eq!(bench.hooks(), [(s(1), Hook::Status), (s(2), Hook::Status)]);
 }

@@ -11,15 +11,15 @@ use std::sync::OnceLock;
 
 use super::super::*;
 use crate::config::Resource;
-use crate::hooks::{Exit, MAX_LEFT_OVER_FOR_STOP, MAX_WAITING};
-use crate::testing::orders::Order;
-use crate::testing::worker::{Action, Input, Worker};
-use crate::testing::{B, C, address, assignment, resource};
+use crate::hooks::{Exit, MAX_UNREAPED_FOR_STOP, MAX_WAITING};
+use crate::testing::orders::RoleCall;
+use crate::testing::worker::{Action, Input, RoleAndWorker};
+use crate::testing::{B, C, address, resource, role_setup};
 use alloc::string::String;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum FuzzStep {
     Wait(u64),
     /// The clock goes backwards, as when a time that was read earlier is used late.
     Backwards(u64),
@@ -33,7 +33,7 @@ enum Step {
     /// Finishes one of the running hooks.
     HookEnds(usize, i32),
     HookEndsTwice(u64),
-    Link(usize, Said),
+    Link(usize, FuzzEvent),
     PrimaryConnects(u64),
     Heartbeat(u64, u64),
     PrimaryLost(u64),
@@ -41,7 +41,7 @@ enum Step {
 }
 
 #[derive(Clone, Debug)]
-enum Said {
+enum FuzzEvent {
     Up,
     Refused(Option<i32>, bool),
     Answer(u64, Result<usize, i16>),
@@ -61,40 +61,40 @@ fn settings(at: usize) -> Resource {
     ALL.get_or_init(|| SETTINGS.map(resource).into())[at].clone()
 }
 
-fn said() -> impl Strategy<Value = Said> {
+fn fuzz_event() -> impl Strategy<Value = FuzzEvent> {
     prop_oneof![
-        3 => Just(Said::Up),
-        1 => (prop::option::of(0..200), any::<bool>()).prop_map(|(priority, busy)| Said::Refused(priority, busy)),
+        3 => Just(FuzzEvent::Up),
+        1 => (prop::option::of(0..200), any::<bool>()).prop_map(|(priority, busy)| FuzzEvent::Refused(priority, busy)),
         4 => (0..6_u64, prop_oneof![4 => (0..7_usize).prop_map(Ok), 1 => any::<i16>().prop_map(Err)])
-            .prop_map(|(seq, state)| Said::Answer(seq, state)),
-        1 => Just(Said::Failed),
+            .prop_map(|(seq, state)| FuzzEvent::Answer(seq, state)),
+        1 => Just(FuzzEvent::Failed),
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = FuzzStep> {
     prop_oneof![
-        3 => prop_oneof![Just(0), 0..3_000_u64, 0..100_000_u64, 0..10_000_000_000_u64].prop_map(Step::Wait),
-        1 => (0..5_000_u64).prop_map(Step::Backwards),
-        6 => Just(Step::ToDeadline),
-        1 => any::<bool>().prop_map(Step::End),
-        1 => Just(Step::Leave),
-        1 => Just(Step::Polled),
-        2 => Just(Step::Complaint),
-        1 => (0..SETTINGS.len()).prop_map(Step::Reconfigure),
-        1 => Just(Step::DaemonGone),
-        10 => (0..4_usize, 0..4).prop_map(|(at, code)| Step::HookEnds(at, code)),
-        1 => any::<u64>().prop_map(Step::HookEndsTwice),
-        8 => (0..6_usize, said()).prop_map(|(link, said)| Step::Link(link, said)),
-        2 => (0..5_u64).prop_map(Step::PrimaryConnects),
-        3 => (0..5_u64, any::<u64>()).prop_map(|(link, seq)| Step::Heartbeat(link, seq)),
-        1 => (0..5_u64).prop_map(Step::PrimaryLost),
-        6 => (0..6_usize, prop::option::of((0..4_usize, 0..7_usize))).prop_map(|(poll, known)| Step::Answer(poll, known)),
+        3 => prop_oneof![Just(0), 0..3_000_u64, 0..100_000_u64, 0..10_000_000_000_u64].prop_map(FuzzStep::Wait),
+        1 => (0..5_000_u64).prop_map(FuzzStep::Backwards),
+        6 => Just(FuzzStep::ToDeadline),
+        1 => any::<bool>().prop_map(FuzzStep::End),
+        1 => Just(FuzzStep::Leave),
+        1 => Just(FuzzStep::Polled),
+        2 => Just(FuzzStep::Complaint),
+        1 => (0..SETTINGS.len()).prop_map(FuzzStep::Reconfigure),
+        1 => Just(FuzzStep::DaemonGone),
+        10 => (0..4_usize, 0..4).prop_map(|(at, code)| FuzzStep::HookEnds(at, code)),
+        1 => any::<u64>().prop_map(FuzzStep::HookEndsTwice),
+        8 => (0..6_usize, fuzz_event()).prop_map(|(link, fuzzed)| FuzzStep::Link(link, fuzzed)),
+        2 => (0..5_u64).prop_map(FuzzStep::PrimaryConnects),
+        3 => (0..5_u64, any::<u64>()).prop_map(|(link, seq)| FuzzStep::Heartbeat(link, seq)),
+        1 => (0..5_u64).prop_map(FuzzStep::PrimaryLost),
+        6 => (0..6_usize, prop::option::of((0..4_usize, 0..7_usize))).prop_map(|(poll, known)| FuzzStep::Answer(poll, known)),
     ]
 }
 
 /// The worker under test, and a record of what it has done.
 struct Fuzz {
-    worker: Box<Worker>,
+    worker: Box<RoleAndWorker>,
     role: Role,
     now: Instant,
     alive: BTreeMap<u64, Hook>,
@@ -112,8 +112,10 @@ impl Fuzz {
         let now = Instant::from_nanos(1_000_000_000_000_000);
         let replaces = replaces.then(|| address(B));
         let resource = settings(0);
-        let (worker, actions) =
-            Worker::new(now, Assignment { resource: resource.into(), changed_from, replaces, ..assignment(role, "") });
+        let (worker, actions) = RoleAndWorker::new(
+            now,
+            RoleSetup { resource: resource.into(), changed_from, replaces, ..role_setup(role, "") },
+        );
         let mut fuzz = Self {
             worker,
             role,
@@ -130,30 +132,30 @@ impl Fuzz {
         fuzz
     }
 
-    fn input(&mut self, step: Step) -> Option<Input> {
+    fn input(&mut self, step: FuzzStep) -> Option<Input> {
         let link = |at: usize| self.links.iter().rev().nth(at).copied().unwrap_or(SessionId(u64::MAX));
         Some(match step {
-            Step::Wait(ms) => {
+            FuzzStep::Wait(ms) => {
                 self.now = self.now + Duration::from_millis(ms);
                 return None;
             }
-            Step::Backwards(ms) => {
+            FuzzStep::Backwards(ms) => {
                 self.now = self.now - Duration::from_millis(ms);
                 Input::Timer
             }
-            Step::ToDeadline => {
+            FuzzStep::ToDeadline => {
                 self.now = self.worker.next_deadline().unwrap_or(self.now).max(self.now);
                 Input::Timer
             }
-            Step::End(hurry) => {
-                Input::Order(Order::End { reason: String::new(), successor: hurry.then(|| "a".into()) })
+            FuzzStep::End(hurry) => {
+                Input::Call(RoleCall::End { reason: String::new(), successor: hurry.then(|| "a".into()) })
             }
-            Step::Leave => Input::Order(Order::Leave { reason: String::new(), goes_on: false }),
-            Step::Polled => Input::Order(Order::Polled),
-            Step::Complaint => Input::Order(Order::Complaint),
-            Step::Reconfigure(at) => Input::Order(Order::Reconfigure(Box::new(settings(at)))),
-            Step::DaemonGone => Input::DaemonGone,
-            Step::HookEnds(at, code) => {
+            FuzzStep::Leave => Input::Call(RoleCall::Leave { reason: String::new(), goes_on: false }),
+            FuzzStep::Polled => Input::Call(RoleCall::Polled),
+            FuzzStep::Complaint => Input::Call(RoleCall::Complaint),
+            FuzzStep::Reconfigure(at) => Input::Call(RoleCall::Reconfigure(Box::new(settings(at)))),
+            FuzzStep::DaemonGone => Input::DaemonGone,
+            FuzzStep::HookEnds(at, code) => {
                 let id = *self.alive.keys().nth(at)?;
                 self.alive.remove(&id);
                 let exit = match code {
@@ -162,47 +164,49 @@ impl Fuzz {
                 };
                 Input::HookExited { id, exit, output: Vec::new() }
             }
-            Step::HookEndsTwice(id) if !self.alive.contains_key(&id) => {
+            FuzzStep::HookEndsTwice(id) if !self.alive.contains_key(&id) => {
                 Input::HookExited { id, exit: Exit::Code(0), output: Vec::new() }
             }
-            Step::HookEndsTwice(_) => return None,
-            Step::Link(at, said) => {
+            FuzzStep::HookEndsTwice(_) => return None,
+            FuzzStep::Link(at, fuzzed) => {
                 let link = link(at);
-                let event = match said {
-                    Said::Up => {
+                let event = match fuzzed {
+                    FuzzEvent::Up => {
                         self.up.insert(link);
                         SessionEvent::Up
                     }
-                    Said::Refused(priority, busy) => {
+                    FuzzEvent::Refused(priority, busy) => {
                         let message = if busy { "Busy: try again." } else { "no" }.to_string();
                         SessionEvent::Refused { message, priority }
                     }
-                    Said::Answer(seq, state) => SessionEvent::Answer { seq, state: state.map(|at| State::ALL[at]) },
-                    Said::Failed => SessionEvent::Failed("failed".to_string()),
+                    FuzzEvent::Answer(seq, state) => {
+                        SessionEvent::LegacyReply { seq, state: state.map(|at| State::ALL[at]) }
+                    }
+                    FuzzEvent::Failed => SessionEvent::Failed("failed".to_string()),
                 };
                 Input::Link(link, event)
             }
-            Step::PrimaryConnects(at) => {
+            FuzzStep::PrimaryConnects(at) => {
                 let link = SessionId(1 << 32 | at);
                 self.served.insert(link);
-                Input::Original(OriginalInput::PrimaryConnected { link, from: C.to_string() })
+                Input::Legacy(LegacyInput::PrimaryConnected { link, from: C.to_string() })
             }
-            Step::Heartbeat(at, seq) => {
-                Input::Original(OriginalInput::Heartbeat { link: SessionId(1 << 32 | at), seq })
+            FuzzStep::Heartbeat(at, seq) => {
+                Input::Legacy(LegacyInput::Heartbeat { link: SessionId(1 << 32 | at), seq })
             }
-            Step::PrimaryLost(at) => {
-                Input::Original(OriginalInput::PrimaryLost { link: SessionId(1 << 32 | at), why: String::new() })
+            FuzzStep::PrimaryLost(at) => {
+                Input::Legacy(LegacyInput::PrimaryLost { link: SessionId(1 << 32 | at), why: String::new() })
             }
-            Step::Answer(at, known) => {
+            FuzzStep::Answer(at, known) => {
                 let answer = known.map(|(role, state)| (Role::ALL[role], State::ALL[state])).ok_or(String::new());
-                Input::Original(OriginalInput::Polled { link: link(at), answer })
+                Input::Legacy(LegacyInput::Polled { link: link(at), answer })
             }
         })
     }
 
     fn give(&mut self, input: Input) {
         let asked = match &input {
-            Input::Original(OriginalInput::Heartbeat { link, seq }) => Some((*link, *seq)),
+            Input::Legacy(LegacyInput::Heartbeat { link, seq }) => Some((*link, *seq)),
             _ => None,
         };
         let actions = self.worker.handle(self.now, input);
@@ -224,32 +228,29 @@ impl Fuzz {
                     assert!(self.ids.contains(id));
                     self.killed.insert(*id);
                 }
-                Action::Connect(link, _) | Action::Original(OriginalAction::Poll(link, _)) => {
+                Action::Connect(link, _) | Action::Legacy(LegacyAction::Poll(link, _)) => {
                     assert!(!self.links.contains(link), "a name of a connection comes twice");
-                    assert_eq!(
-                        matches!(action, Action::Original(OriginalAction::Poll(..))),
-                        self.role == Role::Watchdog
-                    );
+                    assert_eq!(matches!(action, Action::Legacy(LegacyAction::Poll(..))), self.role == Role::Witness);
                     self.links.push(*link);
                 }
-                Action::Original(OriginalAction::SendHeartbeat { link, .. }) => {
+                Action::Legacy(LegacyAction::SendHeartbeat { link, .. }) => {
                     assert!(self.up.contains(link) && self.role == Role::Primary)
                 }
-                Action::Original(OriginalAction::AnswerHeartbeat { link, seq, .. }) => {
+                Action::Legacy(LegacyAction::AnswerHeartbeat { link, seq, .. }) => {
                     assert_eq!(Some((*link, *seq)), asked)
                 }
                 Action::Disconnect(link) => assert!(self.links.contains(link) || self.served.contains(link)),
-                Action::Original(OriginalAction::Complain(_)) | Action::Event(Event::Complaining { .. }) => {
-                    assert_eq!(self.role, Role::Watchdog)
+                Action::Legacy(LegacyAction::Complain(_)) | Action::Event(Event::Complaining { .. }) => {
+                    assert_eq!(self.role, Role::Witness)
                 }
                 Action::Exit(_) => {
                     assert_eq!(at + 1, actions.len(), "the end comes last");
                     self.ended = true;
                 }
                 Action::Event(_) | Action::Watch { .. } => {}
-                Action::Say(..)
-                | Action::Original(OriginalAction::Connect(..) | OriginalAction::Disconnect(_))
-                | Action::Ask(_)
+                Action::Send(..)
+                | Action::Legacy(LegacyAction::Connect(..) | LegacyAction::Disconnect(_))
+                | Action::RequestVote(_)
                 | Action::Release(_)
                 | Action::NoHandOver(_)
                 | Action::FenceMyself
@@ -260,14 +261,18 @@ impl Fuzz {
             let deadline = self.worker.next_deadline();
             assert!(deadline.is_none_or(|deadline| deadline > self.now), "a deadline has passed: it would never sleep");
         }
-        let Some(Tenure { base, .. }) = self.worker.tenure.as_deref() else { return };
+        let Some(RoleMachine { base, .. }) = self.worker.machine.as_deref() else { return };
         assert!(base.finished.is_empty() && base.out.is_empty());
-        assert!(base.ward.calls().count() <= MAX_WAITING + 2 * MAX_LEFT_OVER_FOR_STOP, "{}", base.ward.calls().count());
+        assert!(
+            base.worker.hooks().count() <= MAX_WAITING + 2 * MAX_UNREAPED_FOR_STOP,
+            "{}",
+            base.worker.hooks().count()
+        );
     }
 
     /// Orders a shutdown, and checks that it completes with no input other than timers and the exits of killed hooks.
     fn finish(&mut self) {
-        let end = Input::Order(Order::End { reason: String::new(), successor: None });
+        let end = Input::Call(RoleCall::End { reason: String::new(), successor: None });
         if !self.ended {
             self.give(end);
         }
@@ -296,7 +301,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(250))]
 
     #[test]
-    fn whatever_happens_a_worker_keeps_its_rules_and_comes_to_its_end(
+    fn worker_keeps_its_invariants_and_shuts_down_for_any_input(
         role in role(),
         changed_from in prop::option::of(role()),
         replaces in any::<bool>(),

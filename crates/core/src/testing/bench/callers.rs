@@ -1,33 +1,33 @@
 //! Helpers that send requests to the daemon as an operator or a peer, and read its replies.
 
 use super::*;
-use crate::lease::{Ask, Kind};
-use crate::wire::peer::{Heard, Hello, PROTOCOLS, Said};
+use crate::lease::{VoteKind, VoteRequest};
+use crate::wire::peer::{HeartbeatReply, Hello, PROTOCOLS, PeerMessage};
 
 impl DaemonBench {
-    fn message(&mut self, caller: Caller, message: List) -> ConnId {
+    fn message(&mut self, client: Client, message: List) -> ConnId {
         self.next_conn += 1;
         let conn = ConnId(self.next_conn);
         let random = [u8::try_from(self.next_conn % 256).unwrap(); 16];
-        self.give(Input::Message { conn, caller, message, unix_now_s: self.unix_now_s, random });
+        self.give(Input::Message { conn, client, message, unix_now_s: self.unix_now_s, random });
         conn
     }
 
-    pub(crate) fn caller(from: &str) -> Caller {
+    pub(crate) fn client_at(from: &str) -> Client {
         let ip: IpAddr = from.trim_start_matches("tcp4://").parse().unwrap();
-        Caller::Network { peer: SocketAddr::new(ip, 4711), local: SocketAddr::new("10.0.0.1".parse().unwrap(), 8458) }
+        Client::Network { peer: SocketAddr::new(ip, 4711), local: SocketAddr::new("10.0.0.1".parse().unwrap(), 8458) }
     }
 
     pub(crate) fn network(&mut self, from: &str, request: &Request) -> ConnId {
-        self.message(Self::caller(from), request.encode(Via::Network(None)))
+        self.message(Self::client_at(from), request.encode(Via::Network(None)))
     }
 
     pub(crate) fn network_list(&mut self, from: &str, message: List) -> ConnId {
-        self.message(Self::caller(from), message)
+        self.message(Self::client_at(from), message)
     }
 
     pub(crate) fn control(&mut self, request: &Request) -> ConnId {
-        self.message(Caller::ControlSocket(None), request.encode(Via::ControlSocket))
+        self.message(Client::ControlSocket(None), request.encode(Via::ControlSocket))
     }
 
     pub(crate) fn set_role(&mut self, role: Role) -> ConnId {
@@ -53,7 +53,7 @@ impl DaemonBench {
     /// Performs both steps of a handshake and returns the resulting session ID.
     pub(crate) fn connect(&mut self, from: &str, priority: i32) -> SessionId {
         let first = self.handshake(from, priority);
-        let Some(Answer::Token(token)) = self.answer_to(first) else { panic!("no token: {:?}", self.actions) };
+        let Some(LegacyReply::Token(token)) = self.answer_to(first) else { panic!("no token: {:?}", self.actions) };
         self.token(from, token);
         self.hand_overs().pop().expect("handed over").1
     }
@@ -66,14 +66,14 @@ impl DaemonBench {
         })
     }
 
-    pub(crate) fn answer_to(&self, conn: ConnId) -> Option<Answer> {
-        Some(Answer::decode(&self.reply_to(conn)?.0).unwrap())
+    pub(crate) fn answer_to(&self, conn: ConnId) -> Option<LegacyReply> {
+        Some(LegacyReply::decode(&self.reply_to(conn)?.0).unwrap())
     }
 
     /// Returns the text and the priority of a refusal.
     pub(crate) fn refusal(&self, conn: ConnId) -> Option<(String, Option<i32>)> {
         match self.answer_to(conn)? {
-            Answer::Refused { errmsg, priority } => Some((errmsg, priority)),
+            LegacyReply::Refused { errmsg, priority } => Some((errmsg, priority)),
             _ => None,
         }
     }
@@ -84,7 +84,7 @@ impl DaemonBench {
 
     pub(crate) fn hand_overs(&self) -> Vec<(WorkerId, SessionId)> {
         let hand_over = |action: &Action| match action {
-            Action::Serve { worker, link, .. } => Some((*worker, *link)),
+            Action::ServeLegacyPrimary { worker, link, .. } => Some((*worker, *link)),
             _ => None,
         };
         self.actions.iter().filter_map(hand_over).collect()
@@ -103,7 +103,7 @@ impl DaemonBench {
             priority,
             voters,
             asks_holder,
-            life: None,
+            instance_id: None,
         }
     }
 
@@ -118,8 +118,8 @@ impl DaemonBench {
     pub(crate) fn hello(&mut self, from: &str, hello: Hello) -> ConnId {
         self.next_conn += 1;
         let conn = ConnId(self.next_conn);
-        let caller = Self::caller(&format!("10.0.0.{}", from.as_bytes()[0] - b'a' + 1));
-        self.give(Input::Hello { conn, caller, message: hello.encode() });
+        let client = Self::client_at(&format!("10.0.0.{}", from.as_bytes()[0] - b'a' + 1));
+        self.give(Input::Hello { conn, client, message: hello.encode() });
         conn
     }
 
@@ -127,39 +127,40 @@ impl DaemonBench {
         self.actions.iter().any(|action| matches!(action, Action::Welcome { conn: to, .. } if *to == conn))
     }
 
-    pub(crate) fn said(&mut self, conn: ConnId, said: &Said) {
-        self.give(Input::Said(conn, said.encode()));
+    pub(crate) fn peer_sends(&mut self, conn: ConnId, message: &PeerMessage) {
+        self.give(Input::PeerMessage(conn, message.encode()));
     }
 
-    pub(crate) fn beat(&mut self, conn: ConnId, seq: u64, state: State, ask: Option<Ask>) {
+    pub(crate) fn beat(&mut self, conn: ConnId, seq: u64, state: State, vote_request: Option<VoteRequest>) {
         let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
-        let said = Said::Beat { seq, state, voters, ask, shared: None, pause: None, votes_kept: 0 };
-        self.said(conn, &said);
+        let message =
+            PeerMessage::Heartbeat { seq, state, voters, vote_request, shared: None, pause: None, pinned_votes: 0 };
+        self.peer_sends(conn, &message);
     }
 
     /// Returns the heartbeat replies sent to a peer since the last check.
-    pub(crate) fn heard(&self, conn: ConnId) -> Vec<Heard> {
+    pub(crate) fn heartbeat_replies(&self, conn: ConnId) -> Vec<HeartbeatReply> {
         self.actions
             .iter()
             .filter_map(|action| match action {
-                Action::Tell { conn: to, message } if *to == conn => Some(Heard::decode(message).unwrap()),
+                Action::Send { conn: to, message } if *to == conn => Some(HeartbeatReply::decode(message).unwrap()),
                 _ => None,
             })
             .collect()
     }
 
-    pub(crate) fn ask_of(node: &str, kind: Kind, epoch: u64) -> Ask {
+    pub(crate) fn vote_request_from(node: &str, kind: VoteKind, epoch: u64) -> VoteRequest {
         let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
-        Ask {
+        VoteRequest {
             node: node.to_string(),
             kind,
             epoch,
             hold: s(4),
             round: epoch,
             voters,
-            kept: false,
-            kept_for: None,
-            carried: (kind == Kind::Renew).then_some(true),
+            pinned: false,
+            pinned_for: None,
+            has_quorum: (kind == VoteKind::Renew).then_some(true),
         }
     }
 }

@@ -1,17 +1,17 @@
 //! The workers and the script of the daemon bench. The daemon learns of a worker's exit only when the test says so.
 
 use super::*;
-use crate::guardian::{self, Charge, Command, Guardian, Parting, Permit, Waiting};
+use crate::guardian::{self, OrderlyExit, Permit, WaitingWorker, Worker, WorkerCommand, WorkerSetup};
 
 #[derive(Default)]
 pub(crate) struct Host {
-    guards: Vec<Guard>,
+    workers: Vec<BenchWorker>,
     /// If set, workers start only when the test says so.
     pub(crate) is_late: bool,
     /// A hook that does not finish by itself.
     pub(crate) hangs: Option<Hook>,
     /// If set, a hanging hook also ignores signals.
-    pub(crate) is_deaf: bool,
+    pub(crate) ignores_signals: bool,
     /// Hooks that have no effect and finish with the given exit and output.
     pub(crate) answers: Vec<(Hook, Exit, Vec<String>)>,
     /// The resources that run here.
@@ -20,39 +20,39 @@ pub(crate) struct Host {
     pub(crate) hooks: Vec<Hook>,
 }
 
-struct Guard {
+struct BenchWorker {
     id: Option<WorkerId>,
-    charge: Charge,
-    guardian: Option<Box<Guardian>>,
-    prolonged: Option<Instant>,
-    call: Option<Call>,
+    setup: WorkerSetup,
+    machine: Option<Box<Worker>>,
+    extended_until: Option<Instant>,
+    call: Option<HookRun>,
     unread: VecDeque<guardian::Input>,
-    has_left: bool,
+    has_exited: bool,
 }
 
-impl Guard {
+impl BenchWorker {
     fn next_deadline(&self) -> Option<Instant> {
-        let guardian = self.guardian.as_ref()?;
-        guardian.next_deadline().into_iter().chain(guardian.permit_ends()).min()
+        let machine = self.machine.as_ref()?;
+        machine.next_deadline().into_iter().chain(machine.permit_expiry()).min()
     }
 }
 
 impl Host {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.guards.iter().filter_map(Guard::next_deadline).min()
+        self.workers.iter().filter_map(BenchWorker::next_deadline).min()
     }
 
     fn find(&self, id: WorkerId) -> usize {
-        self.guards.iter().position(|guard| guard.id == Some(id)).expect("no such guardian")
+        self.workers.iter().position(|worker| worker.id == Some(id)).expect("no such guardian")
     }
 
     fn named(&self, name: &str) -> usize {
-        self.guards.iter().position(|guard| guard.charge.resource.name == name).expect("no guardian")
+        self.workers.iter().position(|worker| worker.setup.resource.name == name).expect("no guardian")
     }
 
-    fn guard(&mut self, id: WorkerId) -> &mut Guard {
+    fn worker_mut(&mut self, id: WorkerId) -> &mut BenchWorker {
         let at = self.find(id);
-        &mut self.guards[at]
+        &mut self.workers[at]
     }
 
     fn script(&mut self, name: &str, hook: Hook) -> (Exit, Vec<String>) {
@@ -66,17 +66,17 @@ impl Host {
     }
 
     fn end_hook(&mut self, at: usize) {
-        let Call { id, hook, .. } = self.guards[at].call.take().expect("no hook runs");
-        let (exit, output) = self.script(&self.guards[at].charge.resource.name.clone(), hook);
-        self.guards[at].unread.push_back(guardian::Input::HookExited { id, exit, output });
+        let HookRun { id, hook, .. } = self.workers[at].call.take().expect("no hook runs");
+        let (exit, output) = self.script(&self.workers[at].setup.resource.name.clone(), hook);
+        self.workers[at].unread.push_back(guardian::Input::HookExited { id, exit, output });
     }
 }
 
-impl Charge {
+impl WorkerSetup {
     /// Returns the previous role if the worker's first request runs the `role` hook.
     pub(crate) fn changed_from(&self) -> Option<Role> {
-        self.first.commands.iter().find_map(|command| match command {
-            Command::Run(Hook::Role { old, .. }, _) => Some(*old),
+        self.first_request.commands.iter().find_map(|command| match command {
+            WorkerCommand::Run(Hook::Role { old, .. }, _) => Some(*old),
             _ => None,
         })
     }
@@ -85,16 +85,16 @@ impl Charge {
 impl DaemonBench {
     pub(super) fn on_host(&mut self, action: &Action) {
         match *action {
-            Action::StartWorker { id, ref charge } => {
-                let (guardian, prolonged, call, unread, has_left) = Default::default();
-                self.host.guards.push(Guard {
+            Action::StartWorker { id, ref setup } => {
+                let (machine, extended_until, call, unread, has_exited) = Default::default();
+                self.host.workers.push(BenchWorker {
                     id: Some(id),
-                    charge: (**charge).clone(),
-                    guardian,
-                    prolonged,
+                    setup: (**setup).clone(),
+                    machine,
+                    extended_until,
                     call,
                     unread,
-                    has_left,
+                    has_exited,
                 });
                 if !self.host.is_late {
                     self.begin(id);
@@ -102,82 +102,91 @@ impl DaemonBench {
             }
             Action::AdoptWorker(id, ref name) => {
                 let at = self.host.named(name);
-                self.host.guards[at].id = Some(id);
+                self.host.workers[at].id = Some(id);
                 self.inbox.push_back(Input::WorkerStarted(id, 4711));
             }
-            Action::Brief(id, ref brief) => self.host.guard(id).unread.push_back(guardian::Input::Brief(brief.clone())),
-            Action::Deadline(id, until) => self.host.guard(id).prolonged = Some(until),
-            Action::HearOut(id) => self.inbox.push_back(Input::HeardOut(id)),
-            Action::Check(id, ref probe) => {
+            Action::SendToWorker(id, ref request) => {
+                self.host.worker_mut(id).unread.push_back(guardian::Input::Request(request.clone()))
+            }
+            Action::Deadline(id, until) => self.host.worker_mut(id).extended_until = Some(until),
+            Action::DrainWorker(id) => self.inbox.push_back(Input::WorkerDrained(id)),
+            Action::RunStatus(id, ref probe) => {
                 let (exit, output) = self.host.script(&probe.resource, Hook::Status);
-                self.inbox.push_back(Input::Checked(Vec::from([daemon::Checked { id, exit, took: s(0), output }])));
+                self.inbox.push_back(Input::StatusFinished(Vec::from([daemon::StatusResult {
+                    id,
+                    exit,
+                    took: s(0),
+                    output,
+                }])));
             }
             _ => {}
         }
     }
 
     fn begin(&mut self, id: WorkerId) {
-        let guard = self.host.guard(id);
-        let (guardian, actions) = Guardian::new(self.now, guard.charge.clone(), guard.prolonged, false);
-        assert!(guard.guardian.replace(guardian).is_none(), "it has begun");
+        let worker = self.host.worker_mut(id);
+        let (machine, actions) = Worker::new(self.now, worker.setup.clone(), worker.extended_until, false);
+        assert!(worker.machine.replace(machine).is_none(), "it has begun");
         self.inbox.push_back(Input::WorkerStarted(id, 4711));
-        self.for_guardian(self.host.find(id), actions);
+        self.run_worker_actions(self.host.find(id), actions);
     }
 
     /// Lets each worker handle one input. Returns false if none had anything to do.
     pub(super) fn step_of_host(&mut self) -> bool {
         let mut is_busy = false;
-        for at in 0..self.host.guards.len() {
-            if self.host.guards[at].call.as_ref().is_some_and(|call| Some(call.hook) != self.host.hangs) {
+        for at in 0..self.host.workers.len() {
+            if self.host.workers[at].call.as_ref().is_some_and(|call| Some(call.hook) != self.host.hangs) {
                 self.host.end_hook(at);
             }
-            let guard = &mut self.host.guards[at];
-            let timer = guard.next_deadline().filter(|due| *due <= self.now).map(|_| guardian::Input::Timer);
-            if let Some(guardian) = &mut guard.guardian
-                && let Some(input) = guard.unread.pop_front().or(timer)
+            let worker = &mut self.host.workers[at];
+            let timer = worker.next_deadline().filter(|due| *due <= self.now).map(|_| guardian::Input::Timer);
+            if let Some(machine) = &mut worker.machine
+                && let Some(input) = worker.unread.pop_front().or(timer)
             {
-                let actions = guardian.handle(self.now, guard.prolonged, input);
-                self.for_guardian(at, actions);
+                let actions = machine.handle(self.now, worker.extended_until, input);
+                self.run_worker_actions(at, actions);
                 is_busy = true;
             }
         }
         is_busy
     }
 
-    fn for_guardian(&mut self, at: usize, actions: Vec<guardian::Action>) {
-        let guard = &mut self.host.guards[at];
+    fn run_worker_actions(&mut self, at: usize, actions: Vec<guardian::Action>) {
+        let worker = &mut self.host.workers[at];
         for action in actions {
             match action {
-                guardian::Action::Tell(account) => self.inbox.extend(guard.id.map(|id| Input::Account(id, account))),
-                guardian::Action::RunHook(call) => self.host.hooks.push(guard.call.insert(call).hook),
+                guardian::Action::Report(report) => {
+                    self.inbox.extend(worker.id.map(|id| Input::WorkerReport(id, report)))
+                }
+                guardian::Action::RunHook(call) => self.host.hooks.push(worker.call.insert(call).hook),
                 guardian::Action::TerminateHook(id) | guardian::Action::KillHook(id) => {
-                    if guard.call.take_if(|call| call.id == id && !self.host.is_deaf).is_some() {
-                        guard.unread.push_back(guardian::Input::HookExited {
+                    if worker.call.take_if(|call| call.id == id && !self.host.ignores_signals).is_some() {
+                        worker.unread.push_back(guardian::Input::HookExited {
                             id,
                             exit: Exit::Signal(9),
                             output: Vec::new(),
                         });
                     }
                 }
-                guardian::Action::Watch { .. } => guard.unread.push_back(guardian::Input::Watched(s(0))),
+                guardian::Action::Monitor { .. } => worker.unread.push_back(guardian::Input::Monitoring(s(0))),
                 guardian::Action::Event(event) => {
-                    self.actions.push(Action::Event(Some(guard.charge.resource.name.clone()), event))
+                    self.actions.push(Action::Event(Some(worker.setup.resource.name.clone()), event))
                 }
-                guardian::Action::Exit => (guard.guardian, guard.has_left) = (None, true),
-                guardian::Action::FenceMyself | guardian::Action::Reboot => panic!("{action:?}"),
+                guardian::Action::Exit => (worker.machine, worker.has_exited) = (None, true),
+                guardian::Action::FenceSelf | guardian::Action::Reboot => panic!("{action:?}"),
             }
         }
     }
 
     /// Notifies the workers that the daemon is gone, and returns those that wait for the next one.
-    pub(super) fn orphan(&mut self) -> BTreeMap<String, Waiting> {
-        for guard in &mut self.host.guards {
-            guard.id = None;
-            guard.unread.push_back(guardian::Input::DaemonGone);
+    pub(super) fn orphan(&mut self) -> BTreeMap<String, WaitingWorker> {
+        for worker in &mut self.host.workers {
+            worker.id = None;
+            worker.unread.push_back(guardian::Input::DaemonGone);
         }
         self.settle();
-        self.host.guards.retain(|guard| guard.guardian.is_some());
-        let all = self.host.guards.iter().filter_map(|guard| guard.guardian.as_ref()?.waiting());
+        self.host.workers.retain(|worker| worker.machine.is_some());
+        let all = self.host.workers.iter().filter_map(|worker| worker.machine.as_ref()?.adoption_info());
         all.map(|waiting| (waiting.resource.clone(), waiting)).collect()
     }
 
@@ -194,15 +203,15 @@ impl DaemonBench {
     }
 
     pub(crate) fn exit_of(&mut self, id: WorkerId, exit: WorkerExit) {
-        self.host.guards.remove(self.host.find(id));
+        self.host.workers.remove(self.host.find(id));
         self.give(Input::WorkerExited(id, exit));
     }
 
     /// Reports the exit of a worker to the daemon. The worker must already have finished.
     #[track_caller]
     pub(crate) fn ends(&mut self, id: WorkerId) {
-        assert!(self.left().contains(&id), "it has not left: {:?}", self.told());
-        self.exit_of(id, WorkerExit::Farewell(Parting::Done.into()));
+        assert!(self.exited_workers().contains(&id), "it has not left: {:?}", self.events());
+        self.exit_of(id, WorkerExit::Orderly(OrderlyExit::Done.into()));
     }
 
     pub(crate) fn worker_exits(&mut self, exit: WorkerExit) {
@@ -217,7 +226,7 @@ impl DaemonBench {
     /// Waits until the worker has finished, then reports its exit to the daemon.
     #[track_caller]
     pub(crate) fn worker_ends_soon(&mut self) {
-        self.within(s(30), Self::has_left);
+        self.within(s(30), Self::has_worker_exited);
         self.worker_ends();
     }
 
@@ -231,28 +240,28 @@ impl DaemonBench {
     }
 
     /// Returns the workers that have finished but whose exit the daemon has not seen yet.
-    pub(crate) fn left(&self) -> Vec<WorkerId> {
-        self.host.guards.iter().filter(|guard| guard.has_left).filter_map(|guard| guard.id).collect()
+    pub(crate) fn exited_workers(&self) -> Vec<WorkerId> {
+        self.host.workers.iter().filter(|worker| worker.has_exited).filter_map(|worker| worker.id).collect()
     }
 
-    pub(crate) fn has_left(&self) -> bool {
-        self.left().contains(&self.worker())
+    pub(crate) fn has_worker_exited(&self) -> bool {
+        self.exited_workers().contains(&self.worker())
     }
 
-    pub(crate) fn guardian(&self) -> &Guardian {
-        self.host.guards[self.host.find(self.worker())].guardian.as_ref().expect("it runs")
+    pub(crate) fn worker_machine(&self) -> &Worker {
+        self.host.workers[self.host.find(self.worker())].machine.as_ref().expect("it runs")
     }
 
     /// Returns the worker's permit, including any extension.
     pub(crate) fn permit(&self) -> Option<Permit> {
-        let prolonged = self.host.guards[self.host.find(self.worker())].prolonged.unwrap_or_default();
-        self.guardian().permit().map(|permit| Permit { until: permit.until.max(prolonged), ..permit })
+        let extended_until = self.host.workers[self.host.find(self.worker())].extended_until.unwrap_or_default();
+        self.worker_machine().permit().map(|permit| Permit { until: permit.until.max(extended_until), ..permit })
     }
 
     /// Returns the workers started since the last check.
-    pub(crate) fn started(&self) -> Vec<(WorkerId, Charge)> {
+    pub(crate) fn started(&self) -> Vec<(WorkerId, WorkerSetup)> {
         let start = |action: &Action| match action {
-            Action::StartWorker { id, charge } => Some((*id, (**charge).clone())),
+            Action::StartWorker { id, setup } => Some((*id, (**setup).clone())),
             _ => None,
         };
         self.actions.iter().filter_map(start).collect()
@@ -279,7 +288,7 @@ impl DaemonBench {
     }
 
     /// Lets the hanging hooks finish.
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn release_hooks(&mut self) {
         self.host.hangs = None;
         self.settle();
     }

@@ -2,117 +2,120 @@
 //! says otherwise. They do not support bundles.
 
 use super::*;
-use crate::daemon::{LinkId, Loss};
-use crate::lease::{Ask, Kind, Refusal, Release, Verdict};
+use crate::daemon::{LinkError, LinkId};
+use crate::lease::{Refusal, Release, VoteKind, VoteReply, VoteRequest};
 use crate::pause::Pause;
-use crate::wire::peer::{Heard, Hello, Said, Welcome};
+use crate::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 
-pub(crate) struct Other {
+pub(crate) struct FakePeer {
     /// If set, connections to this peer fail with this error.
-    pub(crate) away: Option<Loss>,
+    pub(crate) away: Option<LinkError>,
     /// If set, the peer answers no heartbeat. As a legacy node, it does not even answer a connection attempt.
     pub(crate) is_mute: bool,
     /// If set, the peer refuses its vote for this reason.
     pub(crate) refuses: Option<Refusal>,
     /// The resources that are waiting for a start slot on this peer.
-    pub(crate) awaits: Vec<&'static str>,
+    pub(crate) queued: Vec<&'static str>,
     /// The template for the peer's heartbeat replies.
-    pub(crate) says: Heard,
+    pub(crate) reply: HeartbeatReply,
 }
 
-pub(super) struct Link {
+pub(super) struct FakeLink {
     node: String,
     resource: String,
     /// The last heartbeat, including its vote request until that is answered.
-    beat: (u64, Option<Ask>, Option<Pause>),
+    beat: (u64, Option<VoteRequest>, Option<Pause>),
 }
 
 /// A message that the daemon has sent to a peer.
-pub(crate) struct Sent {
+pub(crate) struct SentMessage {
     pub(crate) at: Instant,
     pub(crate) to: String,
     pub(crate) resource: String,
-    pub(crate) said: Said,
+    pub(crate) message: PeerMessage,
 }
 
-pub(crate) struct Others {
-    nodes: BTreeMap<String, Other>,
-    pub(super) links: BTreeMap<LinkId, Link>,
+pub(crate) struct FakePeers {
+    nodes: BTreeMap<String, FakePeer>,
+    pub(super) links: BTreeMap<LinkId, FakeLink>,
     /// If set, all new connections fail with this error.
-    pub(crate) turns_away: Option<Loss>,
+    pub(crate) connect_error: Option<LinkError>,
     /// The messages sent since the last check.
-    pub(crate) sent: Vec<Sent>,
+    pub(crate) sent: Vec<SentMessage>,
 }
 
-impl Sent {
-    pub(crate) fn asks_for_vote(&self) -> Option<&Ask> {
-        let Said::Beat { ask, .. } = &self.said else { return None };
-        ask.as_ref().filter(|ask| ask.kind == Kind::Vote)
+impl SentMessage {
+    pub(crate) fn vote_request(&self) -> Option<&VoteRequest> {
+        let PeerMessage::Heartbeat { vote_request: request, .. } = &self.message else { return None };
+        request.as_ref().filter(|request| request.kind == VoteKind::Vote)
     }
 }
 
-impl Other {
+impl FakePeer {
     fn counting(voters: u64) -> Self {
-        let says = Heard {
+        let reply = HeartbeatReply {
             seq: 0,
             role: Role::Secondary,
             priority: 100,
             state: State::Stopped,
-            verdict: None,
+            vote_reply: None,
             bound: None,
             bound_for: s(0),
             epoch: 0,
             voters,
-            in_force: voters,
-            no_fetch: None,
-            bound_kept: false,
-            bound_holds: false,
-            waits_for_turn: false,
+            active_voters: voters,
+            handover_refusal: None,
+            is_pinned: false,
+            is_renewed: false,
+            waits_for_slot: false,
             is_forced: false,
             pause: None,
-            misses: Some(Vec::new()),
-            unfit: crate::fitness::Unfit::default(),
+            missing_peers: Some(Vec::new()),
+            readiness: crate::fitness::Readiness::default(),
         };
-        Self { away: None, is_mute: false, refuses: None, awaits: Vec::new(), says }
+        Self { away: None, is_mute: false, refuses: None, queued: Vec::new(), reply }
     }
 
-    pub(crate) const fn is(&mut self, role: Role, state: State) {
-        (self.says.role, self.says.state) = (role, state);
+    pub(crate) const fn set_status(&mut self, role: Role, state: State) {
+        (self.reply.role, self.reply.state) = (role, state);
     }
 
     /// Makes this peer report that `holder` has renewed its vote.
-    pub(crate) fn is_bound_to(&mut self, holder: &str) {
-        (self.says.bound, self.says.bound_for, self.says.bound_holds) = (Some(holder.to_string()), s(4), true);
+    pub(crate) fn bind_to(&mut self, holder: &str) {
+        (self.reply.bound, self.reply.bound_for, self.reply.is_renewed) = (Some(holder.to_string()), s(4), true);
     }
 
-    fn answer(&self, id: LinkId, link: &mut Link) -> Option<Input> {
+    fn answer(&self, id: LinkId, link: &mut FakeLink) -> Option<Input> {
         if self.is_mute {
             return None;
         }
-        let (seq, ask, pause) = &mut link.beat;
-        let verdict = ask.take().map(|ask| Verdict {
-            round: ask.round,
-            highest: self.says.epoch.max(ask.epoch),
+        let (seq, request, pause) = &mut link.beat;
+        let vote_reply = request.take().map(|request| VoteReply {
+            round: request.round,
+            highest_epoch: self.reply.epoch.max(request.epoch),
             refused: self.refuses.clone(),
-            kept: ask.kept && self.refuses.is_none(),
+            pinned: request.pinned && self.refuses.is_none(),
         });
-        let (pause, waits_for_turn) =
-            (self.says.pause.clone().or(pause.clone()), self.awaits.contains(&&*link.resource));
-        Some(Input::LinkSaid(id, Heard { seq: *seq, verdict, pause, waits_for_turn, ..self.says.clone() }.encode()))
+        let (pause, waits_for_slot) =
+            (self.reply.pause.clone().or(pause.clone()), self.queued.contains(&&*link.resource));
+        Some(Input::LinkReply(
+            id,
+            HeartbeatReply { seq: *seq, vote_reply, pause, waits_for_slot, ..self.reply.clone() }.encode(),
+        ))
     }
 }
 
-impl Others {
+impl FakePeers {
     pub(super) fn of(config: &Config) -> Self {
         let voters = config.resources.first().map_or(0, |resource| Voters::of(resource).digest());
-        let nodes = ["b", "c", "d", "e"].map(|node| (node.to_string(), Other::counting(voters))).into();
-        Self { nodes, links: BTreeMap::new(), turns_away: None, sent: Vec::new() }
+        let nodes = ["b", "c", "d", "e"].map(|node| (node.to_string(), FakePeer::counting(voters))).into();
+        Self { nodes, links: BTreeMap::new(), connect_error: None, sent: Vec::new() }
     }
 
-    fn at(&self, address: &Address) -> Result<(&String, &Other), Loss> {
+    fn at(&self, address: &Address) -> Result<(&String, &FakePeer), LinkError> {
         let found = self.nodes.iter().zip(2..).find(|(_, host)| address.text.ends_with(&format!("10.0.0.{host}")));
-        let ((node, other), _) = found.ok_or_else(|| Loss::Failed("no route".to_string()))?;
-        other.away.clone().or(self.turns_away.clone()).map_or(Ok((node, other)), Err)
+        let ((node, other), _) = found.ok_or_else(|| LinkError::Failed("no route".to_string()))?;
+        other.away.clone().or(self.connect_error.clone()).map_or(Ok((node, other)), Err)
     }
 
     pub(super) fn answer(&mut self, now: Instant, action: &Action) -> Option<Input> {
@@ -121,51 +124,53 @@ impl Others {
                 Ok((node, _)) => {
                     let (node, Hello { resource, version, voters, .. }) =
                         (node.clone(), Hello::decode(&call.hello).unwrap());
-                    self.links.insert(*id, Link { node: node.clone(), resource, beat: (0, None, None) });
+                    self.links.insert(*id, FakeLink { node: node.clone(), resource, beat: (0, None, None) });
                     Input::LinkUp(*id, Welcome { protocol: 1, version, node, voters }.encode())
                 }
-                Err(loss) => Input::LinkLost(*id, loss),
+                Err(error) => Input::LinkLost(*id, error),
             }),
-            Action::SayOnLink(id, message) => {
-                let (link, said) = (self.links.get_mut(id)?, Said::decode(message, "a").unwrap());
-                self.sent.push(Sent {
+            Action::SendOnLink(id, message) => {
+                let (link, peer_message) = (self.links.get_mut(id)?, PeerMessage::decode(message, "a").unwrap());
+                self.sent.push(SentMessage {
                     at: now,
                     to: link.node.clone(),
                     resource: link.resource.clone(),
-                    said: said.clone(),
+                    message: peer_message.clone(),
                 });
-                let Said::Beat { seq, ask, pause, .. } = said else { return None };
-                link.beat = (seq, ask, pause);
+                let PeerMessage::Heartbeat { seq, vote_request: request, pause, .. } = peer_message else {
+                    return None;
+                };
+                link.beat = (seq, request, pause);
                 self.nodes[&link.node].answer(*id, link)
             }
             Action::CloseLink(id) => self.links.remove(id).and(None),
-            Action::Serve { worker, link, from, .. } => {
-                Some(Input::Original(*worker, OriginalInput::PrimaryConnected { link: *link, from: from.to_string() }))
+            Action::ServeLegacyPrimary { worker, link, from, .. } => {
+                Some(Input::Legacy(*worker, LegacyInput::PrimaryConnected { link: *link, from: from.to_string() }))
             }
-            Action::Original(id, action) => Some(Input::Original(*id, self.as_original(action)?)),
+            Action::Legacy(id, action) => Some(Input::Legacy(*id, self.legacy_reply(action)?)),
             _ => None,
         }
     }
 
-    fn as_original(&self, action: &OriginalAction) -> Option<OriginalInput> {
+    fn legacy_reply(&self, action: &LegacyAction) -> Option<LegacyInput> {
         Some(match *action {
-            OriginalAction::Connect(link, ref to) => OriginalInput::Link(
+            LegacyAction::Connect(link, ref to) => LegacyInput::Link(
                 link,
                 match self.at(to) {
-                    Ok((_, Other { is_mute: true, .. })) => return None,
+                    Ok((_, FakePeer { is_mute: true, .. })) => return None,
                     Ok(_) => SessionEvent::Up,
-                    Err(Loss::Refused(message)) => SessionEvent::Refused { message, priority: Some(1) },
-                    Err(Loss::Failed(why) | Loss::NotListening(why) | Loss::Unwelcome(why)) => {
+                    Err(LinkError::Refused(message)) => SessionEvent::Refused { message, priority: Some(1) },
+                    Err(LinkError::Failed(why) | LinkError::NotListening(why) | LinkError::HandshakeFailed(why)) => {
                         SessionEvent::Failed(why)
                     }
                 },
             ),
-            OriginalAction::SendHeartbeat { link, seq, .. } => {
-                OriginalInput::Link(link, SessionEvent::Answer { seq, state: Ok(State::Stopped) })
+            LegacyAction::SendHeartbeat { link, seq, .. } => {
+                LegacyInput::Link(link, SessionEvent::LegacyReply { seq, state: Ok(State::Stopped) })
             }
-            OriginalAction::Poll(link, ref to) => {
-                let answer = self.at(to).map(|(_, other)| (other.says.role, other.says.state));
-                OriginalInput::Polled { link, answer: answer.map_err(|_| "no answer".to_string()) }
+            LegacyAction::Poll(link, ref to) => {
+                let answer = self.at(to).map(|(_, other)| (other.reply.role, other.reply.state));
+                LegacyInput::Polled { link, answer: answer.map_err(|_| "no answer".to_string()) }
             }
             _ => return None,
         })
@@ -175,13 +180,13 @@ impl Others {
 impl DaemonBench {
     /// Modifies the named peers. Connected peers answer their last heartbeat again, so the daemon learns of the change
     /// at once.
-    pub(crate) fn on(&mut self, nodes: &str, change: impl Fn(&mut Other)) {
+    pub(crate) fn on(&mut self, nodes: &str, change: impl Fn(&mut FakePeer)) {
         for node in nodes.split_whitespace() {
             let other = self.others.nodes.get_mut(node).unwrap();
             change(other);
             for (id, link) in self.others.links.iter_mut().filter(|(_, link)| link.node == node) {
                 self.inbox.extend(
-                    other.away.clone().map(|loss| Input::LinkLost(*id, loss)).or_else(|| other.answer(*id, link)),
+                    other.away.clone().map(|error| Input::LinkLost(*id, error)).or_else(|| other.answer(*id, link)),
                 );
             }
             self.others.links.retain(|_, link| link.node != node || other.away.is_none());
@@ -191,7 +196,7 @@ impl DaemonBench {
 
     /// Makes the named peers unreachable. The daemon learns the reason when it next connects to them.
     pub(crate) fn lose(&mut self, nodes: &str, why: &str) {
-        self.on(nodes, |other| other.away = Some(Loss::Failed(why.to_string())));
+        self.on(nodes, |other| other.away = Some(LinkError::Failed(why.to_string())));
     }
 
     pub(crate) fn without(mut self, nodes: &str) -> Self {
@@ -206,16 +211,16 @@ impl DaemonBench {
     }
 
     /// Returns the epoch of the daemon's first vote request since the last check.
-    pub(crate) fn stands_for(&self) -> Option<u64> {
-        Some(self.others.sent.iter().find_map(Sent::asks_for_vote)?.epoch)
+    pub(crate) fn campaign_epoch(&self) -> Option<u64> {
+        Some(self.others.sent.iter().find_map(SentMessage::vote_request)?.epoch)
     }
 
-    pub(crate) fn stands(&self) -> bool {
-        self.stands_for().is_some()
+    pub(crate) fn is_campaigning(&self) -> bool {
+        self.campaign_epoch().is_some()
     }
 
-    pub(crate) fn has_said(&self, said: &Said) -> bool {
-        self.others.sent.iter().any(|sent| sent.said == *said)
+    pub(crate) fn has_sent(&self, peer_message: &PeerMessage) -> bool {
+        self.others.sent.iter().any(|sent| sent.message == *peer_message)
     }
 
     /// Returns the release that the daemon has sent since the last check.
@@ -223,7 +228,7 @@ impl DaemonBench {
         self.others
             .sent
             .iter()
-            .find_map(|sent| if let Said::Release(release) = &sent.said { Some(release) } else { None })
+            .find_map(|sent| if let PeerMessage::Release(release) = &sent.message { Some(release) } else { None })
     }
 
     /// Returns the successor named in that release.

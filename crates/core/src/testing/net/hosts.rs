@@ -4,15 +4,15 @@
 use alloc::collections::BTreeSet;
 
 use super::*;
-use crate::daemon::Checked;
-use crate::guardian::{self, Guardian, Waiting};
+use crate::daemon::StatusResult;
+use crate::guardian::{self, WaitingWorker, Worker};
 
 /// How long a cancelled `status` run of the daemon takes to exit.
-const DYING: Duration = ms(20);
+const KILL_DELAY: Duration = ms(20);
 
 #[derive(Default)]
 pub(crate) struct Host {
-    guards: BTreeMap<String, Guard>,
+    workers: BTreeMap<String, NetWorker>,
     /// The daemon's `status` runs in progress, with their resources.
     pub(crate) checks: BTreeMap<u64, String>,
     /// The resources that run here.
@@ -29,21 +29,21 @@ pub(crate) struct Host {
     pub(crate) watches: Duration,
 }
 
-struct Guard {
+struct NetWorker {
     id: Option<WorkerId>,
-    guardian: Box<Guardian>,
-    prolonged: Option<Instant>,
+    machine: Box<Worker>,
+    extended_until: Option<Instant>,
     call: Option<u64>,
     /// If set, the worker is frozen and these inputs are queued for it.
     unread: Option<Vec<guardian::Input>>,
 }
 
-impl Guard {
+impl NetWorker {
     fn next_deadline(&self) -> Option<Instant> {
-        self.guardian
+        self.machine
             .next_deadline()
             .into_iter()
-            .chain(self.guardian.permit_ends())
+            .chain(self.machine.permit_expiry())
             .min()
             .filter(|_| self.unread.is_none())
     }
@@ -51,15 +51,15 @@ impl Guard {
 
 impl Host {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.guards.values().filter_map(Guard::next_deadline).min()
+        self.workers.values().filter_map(NetWorker::next_deadline).min()
     }
 
-    pub(crate) fn waiting(&self) -> BTreeMap<String, Waiting> {
-        self.guards.iter().filter_map(|(name, guard)| Some((name.clone(), guard.guardian.waiting()?))).collect()
+    pub(crate) fn waiting(&self) -> BTreeMap<String, WaitingWorker> {
+        self.workers.iter().filter_map(|(name, worker)| Some((name.clone(), worker.machine.adoption_info()?))).collect()
     }
 
-    fn names(&self, is: impl Fn(&Guard) -> bool) -> Vec<String> {
-        self.guards.iter().filter(|(_, guard)| is(guard)).map(|(name, _)| name.clone()).collect()
+    fn names(&self, is: impl Fn(&NetWorker) -> bool) -> Vec<String> {
+        self.workers.iter().filter(|(_, worker)| is(worker)).map(|(name, _)| name.clone()).collect()
     }
 
     fn takes(&self, hook: Hook) -> Duration {
@@ -67,136 +67,142 @@ impl Host {
     }
 
     fn assert_idle(&self, name: &str) {
-        assert!(self.guards[name].call.is_none() && self.checks.values().all(|of| of != name), "two calls for {name}");
+        assert!(self.workers[name].call.is_none() && self.checks.values().all(|of| of != name), "two calls for {name}");
     }
 }
 
 impl Net {
     /// Returns when the permit of the worker on `a` ends.
     pub(crate) fn permit_ends(&self, name: &str) -> Instant {
-        let guard = &self.nodes[A].host.guards[name];
-        guard.guardian.permit().unwrap().until.max(guard.prolonged.unwrap_or_default())
+        let worker = &self.nodes[A].host.workers[name];
+        worker.machine.permit().unwrap().until.max(worker.extended_until.unwrap_or_default())
     }
 
     pub(crate) fn freeze(&mut self, at: usize, name: &str) {
-        self.guard(at, name).unwrap().unread = Some(Vec::new());
+        self.worker_mut(at, name).unwrap().unread = Some(Vec::new());
     }
 
     pub(crate) fn thaw(&mut self, at: usize, name: &str) {
-        let unread = self.guard(at, name).unwrap().unread.take().unwrap();
-        unread.into_iter().for_each(|input| self.tell(at, name, input));
+        let unread = self.worker_mut(at, name).unwrap().unread.take().unwrap();
+        unread.into_iter().for_each(|input| self.send_to_worker(at, name, input));
     }
 
     /// Delivers an input to a worker.
-    pub(crate) fn tell(&mut self, at: usize, name: &str, input: guardian::Input) {
-        let Some(guard) = self.nodes[at].host.guards.get_mut(name) else { return };
-        if let Some(unread) = &mut guard.unread {
+    pub(crate) fn send_to_worker(&mut self, at: usize, name: &str, input: guardian::Input) {
+        let Some(worker) = self.nodes[at].host.workers.get_mut(name) else { return };
+        if let Some(unread) = &mut worker.unread {
             return unread.push(input);
         }
-        let actions = guard.guardian.handle(self.now, guard.prolonged, input);
-        self.for_guardian(at, name, actions);
+        let actions = worker.machine.handle(self.now, worker.extended_until, input);
+        self.run_worker_actions(at, name, actions);
     }
 
-    pub(super) fn wake_guardians(&mut self, at: usize) {
-        for name in self.nodes[at].host.names(|guard| guard.next_deadline().is_some_and(|due| due <= self.now)) {
-            self.tell(at, &name, guardian::Input::Timer);
+    pub(super) fn wake_workers(&mut self, at: usize) {
+        for name in self.nodes[at].host.names(|worker| worker.next_deadline().is_some_and(|due| due <= self.now)) {
+            self.send_to_worker(at, &name, guardian::Input::Timer);
         }
     }
 
     pub(super) fn orphan(&mut self, at: usize) {
         self.nodes[at].host.checks.clear();
-        for name in self.nodes[at].host.names(|guard| guard.id.is_some()) {
-            self.guard(at, &name).unwrap().id = None;
-            self.tell(at, &name, guardian::Input::DaemonGone);
+        for name in self.nodes[at].host.names(|worker| worker.id.is_some()) {
+            self.worker_mut(at, &name).unwrap().id = None;
+            self.send_to_worker(at, &name, guardian::Input::DaemonGone);
         }
     }
 
     pub(super) fn on_host(&mut self, at: usize, action: &Action) -> Option<()> {
         let host = &mut self.nodes[at].host;
-        let name_of = |id| host.names(|guard| guard.id == Some(id)).pop();
+        let name_of = |id| host.names(|worker| worker.id == Some(id)).pop();
         match *action {
-            Action::StartWorker { id, ref charge } => {
-                let (guardian, actions) = Guardian::new(self.now, (**charge).clone(), None, false);
-                let guard = Guard { id: Some(id), guardian, prolonged: None, call: None, unread: None };
-                assert!(host.guards.insert(charge.resource.name.clone(), guard).is_none(), "two guardians");
+            Action::StartWorker { id, ref setup } => {
+                let (machine, actions) = Worker::new(self.now, (**setup).clone(), None, false);
+                let worker = NetWorker { id: Some(id), machine, extended_until: None, call: None, unread: None };
+                assert!(host.workers.insert(setup.resource.name.clone(), worker).is_none(), "two guardians");
                 self.post(at, s(0), Input::WorkerStarted(id, 4711));
-                self.for_guardian(at, &charge.resource.name, actions);
+                self.run_worker_actions(at, &setup.resource.name, actions);
             }
             Action::AdoptWorker(id, ref name) => {
-                let guard = host.guards.get_mut(name).unwrap();
-                (guard.id, guard.prolonged) = (Some(id), None);
+                let worker = host.workers.get_mut(name).unwrap();
+                (worker.id, worker.extended_until) = (Some(id), None);
                 self.post(at, s(0), Input::WorkerStarted(id, 4711));
             }
-            Action::Brief(id, ref brief) => {
+            Action::SendToWorker(id, ref request) => {
                 let name = name_of(id)?;
-                self.tell(at, &name, guardian::Input::Brief(brief.clone()));
+                self.send_to_worker(at, &name, guardian::Input::Request(request.clone()));
             }
             Action::Deadline(id, until) => {
                 let name = name_of(id)?;
-                self.guard(at, &name)?.prolonged = Some(until);
+                self.worker_mut(at, &name)?.extended_until = Some(until);
             }
             Action::KillWorker(id) => {
                 let name = name_of(id)?;
                 self.exits(at, &name, WorkerExit::Signal(9));
             }
-            Action::Check(id, ref probe) => {
+            Action::RunStatus(id, ref probe) => {
                 host.assert_idle(&probe.resource);
                 host.checks.insert(id, probe.resource.clone());
                 let takes = host.takes(Hook::Status);
                 self.after(takes, move |net| net.end_check(at, id, None));
             }
-            Action::EndCheck(id) => self.after(DYING, move |net| net.end_check(at, id, Some(Exit::Signal(9)))),
+            Action::CancelStatus(id) => self.after(KILL_DELAY, move |net| net.end_check(at, id, Some(Exit::Signal(9)))),
             _ => {}
         }
         Some(())
     }
 
-    fn guard(&mut self, at: usize, name: &str) -> Option<&mut Guard> {
-        self.nodes[at].host.guards.get_mut(name)
+    fn worker_mut(&mut self, at: usize, name: &str) -> Option<&mut NetWorker> {
+        self.nodes[at].host.workers.get_mut(name)
     }
 
     /// Removes a worker and reports its exit to the daemon.
     pub(crate) fn exits(&mut self, at: usize, name: &str, exit: WorkerExit) {
-        if let Some(id) = self.nodes[at].host.guards.remove(name).unwrap().id {
+        if let Some(id) = self.nodes[at].host.workers.remove(name).unwrap().id {
             self.post(at, s(0), Input::WorkerExited(id, exit));
         }
     }
 
-    fn for_guardian(&mut self, at: usize, name: &str, actions: Vec<guardian::Action>) {
+    fn run_worker_actions(&mut self, at: usize, name: &str, actions: Vec<guardian::Action>) {
         for action in actions {
             let (host, name) = (&mut self.nodes[at].host, name.to_string());
             match action {
-                guardian::Action::Tell(account) => {
-                    let id = host.guards[&name].id.unwrap();
-                    self.post(at, s(0), Input::Account(id, account));
+                guardian::Action::Report(report) => {
+                    let id = host.workers[&name].id.unwrap();
+                    self.post(at, s(0), Input::WorkerReport(id, report));
                 }
-                guardian::Action::RunHook(Call { id, hook, .. }) => {
+                guardian::Action::RunHook(HookRun { id, hook, .. }) => {
                     host.assert_idle(&name);
-                    host.guards.get_mut(&name).unwrap().call = Some(id);
+                    host.workers.get_mut(&name).unwrap().call = Some(id);
                     host.hooks.push(hook);
                     let takes = host.takes(hook);
                     self.after(takes, move |net| net.end_hook(at, &name, id, hook));
                 }
                 guardian::Action::TerminateHook(id) | guardian::Action::KillHook(id) => {
-                    host.guards.get_mut(&name).unwrap().call.take_if(|call| *call == id);
+                    host.workers.get_mut(&name).unwrap().call.take_if(|call| *call == id);
                     let died = guardian::Input::HookExited { id, exit: Exit::Signal(9), output: Vec::new() };
-                    self.after(s(0), move |net| net.tell(at, &name, died));
+                    self.after(s(0), move |net| net.send_to_worker(at, &name, died));
                 }
-                guardian::Action::Watch { .. } => {
+                guardian::Action::Monitor { .. } => {
                     let span = host.watches;
-                    self.after(s(0), move |net| net.tell(at, &name, guardian::Input::Watched(span)));
+                    self.after(s(0), move |net| net.send_to_worker(at, &name, guardian::Input::Monitoring(span)));
                 }
                 guardian::Action::Event(event) => self.nodes[at].log.push(Action::Event(Some(name), event)),
-                guardian::Action::Exit => self.exits(at, &name, WorkerExit::Farewell(guardian::Parting::Done.into())),
-                guardian::Action::FenceMyself | guardian::Action::Reboot => panic!("{action:?}"),
+                guardian::Action::Exit => {
+                    self.exits(at, &name, WorkerExit::Orderly(guardian::OrderlyExit::Done.into()))
+                }
+                guardian::Action::FenceSelf | guardian::Action::Reboot => panic!("{action:?}"),
             }
         }
     }
 
     fn end_hook(&mut self, at: usize, name: &str, id: u64, hook: Hook) {
-        if self.guard(at, name).and_then(|guard| guard.call.take_if(|call| *call == id)).is_some() {
+        if self.worker_mut(at, name).and_then(|worker| worker.call.take_if(|call| *call == id)).is_some() {
             let exit = self.script(at, name, hook);
-            self.tell(at, name, guardian::Input::HookExited { id, exit, output: self.nodes[at].host.output.clone() });
+            self.send_to_worker(
+                at,
+                name,
+                guardian::Input::HookExited { id, exit, output: self.nodes[at].host.output.clone() },
+            );
         }
     }
 
@@ -204,8 +210,8 @@ impl Net {
         let Some(name) = self.nodes[at].host.checks.remove(&id) else { return };
         let exit = exit.unwrap_or_else(|| self.script(at, &name, Hook::Status));
         let host = &self.nodes[at].host;
-        let checked = Checked { id, exit, took: host.takes(Hook::Status), output: host.output.clone() };
-        self.give(at, Input::Checked(Vec::from([checked])));
+        let checked = StatusResult { id, exit, took: host.takes(Hook::Status), output: host.output.clone() };
+        self.give(at, Input::StatusFinished(Vec::from([checked])));
     }
 
     fn script(&mut self, at: usize, name: &str, hook: Hook) -> Exit {

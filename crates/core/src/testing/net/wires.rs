@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::Key;
-use crate::daemon::{LinkCall, LinkId, Loss};
+use crate::daemon::{LinkError, LinkId, LinkParams};
 
 /// A simulated connection. The receiving daemon identifies it by its index in the list.
 pub(crate) struct Wire {
@@ -35,70 +35,75 @@ impl Net {
     /// Resets all connections of a node, and notifies both ends.
     pub(crate) fn reset(&mut self, at: usize) {
         for (_, conn) in [A, B, C].map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
-            self.forth(conn, Input::Gone { conn, why: None });
-            self.hang_up(conn, Loss::Failed("reset".into()));
+            self.to_receiver(conn, Input::PeerClosed { conn, why: None });
+            self.hang_up(conn, LinkError::Failed("reset".into()));
         }
     }
 
     pub(super) fn on_wires(&mut self, at: usize, action: &Action) -> Option<()> {
         let conn_of = |id| Some([A, B, C].iter().flat_map(|to| self.links(at, *to)).find(|(link, _)| *link == id)?.1);
         match action {
-            Action::OpenLink(link, call) => self.call(at, *link, call),
-            Action::SayOnLink(link, message) => {
+            Action::OpenLink(link, params) => self.connect(at, *link, params),
+            Action::SendOnLink(link, message) => {
                 let conn = conn_of(*link)?;
-                self.forth(conn, Input::Said(conn, sent(message)))
+                self.to_receiver(conn, Input::PeerMessage(conn, sent(message)))
             }
             Action::CloseLink(link) => {
                 let conn = conn_of(*link)?;
-                self.forth(conn, Input::Gone { conn, why: None });
+                self.to_receiver(conn, Input::PeerClosed { conn, why: None });
                 self.wire(conn).map(|wire| wire.is_open = false)
             }
             Action::Welcome { conn, key, .. } if self.wire(*conn)?.key != *key => {
-                self.forth(*conn, Input::Gone { conn: *conn, why: Some("another key".into()) });
-                self.hang_up(*conn, Loss::Unwelcome("another key".into()))
+                self.to_receiver(*conn, Input::PeerClosed { conn: *conn, why: Some("another key".into()) });
+                self.hang_up(*conn, LinkError::HandshakeFailed("another key".into()))
             }
-            Action::Welcome { conn, answer, .. } => self.back(*conn, |link| Input::LinkUp(link, sent(answer))),
-            Action::Tell { conn, message } => self.back(*conn, |link| Input::LinkSaid(link, sent(message))),
-            Action::Reply { conn, message, .. } => self.hang_up(*conn, Loss::Refused(message.str("errmsg")?.into())),
-            Action::Close(conn) => self.hang_up(*conn, Loss::Failed("closed".into())),
+            Action::Welcome { conn, answer, .. } => self.to_initiator(*conn, |link| Input::LinkUp(link, sent(answer))),
+            Action::Send { conn, message } => self.to_initiator(*conn, |link| Input::LinkReply(link, sent(message))),
+            Action::Reply { conn, message, .. } => {
+                self.hang_up(*conn, LinkError::Refused(message.str("errmsg")?.into()))
+            }
+            Action::Close(conn) => self.hang_up(*conn, LinkError::Failed("closed".into())),
             _ => None,
         }
     }
 
-    fn call(&mut self, from: usize, link: LinkId, call: &LinkCall) -> Option<()> {
-        let to = usize::from(call.address.text.bytes().last().unwrap() - b'1');
+    fn connect(&mut self, from: usize, link: LinkId, params: &LinkParams) -> Option<()> {
+        let to = usize::from(params.address.text.bytes().last().unwrap() - b'1');
         let is_cut_off = self.nodes[from].is_cut_off || self.nodes[to].is_cut_off;
         if is_cut_off || !self.is_up(to) {
-            let takes = if is_cut_off { call.timeout } else { ms(1) };
-            self.post(from, takes, Input::LinkLost(link, Loss::Failed("nobody is there".into())));
+            let takes = if is_cut_off { params.timeout } else { ms(1) };
+            self.post(from, takes, Input::LinkLost(link, LinkError::Failed("nobody is there".into())));
             return None;
         }
         let conn = ConnId(self.wires.len().try_into().unwrap());
-        self.wires.push(Wire { from, to, link, key: call.key.clone(), is_open: true, is_silent: false });
+        self.wires.push(Wire { from, to, link, key: params.key.clone(), is_open: true, is_silent: false });
         let is_plain = self.nodes[from].is_old || self.nodes[to].is_old;
-        let known = call.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
+        let known = params.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
         let message = known.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
-        self.forth(conn, Input::Hello { conn, caller: DaemonBench::caller(&format!("10.0.0.{}", from + 1)), message })
+        self.to_receiver(
+            conn,
+            Input::Hello { conn, client: DaemonBench::client_at(&format!("10.0.0.{}", from + 1)), message },
+        )
     }
 
     fn wire(&mut self, conn: ConnId) -> Option<&mut Wire> {
         self.wires.get_mut(usize::try_from(conn.0).ok()?).filter(|wire| wire.is_open)
     }
 
-    fn forth(&mut self, conn: ConnId, input: Input) -> Option<()> {
+    fn to_receiver(&mut self, conn: ConnId, input: Input) -> Option<()> {
         let to = self.wire(conn).filter(|wire| !wire.is_silent)?.to;
         self.post(to, s(0), input);
         Some(())
     }
 
-    fn back(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
+    fn to_initiator(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
         let &mut Wire { from, link, .. } = self.wire(conn).filter(|wire| !wire.is_silent)?;
         self.post(from, self.delay, input(link));
         Some(())
     }
 
-    fn hang_up(&mut self, conn: ConnId, loss: Loss) -> Option<()> {
-        self.back(conn, |link| Input::LinkLost(link, loss))?;
+    fn hang_up(&mut self, conn: ConnId, error: LinkError) -> Option<()> {
+        self.to_initiator(conn, |link| Input::LinkLost(link, error))?;
         self.wire(conn).map(|wire| wire.is_open = false)
     }
 }

@@ -4,20 +4,21 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Subject, capital};
+use super::{Explainer, capitalize};
 use crate::event::StaysSecondary;
-use crate::supervisor::Wish;
+use crate::supervisor::TakeoverStatus;
 use crate::timing;
 use crate::told::reserve;
 use crate::types::Role;
 use crate::types::State;
 use crate::wire::detail::Protection;
 
-impl Subject<'_> {
+impl Explainer<'_> {
     /// Returns advice for the case that no quorum is reachable.
-    fn without_majority(&self) -> String {
+    fn no_quorum_advice(&self) -> String {
         let (name, me) = (self.name(), self.me());
-        let is_alone = reserve::reserve(self.now, self.supervisor).is_some_and(|r| r.is_alone(self.detail.voters));
+        let is_alone =
+            reserve::redundancy(self.now, self.supervisor).is_some_and(|r| r.is_isolated(self.detail.voters));
         let first =
             if is_alone { "Look at the network of this host first: it reaches none of the others. " } else { "" };
         format!(
@@ -27,8 +28,8 @@ impl Subject<'_> {
     }
 
     /// Two-node cluster: returns the absent peer if its vote is assumed.
-    fn stands_for(&self) -> Option<&str> {
-        self.supervisor.members()?.stands_for()
+    fn assumed_voter(&self) -> Option<&str> {
+        self.supervisor.quorum()?.assumed_peer()
     }
 
     pub(super) fn change_init(&self) -> Vec<String> {
@@ -44,26 +45,31 @@ impl Subject<'_> {
     pub(super) fn change_primary(&self) -> Vec<String> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let mut change = Vec::new();
-        if self.detail.is_kept {
+        if self.detail.is_lease_pinned {
             change.push(format!(
                 "It runs on, renewed or not, while {} nodes keep their votes for {me}.",
                 self.detail.needed
             ));
-        } else if let Some(off) = reserve::off(self.supervisor).filter(|_| self.state() == Some(State::Run)) {
-            let is_fenced = self.supervisor.peers().fence.turned_off().is_some();
+        } else if let Some(off) = reserve::offline_peer(self.supervisor).filter(|_| self.state() == Some(State::Run)) {
+            let is_fenced = self.supervisor.inbound().fence.fenced_node().is_some();
             let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was stopped in order" };
             change.push(format!("{off} {how}: {me} runs it without the vote of {off} until that is back."));
-        } else if let Some(away) = self.stands_for().filter(|_| self.state() == Some(State::Run)) {
+        } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
                 "{away} is not heard. It keeps its vote for {me} until {me} has been turned off, so {me} runs it without that, also when the fence script \
                  cannot turn {away} off."
             ));
         } else if self.detail.protection != Protection::None && !self.detail.is_forced {
-            change.push(match (self.has_majority(), self.state()) {
+            change.push(match (self.has_quorum(), self.state()) {
                 (Some(false), Some(State::Run)) => {
-                    format!("{}: unless that changes, {me} stops it when its lease ends.", capital(&self.reach()))
+                    format!(
+                        "{}: unless that changes, {me} stops it when its lease ends.",
+                        capitalize(&self.describe_reach())
+                    )
                 }
-                (Some(false), _) => format!("More nodes in reach: {}. {}", self.reach(), self.without_majority()),
+                (Some(false), _) => {
+                    format!("More nodes in reach: {}. {}", self.describe_reach(), self.no_quorum_advice())
+                }
                 _ => format!(
                     "{me} stops it when fewer than {} of {} nodes have renewed the lease for {:?}.",
                     self.detail.needed, self.detail.voters, settings.lease
@@ -82,12 +88,12 @@ impl Subject<'_> {
     }
 
     /// Returns the nodes that reply to this node and are not in the role `init`, but have no inbound session here.
-    fn callees(&self) -> Vec<&str> {
-        let lease = self.supervisor.members();
-        let words = self.supervisor.peers().words(self.now, self.supervisor.settings());
-        let in_reach = lease.into_iter().flat_map(|lease| lease.answers());
+    fn outbound_only_peers(&self) -> Vec<&str> {
+        let quorum = self.supervisor.quorum();
+        let statuses = self.supervisor.inbound().peer_statuses(self.now, self.supervisor.settings());
+        let in_reach = quorum.into_iter().flat_map(|quorum| quorum.replies());
         in_reach
-            .filter(|(node, heard)| heard.role != Role::Init && !words.contains_key(node))
+            .filter(|(node, reply)| reply.role != Role::Init && !statuses.contains_key(node))
             .map(|(node, _)| node)
             .collect()
     }
@@ -95,19 +101,19 @@ impl Subject<'_> {
     /// Explains which secondaries would take over if this primary failed, according to their own reports.
     fn successors(&self) -> Vec<String> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
-        let callees = self.callees();
-        if self.secondaries.is_empty() && !callees.is_empty() {
+        let outbound_only = self.outbound_only_peers();
+        if self.secondaries.is_empty() && !outbound_only.is_empty() {
             return Vec::from([format!(
                 "No secondary calls {me}, but {} can be reached. Either the file there does not have {me} any more, or a firewall keeps \
                  calls from {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
-                callees.join(" and ")
+                outbound_only.join(" and ")
             )]);
         }
         if self.secondaries.is_empty() {
             return Vec::from([format!("No secondary is connected to {me}: if {me} fails, nobody takes over.")]);
         }
-        let lease = self.supervisor.members();
-        let is_ready = |node: &&str| lease.and_then(|lease| lease.why_no_takeover(node)).is_none();
+        let quorum = self.supervisor.quorum();
+        let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_takeover(node)).is_none();
         let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
         let mut sentences = Vec::new();
         if ready.is_empty() {
@@ -117,7 +123,7 @@ impl Subject<'_> {
                 "If {me} loses its power, {} takes over after about {:.1} s. An operator can move it now: hastmonctl \
                  switchover {name}.",
                 ready.join(" or "),
-                timing::takeover(settings).as_secs_f64()
+                timing::takeover_time(settings).as_secs_f64()
             ));
         }
         sentences
@@ -127,18 +133,18 @@ impl Subject<'_> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
         let mut change = Vec::new();
         let limit = timing::silence_limit(settings);
-        let absent = self.absent();
-        change.push(match self.supervisor.wish(self.now) {
-            Wish::Needs(_) | Wish::Stays(_) if self.supervisor.is_legacy() => self.complaints_heard(),
+        let absent = self.absent_holder();
+        change.push(match self.supervisor.takeover_status(self.now) {
+            TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => self.describe_complaints(),
             _ if absent.is_some() => format!(
                 "{me} takes over only when {} has given back the votes that are kept for it, or is fenced.",
                 absent.unwrap_or_default()
             ),
-            Wish::Manual => format!(
+            TakeoverStatus::Manual => format!(
                 "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
             ),
-            Wish::WaitsForTurn => format!("{me} takes over when it has its turn."),
-            Wish::Stands => format!("No primary is heard: {me} takes over as soon as a majority has free votes."),
+            TakeoverStatus::WaitsForSlot => format!("{me} takes over when it has its turn."),
+            TakeoverStatus::Campaigning => format!("No primary is heard: {me} takes over as soon as a majority has free votes."),
             _ => format!("{me} takes over when it has heard no primary for {limit:?} and a majority has free votes."),
         });
         match self.supervisor.why_stay_secondary(self.now) {
@@ -162,34 +168,34 @@ impl Subject<'_> {
             }
             None => {}
         }
-        match (self.has_majority(), self.detail.standby) {
+        match (self.has_quorum(), self.detail.takeover_time) {
             (Some(false), _) => {
-                change.push(format!("No takeover is possible: {}. {}", self.reach(), self.without_majority()));
+                change.push(format!("No takeover is possible: {}. {}", self.describe_reach(), self.no_quorum_advice()));
             }
             (_, Some(after)) if after.is_zero() => {
-                change.extend(self.detail.standby_told.as_ref().map(|standby| format!("{me} {standby}.")));
+                change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}.")));
             }
             (_, Some(after)) => change.push(format!(
                 "From the last sign of a primary that loses its power, a takeover begins after about {:.1} s: votes for it are \
                  bound for {:.1} s. One that stops it in order gives the lease back, and {me} need not wait.",
                 after.as_secs_f64(),
-                timing::votes_free(settings).as_secs_f64()
+                timing::votes_free_after(settings).as_secs_f64()
             )),
             _ if self.supervisor.is_paused() => {}
-            _ => change.extend(self.detail.standby_told.as_ref().map(|standby| format!("{me} {standby}."))),
+            _ => change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}."))),
         }
         change
     }
 
     /// Describes the complaint count, which triggers the takeover in legacy mode.
-    fn complaints_heard(&self) -> String {
+    fn describe_complaints(&self) -> String {
         let (me, settings) = (self.me(), self.supervisor.settings());
-        let count = complaints(self.supervisor.complaints(self.now));
+        let count = format_complaints(self.supervisor.complaints(self.now));
         let needed = timing::complaints_needed(settings);
         format!("{me} has heard {count} and takes over at {needed} within {:?}.", settings.complaint_interval)
     }
 
-    pub(super) fn change_watchdog(&self) -> Vec<String> {
+    pub(super) fn change_witness(&self) -> Vec<String> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let count = self.supervisor.complaints(self.now);
         let follows = match self.supervisor.is_legacy() {
@@ -200,7 +206,7 @@ impl Subject<'_> {
         let first = format!(
             "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs it \
              and no node in reach says that it waits for its turn to start it; {follows}.",
-            complaints(count),
+            format_complaints(count),
             settings.complaint_interval,
             settings.heartbeat_interval,
         );
@@ -212,6 +218,6 @@ impl Subject<'_> {
     }
 }
 
-fn complaints(count: u32) -> String {
+fn format_complaints(count: u32) -> String {
     format!("{count} complaint{}", if count == 1 { "" } else { "s" })
 }

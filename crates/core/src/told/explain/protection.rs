@@ -4,26 +4,27 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{Subject, capital};
+use super::{Explainer, capitalize};
 use crate::pair::is_fenced_pair;
-use crate::told::reserve::{self, Lack, Lacking};
+use crate::told::reserve::{self, NodeProblem, ProblemKind};
 use crate::wire::detail::Protection;
 
-impl Subject<'_> {
+impl Explainer<'_> {
     /// Explains how many nodes may fail, and which nodes have problems.
-    fn reserve(&self) -> Vec<String> {
-        let Some(reserve) = reserve::reserve(self.now, self.supervisor) else { return Vec::new() };
-        let reach = capital(&self.reach());
-        let mut sentences = Vec::from([match (reserve.votes, reserve.may_fail) {
+    fn describe_redundancy(&self) -> Vec<String> {
+        let Some(reserve) = reserve::redundancy(self.now, self.supervisor) else { return Vec::new() };
+        let reach = capitalize(&self.describe_reach());
+        let mut sentences = Vec::from([match (reserve.spare_votes, reserve.may_fail) {
             (None, _) => format!("{reach}: nobody can take the lease here."),
             _ if self.detail.runs_on.is_none() => format!("{reach}."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
         }]);
         // A later section explains whether this node itself would take over.
-        let is_told = |lacking: &&Lacking| lacking.node == self.me() && lacking.what == Lack::Takeover;
-        let lacking = reserve.lacking.iter().filter(|lacking| !is_told(lacking));
-        sentences.extend(lacking.map(|lacking| format!("{} {}.", lacking.node, lacking.in_words())));
+        let is_shown_later =
+            |lacking: &&NodeProblem| lacking.node == self.me() && lacking.what == ProblemKind::NoTakeover;
+        let lacking = reserve.problems.iter().filter(|lacking| !is_shown_later(lacking));
+        sentences.extend(lacking.map(|lacking| format!("{} {}.", lacking.node, lacking.describe())));
         sentences
     }
 
@@ -56,7 +57,7 @@ impl Subject<'_> {
         if detail.protection == Protection::LeaseAndFencing {
             sentences.push("A node that may still run it can be turned off by the fence script.".to_string());
         }
-        sentences.extend(self.reserve());
+        sentences.extend(self.describe_redundancy());
         sentences
     }
 }

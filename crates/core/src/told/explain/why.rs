@@ -4,54 +4,54 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::Subject;
-use crate::pair::keeps_votes;
+use super::Explainer;
+use crate::pair::pins_votes;
 use crate::routine::REST_BEATS;
-use crate::told::whereabouts::{Whereabouts, whereabouts};
+use crate::told::whereabouts::{Location, locate};
 use crate::types::{Role, State};
 use crate::wire::detail::Protection;
 
-impl Subject<'_> {
+impl Explainer<'_> {
     /// Explains whether another node runs the resource.
     fn where_else(&self) -> String {
         let (name, me) = (self.name(), self.me());
-        let holder = match whereabouts(self.now, self.supervisor, &self.detail) {
-            Whereabouts::Runs(node) => return format!("{name} runs on {node}, which is primary, as {node} says."),
-            Whereabouts::Down(node, state) => {
+        let holder = match locate(self.now, self.supervisor, &self.detail) {
+            Location::Running(node) => return format!("{name} runs on {node}, which is primary, as {node} says."),
+            Location::NotRunning(node, state) => {
                 return format!(
                     "No primary says that it runs {name}: {node} is primary and connected to {me}, and its state there is {state}."
                 );
             }
-            Whereabouts::Left(node) => {
-                let next = self.detail.is_bound_kept.then(|| format!(" {}.", self.holds_back(&node)));
+            Location::LeftPaused(node) => {
+                let next = self.detail.is_vote_pinned.then(|| format!(" {}.", self.describe_blocking_vote(&node)));
                 return format!(
                     "{name} may still run on {node}: it was paused there, and hastmon is off there now, so nobody can tell. Look on {node}.{}",
                     next.unwrap_or_default()
                 );
             }
-            Whereabouts::Unknown => {
+            Location::Unknown => {
                 return format!(
                     "{me} does not know whether {name} runs elsewhere: no primary is connected to it, and {}.",
-                    self.reach()
+                    self.describe_reach()
                 );
             }
-            Whereabouts::Nowhere if self.supervisor.may_still_run() => {
+            Location::Nowhere if self.supervisor.may_still_run() => {
                 return format!("No other node runs {name}, as far as {me} knows: no primary is connected to it.");
             }
-            Whereabouts::Nowhere => {
+            Location::Nowhere => {
                 return format!("Nobody runs {name}, as far as {me} knows: no primary is connected to it.");
             }
-            Whereabouts::MayRun(holder) => holder,
+            Location::MayRun(holder) => holder,
         };
         match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
-            Some(_) if self.detail.is_bound_kept || self.supervisor.peers().outlasts_pause(self.now).is_some() => {
+            Some(_) if self.detail.is_vote_pinned || self.supervisor.inbound().outlasts_pause(self.now).is_some() => {
                 format!(
                     "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
-                    if keeps_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
-                    self.holds_back(&holder)
+                    if pins_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
+                    self.describe_blocking_vote(&holder)
                 )
             }
-            Some((_, left)) if self.detail.is_bound_old => format!(
+            Some((_, left)) if self.detail.is_vote_recovered => format!(
                 "{holder} may run {name}, and is not heard by {me} yet. Before its start {me} voted for {holder}, and waits to hear of it \
                  for another {:.1} s.",
                 left.as_secs_f64()
@@ -68,15 +68,15 @@ impl Subject<'_> {
     }
 
     /// Describes the silent nodes, for which only their last report is known.
-    pub(super) fn silent(&self) -> Vec<String> {
-        let rests = self.supervisor.settings().heartbeat_interval * REST_BEATS;
-        let silent = self.detail.nodes.iter().filter_map(|node| Some((&node.node, node.was?)));
-        let told = silent.map(|(node, (role, state, silent_for))| {
+    pub(super) fn describe_silent_nodes(&self) -> Vec<String> {
+        let idle_interval = self.supervisor.settings().heartbeat_interval * REST_BEATS;
+        let silent = self.detail.nodes.iter().filter_map(|node| Some((&node.node, node.last_report?)));
+        let sentences = silent.map(|(node, (role, state, silent_for))| {
             // The moment at which the link failed is unknown. The silence is counted from the last message, which came
             // earlier.
             let since = match role {
                 Role::Primary => String::new(),
-                _ => format!(" It speaks every {rests:?} when all is well, so it was lost up to {rests:?} after that."),
+                _ => format!(" It speaks every {idle_interval:?} when all is well, so it was lost up to {idle_interval:?} after that."),
             };
             format!(
                 "{} heard {node} last {:.1} s ago: it was {role} then, state {state}.{since}",
@@ -84,22 +84,22 @@ impl Subject<'_> {
                 silent_for.as_secs_f64()
             )
         });
-        told.collect()
+        sentences.collect()
     }
 
     /// Lists the failed hooks that prevent the resource from running or stopping, with their last output.
-    pub(super) fn script(&self) -> Vec<String> {
-        let mut said = Vec::new();
+    pub(super) fn script_failures(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for failure in self.supervisor.failures(self.now) {
             let printed = match (failure.parts.is_empty(), failure.output.is_empty()) {
                 (false, _) => "",
                 (true, true) => " It printed nothing.",
                 (true, false) => " It printed:",
             };
-            said.push(format!("{failure}.{printed}"));
-            said.extend(failure.unsaid().map(|line| format!("| {line}")));
+            lines.push(format!("{failure}.{printed}"));
+            lines.extend(failure.extra_output().map(|line| format!("| {line}")));
         }
-        said
+        lines
     }
 
     pub(super) fn why_left_running(&self) -> Vec<String> {
@@ -121,7 +121,7 @@ impl Subject<'_> {
         let (name, me, role) = (self.name(), self.me(), self.supervisor.role());
         let mut why = Vec::new();
         match (role, self.state()) {
-            (Role::Watchdog, Some(State::Run)) if self.detail.runs_on.is_none() => {
+            (Role::Witness, Some(State::Run)) if self.detail.runs_on.is_none() => {
                 why.push(format!(
                     "Some primary runs {name}, as {me}, a watchdog, has heard within the last heartbeat."
                 ));
@@ -129,7 +129,7 @@ impl Subject<'_> {
             _ => why.push(self.where_else()),
         }
         match (role, self.state()) {
-            (Role::Watchdog, _) => why.push(format!("{me} is watchdog: it watches, and never runs it.")),
+            (Role::Witness, _) => why.push(format!("{me} is watchdog: it watches, and never runs it.")),
             (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and it does not run there.")),
             (_, Some(State::Failed)) => why.push(format!(
                 "{me} is secondary, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
@@ -138,8 +138,8 @@ impl Subject<'_> {
             (_, Some(state)) => why.push(format!("{me} is secondary, and its state there is {state}.")),
             (_, None) => why.push(format!("{me} is secondary.")),
         }
-        if let Some(waits) = self.detail.waits.as_ref().filter(|_| role == Role::Secondary) {
-            why.push(match self.supervisor.is_to_be_primary() {
+        if let Some(waits) = self.detail.waiting_for.as_ref().filter(|_| role == Role::Secondary) {
+            why.push(match self.supervisor.is_pending_primary() {
                 true => format!("{me} is to be primary: {waits}."),
                 false => format!("{me} wants to take over: {waits}."),
             });
@@ -147,15 +147,15 @@ impl Subject<'_> {
         why
     }
 
-    fn lease(&self) -> String {
+    fn describe_lease(&self) -> String {
         let detail = &self.detail;
         match detail.lease_left {
             _ if detail.is_forced => "by the word of an operator (--force), without waiting for votes".to_string(),
             _ if detail.protection == Protection::None => "without a lease".to_string(),
-            None if detail.is_kept => {
-                let kept = detail.kept.as_ref().map_or(0, |(_, kept)| *kept);
+            None if detail.is_lease_pinned => {
+                let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned);
                 format!(
-                    "and holds the lease: epoch {}, {kept} of {} votes are kept for it without end",
+                    "and holds the lease: epoch {}, {pinned} of {} votes are kept for it without end",
                     detail.epoch, detail.voters
                 )
             }
@@ -171,10 +171,10 @@ impl Subject<'_> {
     }
 
     pub(super) fn why_primary(&self) -> Vec<String> {
-        let (name, me, lease) = (self.name(), self.me(), self.lease());
+        let (name, me, lease) = (self.name(), self.me(), self.describe_lease());
         let settings = self.supervisor.settings();
-        let attempts = self.supervisor.tenure().map_or(0, |tenure| tenure.attempts());
-        let ended = self.detail.ended.map(|times| {
+        let attempts = self.supervisor.role_machine().map_or(0, |machine| machine.attempts());
+        let ended = self.detail.recent_exits.map(|times| {
             format!(
                 "{name} does not stay up: it has ended by itself {times} times of late, and is started again each time."
             )
@@ -198,12 +198,12 @@ impl Subject<'_> {
             }
         });
         if self.state() != Some(State::Run) {
-            if let Some(waits) = &self.detail.waits {
+            if let Some(waits) = &self.detail.waiting_for {
                 why.push(format!("It is not started: {waits}."));
             }
             if let Some(node) = self.detail.runs_on.as_ref().filter(|node| *node != me) {
                 why.push(format!("{node} says that it runs {name}."));
-            } else if self.detail.is_unsure {
+            } else if self.detail.is_location_uncertain {
                 why.push(self.where_else());
             }
         }

@@ -1,8 +1,8 @@
 //! Tests that protocol 1 messages round-trip and that arbitrary input is handled safely.
 
-use super::fields::MAX_SPAN;
+use super::fields::MAX_HOLD;
 use super::*;
-use crate::lease::{Kind, Refusal};
+use crate::lease::{Refusal, VoteKind};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ fn nodes() -> impl Strategy<Value = Voters> {
 
 /// Generates durations with microsecond precision, as on the wire.
 fn span() -> impl Strategy<Value = Duration> {
-    (0..=MAX_SPAN.as_secs() * 1_000_000).prop_map(Duration::from_micros)
+    (0..=MAX_HOLD.as_secs() * 1_000_000).prop_map(Duration::from_micros)
 }
 
 fn any_role() -> impl Strategy<Value = Role> {
@@ -29,20 +29,20 @@ fn any_state() -> impl Strategy<Value = State> {
     any::<u8>().prop_map(State::from_wire)
 }
 
-fn any_ask() -> impl Strategy<Value = Ask> {
-    let kind = prop_oneof![Just(Kind::Vote), Just(Kind::First), Just(Kind::Renew)];
-    let kept = (any::<bool>(), option::of(span()), any::<Option<bool>>());
-    (kind, any::<u64>(), span(), any::<u64>(), any::<u64>(), kept).prop_map(
-        |(kind, epoch, hold, round, voters, (kept, kept_for, carried))| Ask {
+fn any_vote_request() -> impl Strategy<Value = VoteRequest> {
+    let kind = prop_oneof![Just(VoteKind::Vote), Just(VoteKind::Bootstrap), Just(VoteKind::Renew)];
+    let pinned = (any::<bool>(), option::of(span()), any::<Option<bool>>());
+    (kind, any::<u64>(), span(), any::<u64>(), any::<u64>(), pinned).prop_map(
+        |(kind, epoch, hold, round, voters, (pinned, pinned_for, has_quorum))| VoteRequest {
             node: "a".to_owned(),
             kind,
             epoch,
             hold,
             round,
             voters,
-            kept,
-            kept_for,
-            carried,
+            pinned,
+            pinned_for,
+            has_quorum,
         },
     )
 }
@@ -51,18 +51,18 @@ fn any_refusal() -> impl Strategy<Value = Refusal> {
     prop_oneof![
         (name(), span()).prop_map(|(holder, left)| Refusal::Bound { holder, left }),
         (name(), span()).prop_map(|(successor, left)| Refusal::Reserved { successor, left }),
-        name().prop_map(|holder| Refusal::Kept { holder }),
-        span().prop_map(|left| Refusal::Waits { left }),
-        span().prop_map(|left| Refusal::New { left }),
+        name().prop_map(|holder| Refusal::Pinned { holder }),
+        span().prop_map(|left| Refusal::UnsureOfRecord { left }),
+        span().prop_map(|left| Refusal::NeverVoted { left }),
         Just(Refusal::Stale),
-        nodes().prop_map(|ours| Refusal::Voters { ours }),
+        nodes().prop_map(|ours| Refusal::OtherVoters { ours }),
         Just(Refusal::NotRecorded),
-        Just(Refusal::Leaving),
+        Just(Refusal::ShuttingDown),
     ]
 }
 
-fn any_shared() -> impl Strategy<Value = Shared> {
-    vec(("[a-z_]{1,20}", "[ -~]{0,80}"), 1..MAX_SHARED).prop_map(Shared::told)
+fn any_shared() -> impl Strategy<Value = SharedSettings> {
+    vec(("[a-z_]{1,20}", "[ -~]{0,80}"), 1..MAX_SHARED).prop_map(SharedSettings::from_peer)
 }
 
 fn any_release() -> impl Strategy<Value = Release> {
@@ -72,76 +72,81 @@ fn any_release() -> impl Strategy<Value = Release> {
 }
 
 fn any_pause() -> impl Strategy<Value = Pause> {
-    let paused = (name().prop_map(|by| operator(&by)), any::<u64>(), option::of(span()));
-    let paused = paused.prop_map(|(by, since_unix_s, left)| Paused { by, since_unix_s, left });
+    let paused = (name().prop_map(|by| sanitize_operator(&by)), any::<u64>(), option::of(span()));
+    let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
     (0..=MAX_VERSION, name(), option::of(paused)).prop_map(|(version, node, paused)| Pause { version, node, paused })
 }
 
-fn any_said() -> impl Strategy<Value = Said> {
+fn any_peer_message() -> impl Strategy<Value = PeerMessage> {
     prop_oneof![
-        (any::<u64>(), any_state(), any::<u64>(), option::of(any_ask()), option::of(any_shared()))
+        (any::<u64>(), any_state(), any::<u64>(), option::of(any_vote_request()), option::of(any_shared()))
             .prop_flat_map(|beat| (Just(beat), option::of(any_pause()), any::<u32>()))
-            .prop_map(|((seq, state, voters, ask, shared), pause, votes_kept)| Said::Beat {
+            .prop_map(|((seq, state, voters, vote_request, shared), pause, pinned_votes)| PeerMessage::Heartbeat {
                 seq,
                 state,
                 voters,
-                ask,
+                vote_request,
                 shared,
                 pause,
-                votes_kept
+                pinned_votes
             }),
-        any::<bool>().prop_map(|released| Said::Complaint { released }),
-        any_release().prop_map(Said::Release),
-        (name(), any::<u64>()).prop_map(|(node, epoch)| Said::GivenBack { node, epoch }),
-        (name(), any::<u64>()).prop_map(|(node, epoch)| Said::Fenced { node, epoch }),
-        Just(Said::Fetch),
-        Just(Said::Outranks),
+        any::<bool>().prop_map(|released| PeerMessage::Complaint { released }),
+        any_release().prop_map(PeerMessage::Release),
+        (name(), any::<u64>()).prop_map(|(node, epoch)| PeerMessage::RelayedRelease { node, epoch }),
+        (name(), any::<u64>()).prop_map(|(node, epoch)| PeerMessage::Fenced { node, epoch }),
+        Just(PeerMessage::RequestHandover),
+        Just(PeerMessage::Outranks),
     ]
 }
 
-fn any_heard() -> impl Strategy<Value = Heard> {
-    let verdict = (any::<u64>(), any::<u64>(), option::of(any_refusal()), any::<bool>());
-    let verdict = verdict.prop_map(|(round, highest, refused, kept)| Verdict { round, highest, refused, kept });
+fn any_heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
+    let vote_reply = (any::<u64>(), any::<u64>(), option::of(any_refusal()), any::<bool>());
+    let vote_reply = vote_reply.prop_map(|(round, highest_epoch, refused, pinned)| VoteReply {
+        round,
+        highest_epoch,
+        refused,
+        pinned,
+    });
     let bound = option::of((name(), span()));
     let who = (any::<u64>(), any_role(), any::<i32>(), any_state());
     let unfit = [(); 5].map(|()| option::of(name()));
     let missed = (name(), any::<u64>(), any::<bool>());
-    let missed = missed.prop_map(|(node, epoch, is_fenced)| Missed { node, epoch, is_fenced });
-    let misses = option::of(vec(missed, 0..4));
-    let told = (any::<[bool; 4]>(), option::of(any_pause()), option::of(name()), (misses, unfit));
-    (who, option::of(verdict), bound, any::<u64>(), any::<(u64, u64)>(), told).prop_map(
+    let missed = missed.prop_map(|(node, epoch, is_being_fenced)| MissedNode { node, epoch, is_being_fenced });
+    let missing_peers = option::of(vec(missed, 0..4));
+    let extras = (any::<[bool; 4]>(), option::of(any_pause()), option::of(name()), (missing_peers, unfit));
+    (who, option::of(vote_reply), bound, any::<u64>(), any::<(u64, u64)>(), extras).prop_map(
         |(
             (seq, role, priority, state),
-            verdict,
+            vote_reply,
             bound,
             epoch,
-            (voters, in_force),
-            ([bound_kept, bound_holds, waits_for_turn, is_forced], pause, no_fetch, (misses, unfit)),
+            (voters, active_voters),
+            ([is_pinned, is_renewed, waits_for_slot, is_forced], pause, handover_refusal, (missing_peers, unfit)),
         )| {
             let (bound, bound_for) = bound.unzip();
             let bound_for = bound_for.unwrap_or_default();
-            Heard {
+            HeartbeatReply {
                 seq,
                 role,
                 priority,
                 state,
-                verdict,
+                vote_reply,
                 bound,
                 bound_for,
                 epoch,
                 voters,
-                in_force,
-                no_fetch,
-                bound_kept,
-                bound_holds,
-                waits_for_turn,
+                active_voters,
+                handover_refusal,
+                is_pinned,
+                is_renewed,
+                waits_for_slot,
                 is_forced,
                 pause,
-                misses,
-                unfit: {
-                    let [vote, takeover, script, parts, trouble] = unfit.map(|text| text.as_deref().map(clean));
+                missing_peers,
+                readiness: {
+                    let [vote, takeover, script, parts, trouble] = unfit.map(|text| text.as_deref().map(sanitize));
                     let (vote, takeover) = (vote.map(Into::into), takeover.map(Into::into));
-                    Unfit { vote, takeover, script, parts, trouble, ..Unfit::default() }
+                    Readiness { vote, takeover, script, parts, trouble, ..Readiness::default() }
                 },
             }
         },
@@ -151,7 +156,7 @@ fn any_heard() -> impl Strategy<Value = Heard> {
 fn any_hello() -> impl Strategy<Value = Hello> {
     let who = (name(), name(), name(), any_role());
     (any::<(u8, u8)>(), who, any::<i32>(), nodes(), any::<(bool, Option<u64>)>()).prop_map(
-        |(protocols, (version, node, resource, role), priority, voters, (asks_holder, life))| Hello {
+        |(protocols, (version, node, resource, role), priority, voters, (asks_holder, instance_id))| Hello {
             protocols,
             version,
             node,
@@ -160,7 +165,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
             priority,
             voters,
             asks_holder,
-            life,
+            instance_id,
         },
     )
 }
@@ -208,42 +213,42 @@ fn any_list() -> impl Strategy<Value = List> {
         "resource",
     ];
     #[derive(Clone, Debug)]
-    enum Of {
+    enum TestValue {
         U8(u8),
         I32(i32),
         U64(u64),
         Str(String),
     }
     let value = prop_oneof![
-        (0..9_u8).prop_map(Of::U8),
-        any::<u8>().prop_map(Of::U8),
-        any::<i32>().prop_map(Of::I32),
-        any::<u64>().prop_map(Of::U64),
-        ".{0,20}".prop_map(Of::Str),
+        (0..9_u8).prop_map(TestValue::U8),
+        any::<u8>().prop_map(TestValue::U8),
+        any::<i32>().prop_map(TestValue::I32),
+        any::<u64>().prop_map(TestValue::U64),
+        ".{0,20}".prop_map(TestValue::Str),
     ];
     vec((select(&NAMES[..]), value), 0..40).prop_map(|pairs| {
         pairs.into_iter().fold(List::new(), |list, (name, value)| match value {
-            Of::U8(value) => list.with_u8(name, value),
-            Of::I32(value) => list.with_i32(name, value),
-            Of::U64(value) => list.with_u64(name, value),
-            Of::Str(value) => list.with_str(name, &value),
+            TestValue::U8(value) => list.with_u8(name, value),
+            TestValue::I32(value) => list.with_i32(name, value),
+            TestValue::U64(value) => list.with_u64(name, value),
+            TestValue::Str(value) => list.with_str(name, &value),
         })
     })
 }
 
 proptest! {
     #[test]
-    fn what_a_worker_says_is_read_as_it_was_said(said in any_said()) {
-        prop_assert_eq!(Said::decode(&said.encode(), "a"), Ok(said));
+    fn peer_message_round_trips(message in any_peer_message()) {
+        prop_assert_eq!(PeerMessage::decode(&message.encode(), "a"), Ok(message));
     }
 
     #[test]
-    fn what_a_daemon_answers_is_read_as_it_was_said(heard in any_heard()) {
-        prop_assert_eq!(Heard::decode(&heard.encode()), Ok(heard));
+    fn heartbeat_reply_round_trips(reply in any_heartbeat_reply()) {
+        prop_assert_eq!(HeartbeatReply::decode(&reply.encode()), Ok(reply));
     }
 
     #[test]
-    fn the_first_messages_are_read_as_they_were_said(hello in any_hello()) {
+    fn hello_round_trips(hello in any_hello()) {
         prop_assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
     }
 
@@ -252,11 +257,11 @@ proptest! {
         let _ = Hello::decode(&list);
         let _ = Welcome::decode(&list);
         // A decoded message must round-trip, which shows that nothing was decoded only in part.
-        if let Ok(said) = Said::decode(&list, "a") {
-            prop_assert_eq!(Said::decode(&said.encode(), "a"), Ok(said));
+        if let Ok(message) = PeerMessage::decode(&list, "a") {
+            prop_assert_eq!(PeerMessage::decode(&message.encode(), "a"), Ok(message));
         }
-        if let Ok(heard) = Heard::decode(&list) {
-            prop_assert_eq!(Heard::decode(&heard.encode()).map(|again| again.verdict), Ok(heard.verdict));
+        if let Ok(reply) = HeartbeatReply::decode(&list) {
+            prop_assert_eq!(HeartbeatReply::decode(&reply.encode()).map(|again| again.vote_reply), Ok(reply.vote_reply));
         }
     }
 
@@ -268,7 +273,7 @@ proptest! {
 }
 
 #[test]
-fn a_welcome_is_read_as_it_was_said() {
+fn welcome_round_trips() {
     let welcome = Welcome {
         protocol: 1,
         version: "1.0.0".to_owned(),
@@ -279,23 +284,29 @@ fn a_welcome_is_read_as_it_was_said() {
 }
 
 #[test]
-fn who_speaks_for_another_is_not_believed() {
-    let said = Said::decode(&any_release_of("a").encode(), "b").unwrap();
-    assert!(matches!(said, Said::Release(release) if release.node == "b"));
+fn release_is_always_attributed_to_its_sender() {
+    let message = PeerMessage::decode(&any_release_of("a").encode(), "b").unwrap();
+    assert!(matches!(message, PeerMessage::Release(release) if release.node == "b"));
 }
 
-fn any_release_of(node: &str) -> Said {
-    Said::Release(Release { node: node.to_owned(), epoch: 1, successor: None, reserve: Duration::ZERO, was_held: true })
+fn any_release_of(node: &str) -> PeerMessage {
+    PeerMessage::Release(Release {
+        node: node.to_owned(),
+        epoch: 1,
+        successor: None,
+        reserve: Duration::ZERO,
+        was_held: true,
+    })
 }
 
 #[test]
-fn unknown_names_are_ignored() {
-    let said = Said::Complaint { released: true };
-    assert_eq!(Said::decode(&said.encode().with_str("colour", "green"), "a"), Ok(said));
+fn unknown_fields_are_ignored() {
+    let message = PeerMessage::Complaint { released: true };
+    assert_eq!(PeerMessage::decode(&message.encode().with_str("colour", "green"), "a"), Ok(message));
 }
 
 #[test]
-fn the_common_protocol_is_the_newest_that_both_speak() {
+fn common_protocol_is_the_newest_that_both_support() {
     let hello = |least, most| Hello {
         protocols: (least, most),
         version: String::new(),
@@ -305,7 +316,7 @@ fn the_common_protocol_is_the_newest_that_both_speak() {
         priority: 0,
         voters: Voters::default(),
         asks_holder: true,
-        life: None,
+        instance_id: None,
     };
     assert_eq!(hello(1, 9).common_protocol(), Some(1));
     assert_eq!(hello(0, 1).common_protocol(), Some(1));

@@ -18,7 +18,7 @@ const MAY_RUN: u32 = 0o111;
 const GROUP_MAY_WRITE: u32 = 0o020;
 
 /// Checks the permissions and the file system of the state directory.
-pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
+pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
     let shown = path.display();
     match fs::metadata(path) {
         Ok(file) if !file.is_dir() => return found.error(format!("statedir {shown} is no directory")),
@@ -70,32 +70,32 @@ pub(super) fn look_at_statedir(path: &Path, found: &mut Findings) {
     }
 }
 
-/// Checks one script of a resource. `what`: the parameter that names it. `line`: the location prefix for messages.
-pub(super) fn look_at_script(resource: &Resource, (what, path): (&str, &str), line: &str, found: &mut Findings) {
-    let place = format!("{line}{}: {what} {path}", resource.name);
+/// Checks one script of a resource. `keyword`: the parameter that names it. `line`: the location prefix for messages.
+pub(super) fn check_script(resource: &Resource, (keyword, path): (&str, &str), line: &str, found: &mut Findings) {
+    let subject = format!("{line}{}: {keyword} {path}", resource.name);
     let mode = |file: &Metadata| file.permissions().mode();
     match fs::metadata(path) {
-        Err(error) => return found.error(format!("{place}: {error}")),
-        Ok(file) if !file.is_file() => return found.error(format!("{place} is no file")),
+        Err(error) => return found.error(format!("{subject}: {error}")),
+        Ok(file) if !file.is_file() => return found.error(format!("{subject} is no file")),
         Ok(file) if mode(&file) & MAY_RUN == 0 => {
-            found.error(format!("{place} is not executable: chmod +x {path}"));
+            found.error(format!("{subject} is not executable: chmod +x {path}"));
         }
         Ok(file) if mode(&file) & OTHERS_MAY_WRITE != 0 => {
             found.error(format!(
-                "{place} may be changed by everybody on this machine, and hastmon runs it: chmod go-w {path}"
+                "{subject} may be changed by everybody on this machine, and hastmon runs it: chmod go-w {path}"
             ));
         }
         Ok(_) => {}
     }
     if filesystem::of(Path::new(path)).is_ok_and(|system| system.is_noexec) {
-        found.error(format!("{place} is on a file system that is mounted noexec: nothing on it can be run"));
+        found.error(format!("{subject} is on a file system that is mounted noexec: nothing on it can be run"));
     }
     // An unreadable file is not an error: a binary can be run without read permission.
     let Ok(script) = ScriptFile::read(Path::new(path)) else { return };
     if let Some(fault) = script.fault() {
-        found.error(format!("{place}: {fault}"));
+        found.error(format!("{subject}: {fault}"));
     }
-    if what == "exec" {
+    if keyword == "exec" {
         for (unit, by) in services::started_twice(Path::new("/"), path, &script.text()) {
             found.warning(format!(
                 "{line}{}: {unit} is started by systemd, too, at each boot and on every node (by {by}). On each node type: systemctl disable {unit}",
@@ -110,11 +110,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_directory_that_everybody_may_change_is_named_with_the_remedy() {
+    fn world_writable_state_directory_is_reported_with_the_fix() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
         let mut found = Findings::default();
-        look_at_statedir(dir.path(), &mut found);
+        check_statedir(dir.path(), &mut found);
         let remedy = format!(": chmod 700 {}", dir.path().display());
         assert!(found.errors.iter().any(|error| error.ends_with(&remedy)), "{:?}", found.errors);
     }

@@ -8,15 +8,19 @@ use super::Findings;
 use crate::feeder::TITLE;
 use crate::os::watchdog;
 
-/// Checks the device. `told`: the status from a running daemon. Returns the reset timeout if the watchdog is armed.
-pub(super) fn look(device: &str, told: Option<Result<Duration, String>>, found: &mut Findings) -> Option<Duration> {
+/// Checks the device. `reported`: the status from a running daemon. Returns the reset timeout if the watchdog is armed.
+pub(super) fn check(
+    device: &str,
+    reported: Option<Result<Duration, String>>,
+    found: &mut Findings,
+) -> Option<Duration> {
     if watchdog::has_nowayout(Path::new(device)) {
         found.warning(format!(
             "hardware_watchdog: {device} cannot be stopped once it is armed (nowayout): the process `{TITLE}` stays when hastmon stops, \
              and killing it resets this host. To avoid that, load the driver with nowayout=0"
         ));
     }
-    match told {
+    match reported {
         Some(Ok(after)) => return Some(after),
         Some(Err(why)) => found.error(format!("hardware_watchdog: it is not armed: {why}")),
         None if !Path::new(device).exists() => found.error(format!(
@@ -32,15 +36,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_an_error_whoever_says_so() {
-        let look = |device, told| {
+    fn missing_or_unarmed_watchdog_is_an_error() {
+        let run_check = |device, reported| {
             let mut found = Findings::default();
-            (look(device, told, &mut found), found.errors.len())
+            (check(device, reported, &mut found), found.errors.len())
         };
         let after = Duration::from_secs(2);
-        assert_eq!(look("/no/such", Some(Ok(after))), (Some(after), 0));
-        assert_eq!(look("/dev/null", Some(Err("in use".to_string()))), (None, 1));
-        assert_eq!(look("/no/such", None), (None, 1));
-        assert_eq!(look("/dev/null", None), (None, 0));
+        assert_eq!(run_check("/no/such", Some(Ok(after))), (Some(after), 0));
+        assert_eq!(run_check("/dev/null", Some(Err("in use".to_string()))), (None, 1));
+        assert_eq!(run_check("/no/such", None), (None, 1));
+        assert_eq!(run_check("/dev/null", None), (None, 0));
     }
 }

@@ -17,16 +17,16 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::acquaintance::Acquainted;
-use hastmon_core::config::{Config, NodeName, Places, Resource};
+use hastmon_core::acquaintance::NodeAddresses;
+use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
 use hastmon_core::hooks::Exit;
-use hastmon_core::told::consequences::{Consequences, Node, consequences};
+use hastmon_core::told::consequences::{Forecast, NodeSettings, forecast};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::TroubleKind;
 use serde_json::{Value, json};
 
-use self::network::Names;
-use crate::config_file::{LoadError, Source};
+use self::network::ResolvedNames;
+use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::client;
 use crate::script::file::why_it_cannot_start;
 
@@ -55,21 +55,21 @@ impl Findings {
 }
 
 /// Formats a source location as the prefix of a message.
-fn prefix(place: Option<&str>) -> String {
-    place.map_or(String::new(), |place| format!("{place}: "))
+fn prefix(location: Option<&str>) -> String {
+    location.map_or(String::new(), |location| format!("{location}: "))
 }
 
 /// The result of `hastmonctl check`.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct CheckReport {
     file: PathBuf,
     node: String,
     /// Whether a daemon has answered.
-    daemon: bool,
+    daemon_answers: bool,
     /// The daemon runs with a configuration that differs from the file.
     pub(crate) is_edited: bool,
     found: Findings,
-    resources: Vec<(String, Consequences)>,
+    resources: Vec<(String, Forecast)>,
     /// For each resource that the daemon knows: which nodes have the same node list.
     progress: BTreeMap<String, String>,
     /// For each resource that the daemon manages: how many nodes may fail right now.
@@ -86,58 +86,62 @@ pub(crate) struct Checked {
 ///
 /// # Errors
 /// If the file cannot be read or has errors.
-pub(crate) fn check(source: &Source, control: Option<&Path>, run: bool) -> Result<(Config, Checked), LoadError> {
+pub(crate) fn check(
+    source: &ConfigSource,
+    control: Option<&Path>,
+    run: bool,
+) -> Result<(Config, CheckReport), LoadError> {
     let (config, warnings) = source.read()?;
-    let places = source.places()?;
-    let mut checked = Checked {
+    let locations = source.locations()?;
+    let mut checked = CheckReport {
         file: source.path().to_path_buf(),
         node: config.node.clone(),
         found: Findings { warnings, ..Findings::default() },
         max_hooks: config.max_hooks,
-        ..Checked::default()
+        ..CheckReport::default()
     };
-    checked.look_at_file(source, &config);
+    checked.check_file(source, &config);
     // Prefer the state directory that a running daemon reports: it may have been started with a different one.
     let about = client::about(control.unwrap_or(Path::new(&config.control)));
     let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
-    files::look_at_statedir(Path::new(statedir), &mut checked.found);
-    checked.look_whether_in_force(&config, about.and_then(|about| about.runs));
-    let mut names = Names::default();
+    files::check_statedir(Path::new(statedir), &mut checked.found);
+    checked.check_in_effect(&config, about.and_then(|about| about.identity));
+    let mut names = ResolvedNames::default();
     let nodes = checked.nodes(source, &config, &mut names);
     for resource in &config.resources {
         let own = resource.own_name(&config.node);
-        checked.look_at_scripts(resource, &places);
-        parts::look(resource, own, &places, &mut checked.found);
+        checked.check_scripts(resource, &locations);
+        parts::check(resource, own, &locations, &mut checked.found);
         if run {
-            checked.run_status(resource, own, &places);
+            checked.run_status(resource, own, &locations);
         }
-        let (nodes, acquainted) = nodes.get(&resource.name).cloned().unwrap_or_default();
-        network::look_at_calls(&config, resource, &acquainted, own, &mut names, &mut checked.found);
-        let found = consequences(resource, &nodes);
+        let (nodes, address_lists) = nodes.get(&resource.name).cloned().unwrap_or_default();
+        network::check_outbound(&config, resource, &address_lists, own, &mut names, &mut checked.found);
+        let found = forecast(resource, &nodes);
         found.warnings.iter().for_each(|warning| checked.found.warning(format!("{}: {warning}", resource.name)));
         checked.resources.push((resource.name.clone(), found));
     }
-    checked.ask_daemon(control.unwrap_or(Path::new(&config.control)), checked.is_edited.then_some(&config));
+    checked.query_daemon(control.unwrap_or(Path::new(&config.control)), checked.is_edited.then_some(&config));
     if let Some(device) = &config.hardware_watchdog {
-        checked.reset_after = hardware::look(device, checked.hardware_watchdog.take(), &mut checked.found);
+        checked.reset_after = hardware::check(device, checked.hardware_watchdog.take(), &mut checked.found);
     }
-    if !checked.daemon && control.is_none() {
+    if !checked.daemon_answers && control.is_none() {
         control::look(&config.control, &config.statedir, &mut checked.found);
     }
     checked.look_at_notify(&config);
-    network::look_at_listen(&config, &mut names, checked.daemon, &mut checked.found);
+    network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
     Ok((config, checked))
 }
 
 /// For each resource: the settings and the address lists of its nodes.
-type Nodes = BTreeMap<String, (Vec<Node>, Vec<Acquainted>)>;
+type ResourceNodes = BTreeMap<String, (Vec<NodeSettings>, Vec<NodeAddresses>)>;
 
-impl Checked {
+impl CheckReport {
     pub(crate) const fn has_errors(&self) -> bool {
         !self.found.errors.is_empty()
     }
 
-    fn look_at_file(&mut self, source: &Source, config: &Config) {
+    fn check_file(&mut self, source: &ConfigSource, config: &Config) {
         for (resource, warning) in source.weak_secrets(config) {
             self.found.warning(resource.map_or(String::new(), |name| format!("{name}: ")) + &warning);
         }
@@ -149,7 +153,7 @@ impl Checked {
     }
 
     /// Warns if the running daemon uses a different configuration. `runs`: its node name and configuration digest.
-    fn look_whether_in_force(&mut self, config: &Config, runs: Option<(String, u64)>) {
+    fn check_in_effect(&mut self, config: &Config, runs: Option<(String, u64)>) {
         let other = runs.filter(|(node, digest)| *node == config.node && *digest != config.digest());
         if let Some((node, _)) = &other {
             let path = self.file.display();
@@ -160,13 +164,13 @@ impl Checked {
         self.is_edited = other.is_some();
     }
 
-    fn look_at_scripts(&mut self, resource: &Resource, places: &Places) {
+    fn check_scripts(&mut self, resource: &Resource, locations: &SourceLocations) {
         let optional = [("fence", &resource.fence), ("notify", &resource.notify)];
         let optional = optional.iter().filter_map(|(what, path)| Some((*what, path.as_deref()?)));
         let exec = resource.exec.scripts().map(|path| ("exec", path));
         for (what, path) in exec.chain(optional) {
-            let line = prefix(places.path(&resource.name, what, path));
-            files::look_at_script(resource, (what, path), &line, &mut self.found);
+            let line = prefix(locations.path(&resource.name, what, path));
+            files::check_script(resource, (what, path), &line, &mut self.found);
         }
     }
 
@@ -180,25 +184,25 @@ impl Checked {
         }
     }
 
-    fn run_status(&mut self, resource: &Resource, node: &str, places: &Places) {
-        let path = resource.exec.scripts().next().and_then(|path| places.path(&resource.name, "exec", path));
-        let place = format!("{}{}: {} status", prefix(path), resource.name, resource.exec);
-        match crate::ctl::exec::call(resource, node, "status", resource.status_timeout) {
-            Err(error) => self.found.error(format!("{place}: {error}")),
+    fn run_status(&mut self, resource: &Resource, node: &str, locations: &SourceLocations) {
+        let path = resource.exec.scripts().next().and_then(|path| locations.path(&resource.name, "exec", path));
+        let location = format!("{}{}: {} status", prefix(path), resource.name, resource.exec);
+        match crate::ctl::exec::run_script(resource, node, "status", resource.status_timeout) {
+            Err(error) => self.found.error(format!("{location}: {error}")),
             Ok(ran) if !ran.timed_out && matches!(ran.exit, Exit::Code(0 | 1)) => {}
             Ok(ran) => {
                 let output: String = ran.output.lines().map(|line| format!("\n    | {line}")).collect();
-                self.found.error(format!("{place}: {}{output}", ran.how()));
+                self.found.error(format!("{location}: {}{output}", ran.describe()));
             }
         }
     }
 
     /// Loads the file as each node would, to get that node's settings.
-    fn nodes(&mut self, source: &Source, config: &Config, names: &mut Names) -> Nodes {
+    fn nodes(&mut self, source: &ConfigSource, config: &Config, names: &mut ResolvedNames) -> ResourceNodes {
         let mut read: BTreeMap<&str, Option<Config>> = BTreeMap::new();
-        let mut nodes = Nodes::new();
+        let mut nodes = ResourceNodes::new();
         for (at, resource) in config.resources.iter().enumerate() {
-            let (all, acquainted) = nodes.entry(resource.name.clone()).or_default();
+            let (all, address_lists) = nodes.entry(resource.name.clone()).or_default();
             for name in &resource.nodes {
                 let there = read.entry(name).or_insert_with(|| {
                     let there = source.read_as(&NodeName::new(name).ok()?);
@@ -210,12 +214,13 @@ impl Checked {
                 // A file without errors has the same resources in the same order on every node.
                 let found = there.as_ref().and_then(|there| Some((there, there.resources.get(at)?)));
                 let found = found.filter(|(_, found)| found.name == resource.name);
-                acquainted.extend(found.map(|(there, found)| names.acquainted(name, there, found, &mut self.found)));
+                address_lists
+                    .extend(found.map(|(there, found)| names.node_addresses(name, there, found, &mut self.found)));
                 let (role_on_start, heartbeat_interval) = found
                     .map_or((Role::Init, resource.heartbeat_interval), |(_, found)| {
                         (found.role_on_start, found.heartbeat_interval)
                     });
-                all.push(Node { name: name.clone(), role_on_start, heartbeat_interval });
+                all.push(NodeSettings { name: name.clone(), role_on_start, heartbeat_interval });
             }
         }
         nodes
@@ -223,12 +228,12 @@ impl Checked {
 
     /// Adds the findings that need a running daemon, such as peers with a different configuration. `next`: the
     /// configuration that a reload would apply.
-    fn ask_daemon(&mut self, control: &Path, next: Option<&Config>) {
+    fn query_daemon(&mut self, control: &Path, next: Option<&Config>) {
         let names = [hastmon_core::wire::request::ALL_RESOURCES.to_string()];
         let Ok(entries) = client::status(control, &names) else { return };
-        self.daemon = true;
+        self.daemon_answers = true;
         if let Some(config) = next {
-            reload::look(&self.file.display().to_string(), config, &entries, &mut self.found);
+            reload::check(&self.file.display().to_string(), config, &entries, &mut self.found);
         }
         let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
         for entry in entries {
@@ -245,22 +250,22 @@ impl Checked {
                     self.found.error(format!("{name}: {why}"));
                 }
                 self.may_fail_now.extend(detail.may_fail.map(|may_fail| (name.clone(), may_fail)));
-                nodes::reserve(name, found.may_fail, &detail)
+                nodes::redundancy_warning(name, found.may_fail, &detail)
                     .into_iter()
                     .for_each(|warning| self.found.warning(warning));
             }
-            for trouble in detail.troubles.iter().filter(|trouble| trouble.kind == TroubleKind::StopFailed) {
-                self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, trouble.text));
+            for problem in detail.problems.iter().filter(|problem| problem.kind == TroubleKind::StopFailed) {
+                self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, problem.text));
             }
-            detail.around.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
+            detail.part_problems.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
             self.hardware_watchdog = detail.hardware_watchdog.or(self.hardware_watchdog.take());
-            for way in &detail.lost_ways {
-                self.found.warning(format!("{} is not reached at {}: {}", way.node, way.address, way.why));
+            for lost in &detail.lost_paths {
+                self.found.warning(format!("{} is not reached at {}: {}", lost.node, lost.address, lost.why));
             }
             // A removed node does not need the file, and is reported with the node list instead.
-            let is_out = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
-            for other in detail.differences.iter().filter(|other| !is_out(&other.node)) {
-                let what = match other.unreadable() {
+            let is_removed = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
+            for other in detail.differences.iter().filter(|other| !is_removed(&other.node)) {
+                let what = match other.opaque_setting() {
                     Some(what) => format!("{what} differs there"),
                     None => format!("{} is {} there and {} here", other.setting, other.there, other.here),
                 };
@@ -273,7 +278,7 @@ impl Checked {
     }
 
     /// Only the errors and warnings, one per line.
-    pub(crate) fn complaints(&self) -> String {
+    pub(crate) fn problem_lines(&self) -> String {
         let lines =
             |what: &str, list: &[String]| list.iter().map(|line| format!("{what}: {line}\n")).collect::<String>();
         lines("warning", &self.found.warnings) + &lines("error", &self.found.errors)
@@ -284,7 +289,7 @@ impl Checked {
         let mut text = format!("{} as node {}\n", self.file.display(), self.node);
         for (name, found) in &self.resources {
             // Writing to a string cannot fail.
-            let _ = write_consequences(&mut text, name, found, self.may_fail_now.get(name).copied());
+            let _ = write_forecast(&mut text, name, found, self.may_fail_now.get(name).copied());
             if let Some(progress) = self.progress.get(name) {
                 let _ = writeln!(text, "  have these nodes in their file          {progress}");
             }
@@ -299,7 +304,7 @@ impl Checked {
         if let Some(after) = self.reset_after {
             text += &format!("\nThe hardware resets this host when it stands still for {after:?}.\n");
         }
-        if !self.daemon {
+        if !self.daemon_answers {
             text += "\nNo daemon answers here: whether the other nodes have the same file is not known.\n";
         }
         for (what, list) in [("warning", &self.found.warnings), ("error", &self.found.errors)] {
@@ -324,7 +329,7 @@ impl Checked {
             "schema": SCHEMA,
             "file": self.file.display().to_string(),
             "node": self.node,
-            "daemon_answers": self.daemon,
+            "daemon_answers": self.daemon_answers,
             "max_hooks": self.max_hooks,
             "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
             "errors": self.found.errors,
@@ -336,13 +341,13 @@ impl Checked {
 }
 
 /// Writes the forecast for one resource. `now`: how many nodes may fail right now, if known.
-fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: Option<u32>) -> std::fmt::Result {
+fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u32>) -> std::fmt::Result {
     let seconds = |span: Duration, more: &str| format!("{:.2} s{more}", span.as_secs_f64());
     let (nodes, list) = (found.nodes.len(), found.nodes.join(" "));
     writeln!(text, "\n{name}:")?;
     let mut row = |what: &str, value: String| writeln!(text, "  {what:40}{value}");
     row("a silent primary is noticed after", seconds(found.detection, ""))?;
-    if let Some(why) = &found.stays_down {
+    if let Some(why) = &found.why_no_failover {
         row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
     } else {
         // With two nodes, the failed one must be fenced first.
@@ -361,16 +366,16 @@ fn write_consequences(text: &mut String, name: &str, found: &Consequences, now: 
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
     // With two nodes, the survivor fences the other and does not need its vote.
     let needed = if nodes == 2 && found.may_fail > 0 { String::new() } else { format!("{} needed, ", found.needed) };
-    let than_now = nodes::than_now(found.may_fail, now);
-    row("nodes", format!("{nodes} ({list}); {needed}{may_fail} may fail{than_now}"))?;
-    row("may run it", found.runners.join(" "))?;
+    let suffix = nodes::may_fail_suffix(found.may_fail, now);
+    row("nodes", format!("{nodes} ({list}); {needed}{may_fail} may fail{suffix}"))?;
+    row("may run it", found.eligible_nodes.join(" "))?;
     row(
         "watchdogs",
-        if found.watchdogs.is_empty() { "none by role_on_start".into() } else { found.watchdogs.join(" ") },
+        if found.witnesses.is_empty() { "none by role_on_start".into() } else { found.witnesses.join(" ") },
     )
 }
 
-fn json_of(name: &str, found: &Consequences, now: Option<&u32>) -> Value {
+fn json_of(name: &str, found: &Forecast, now: Option<&u32>) -> Value {
     json!({
         "name": name,
         "detection_seconds": found.detection.as_secs_f64(),
@@ -381,9 +386,9 @@ fn json_of(name: &str, found: &Consequences, now: Option<&u32>) -> Value {
         "votes_needed": found.needed,
         "nodes_that_may_fail": found.may_fail,
         "nodes_that_may_fail_now": now,
-        "not_started_elsewhere": found.stays_down,
-        "may_run": found.runners,
-        "watchdogs": found.watchdogs,
+        "not_started_elsewhere": found.why_no_failover,
+        "may_run": found.eligible_nodes,
+        "watchdogs": found.witnesses,
         "warnings": found.warnings,
     })
 }

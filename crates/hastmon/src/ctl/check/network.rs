@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
-use hastmon_core::acquaintance::{self, Acquainted};
+use hastmon_core::acquaintance::{self, NodeAddresses};
 use hastmon_core::config::{Address, Config, Host, Resource};
 use tokio::net::TcpSocket;
 
 use super::Findings;
-use crate::net::{is_of, source_to, why_nobody_reaches};
+use crate::net::{is_of_family, source_to, why_nobody_reaches};
 
 /// A cache of resolved host names.
 #[derive(Debug, Default)]
-pub(super) struct Names(BTreeMap<String, Vec<IpAddr>>);
+pub(super) struct ResolvedNames(BTreeMap<String, Vec<IpAddr>>);
 
-impl Names {
+impl ResolvedNames {
     /// Resolves an address. A failed lookup is only a warning, because DNS may be down temporarily.
     fn ips(&mut self, address: &Address, found: &mut Findings) -> Vec<IpAddr> {
         let name = match &address.host {
@@ -36,42 +36,42 @@ impl Names {
                 Vec::new()
             }
         });
-        ips.iter().copied().filter(|ip| is_of(address.family, ip)).collect()
+        ips.iter().copied().filter(|ip| is_of_family(address.family, ip)).collect()
     }
 
     /// The peer addresses that a node accepts, as IP addresses where they resolve.
-    pub(super) fn acquainted(
+    pub(super) fn node_addresses(
         &mut self,
         node: &str,
         config: &Config,
         resource: &Resource,
         found: &mut Findings,
-    ) -> Acquainted {
-        let mut knows = BTreeSet::new();
+    ) -> NodeAddresses {
+        let mut allowed = BTreeSet::new();
         for address in resource.remotes.iter().chain(&resource.friends).chain(&config.friends) {
             let ips = self.ips(address, found);
             let name = match &address.host {
                 Host::Ip(ip) => ip.to_string(),
                 Host::Name(name) => name.to_ascii_lowercase(),
             };
-            knows.insert(ips.first().map_or(name, ToString::to_string));
+            allowed.insert(ips.first().map_or(name, ToString::to_string));
         }
-        Acquainted { name: node.to_string(), knows }
+        NodeAddresses { name: node.to_string(), allowed }
     }
 }
 
-/// Checks that peers can reach this node's listen address. `answers`: a daemon is already running.
-pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, found: &mut Findings) {
+/// Checks that peers can reach this node's listen address. `daemon_runs`: a daemon is already running.
+pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_runs: bool, found: &mut Findings) {
     let all_remotes = || config.resources.iter().flat_map(|resource| &resource.remotes);
     let are_elsewhere = all_remotes().any(|remote| names.ips(remote, found).iter().any(|ip| !ip.is_loopback()));
     let listen = &config.listen;
-    look_at_metrics(config, answers, found);
+    check_metrics(config, daemon_runs, found);
     // The daemon takes the first address that it can bind.
     let ips = names.ips(listen, found);
     let usable = ips.iter().find(|ip| try_to_bind(SocketAddr::new(**ip, 0)).is_ok());
     let Some(ip) = usable.or(ips.first()).copied() else {
         // A running daemon has cached the name's last address.
-        if !answers {
+        if !daemon_runs {
             found.error(format!(
                 "listen {listen}: the name has no usable address, so hastmon cannot start: write an IP address"
             ));
@@ -81,18 +81,20 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
     if let Some(why) = why_nobody_reaches(listen, ip).filter(|_| are_elsewhere) {
         return found.error(why);
     }
-    for called in config.resources.first().into_iter().flat_map(|resource| &resource.called).flat_map(Address::ways) {
-        let ips = names.ips(called, found);
+    for own_address in
+        config.resources.first().into_iter().flat_map(|resource| &resource.own_addresses).flat_map(Address::paths)
+    {
+        let ips = names.ips(own_address, found);
         if ip.is_ipv4() && !ips.is_empty() && ips.iter().all(|ip| ip.is_ipv6() && !ip.is_loopback()) {
             found.warning(format!(
-                "{called} has addresses of IPv6 alone, and this node listens at {listen}: write `listen [::]:{}`",
+                "{own_address} has addresses of IPv6 alone, and this node listens at {listen}: write `listen [::]:{}`",
                 listen.port
             ));
         }
     }
     // Fall back to IPv4, as the daemon does on a host without IPv6.
     let is_missing = ip.is_unspecified()
-        && is_of(listen.family, &Ipv4Addr::UNSPECIFIED.into())
+        && is_of_family(listen.family, &Ipv4Addr::UNSPECIFIED.into())
         && try_to_bind(SocketAddr::new(ip, 0)).is_err();
     let ip = if is_missing { Ipv4Addr::UNSPECIFIED.into() } else { ip };
     let try_port = |port| try_to_bind(SocketAddr::new(ip, port));
@@ -101,7 +103,7 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
             found.error(format!("listen {listen}: {ip} is no address of this host"));
         }
         Err(error) => found.error(format!("listen {listen}: hastmon cannot listen on {ip}: {error}")),
-        Ok(()) if answers => {}
+        Ok(()) if daemon_runs => {}
         Ok(()) => match try_port(listen.port) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => found.warning(format!(
                 "listen {listen}: port {} is taken, by another program or another hastmon",
@@ -115,7 +117,7 @@ pub(super) fn look_at_listen(config: &Config, names: &mut Names, answers: bool, 
 }
 
 /// These are warnings, because the daemon starts without metrics if it cannot listen for them.
-fn look_at_metrics(config: &Config, answers: bool, found: &mut Findings) {
+fn check_metrics(config: &Config, daemon_runs: bool, found: &mut Findings) {
     let Some(metrics @ Address { host: Host::Ip(ip), port, .. }) = &config.metrics else { return };
     let overlaps = |listen: &IpAddr| listen == ip || ip.is_unspecified() || listen.is_unspecified();
     if *port == config.listen.port && matches!(&config.listen.host, Host::Ip(listen) if overlaps(listen)) {
@@ -124,7 +126,7 @@ fn look_at_metrics(config: &Config, answers: bool, found: &mut Findings) {
         ));
     }
     // A running daemon already holds the port, so test only the address.
-    if let Err(error) = try_to_bind(SocketAddr::new(*ip, if answers { 0 } else { *port })) {
+    if let Err(error) = try_to_bind(SocketAddr::new(*ip, if daemon_runs { 0 } else { *port })) {
         found.warning(format!(
             "metrics {metrics}: {error}, so there will be no metrics: choose an address of this host and a free port"
         ));
@@ -140,25 +142,25 @@ fn try_to_bind(address: SocketAddr) -> io::Result<()> {
 
 /// Checks that the other nodes accept this node's connections. `nodes`: the address list of each node of the resource.
 /// `own`: this node's name.
-pub(super) fn look_at_calls(
+pub(super) fn check_outbound(
     config: &Config,
     resource: &Resource,
-    nodes: &[Acquainted],
+    nodes: &[NodeAddresses],
     own: &str,
-    names: &mut Names,
+    names: &mut ResolvedNames,
     found: &mut Findings,
 ) {
-    for sentence in acquaintance::strangers(nodes) {
+    for sentence in acquaintance::refusal_warnings(nodes) {
         found.warning(format!("{}: {sentence}", resource.name));
     }
     let bound = names.ips(&config.listen, found).first().copied().filter(|ip| !ip.is_unspecified());
-    let addresses = acquaintance::addresses(nodes);
+    let addresses = acquaintance::infer_addresses(nodes);
     let known_as = nodes.iter().zip(addresses).find(|(node, _)| node.name == own).and_then(|(_, address)| address);
     let own_ips: Vec<String> = {
-        let ways = resource.called.iter().flat_map(Address::ways);
-        ways.flat_map(|way| names.ips(way, found)).map(|ip| ip.to_string()).collect()
+        let paths = resource.own_addresses.iter().flat_map(Address::paths);
+        paths.flat_map(|path| names.ips(path, found)).map(|ip| ip.to_string()).collect()
     };
-    for remote in resource.remotes.iter().flat_map(Address::ways) {
+    for remote in resource.remotes.iter().flat_map(Address::paths) {
         let Some(ip) = names.ips(remote, found).first().copied() else { continue };
         if ip.is_loopback() {
             if !bound.is_some_and(|bound| bound.is_loopback()) {
@@ -173,7 +175,7 @@ pub(super) fn look_at_calls(
         }
         let source = bound.unwrap_or(source).to_string();
         let is_known =
-            own_ips.contains(&source) || nodes.iter().any(|node| node.name != own && node.knows.contains(&source));
+            own_ips.contains(&source) || nodes.iter().any(|node| node.name != own && node.allowed.contains(&source));
         // Many hosts resolve their own name to a loopback address. What the peers resolve it to is unknown here.
         let is_local = |known_as: &str| known_as.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let Some(known_as) = known_as.filter(|known_as| !is_known && !is_local(known_as)) else { continue };
@@ -187,13 +189,13 @@ pub(super) fn look_at_calls(
         } else {
             format!("Set `listen {known_as}` in `on {own}`, or add {source} to the `friends` of the others")
         };
-        let follows = if resource.key.is_some() {
+        let consequence = if resource.key.is_some() {
             "they take its calls by the secret alone, which must be long and random for that"
         } else {
             "they refuse its calls"
         };
         found.warning(format!(
-            "this host calls {remote} from {source}, and the other nodes know it as {known_as}: {follows}. {what_to_do}"
+            "this host calls {remote} from {source}, and the other nodes know it as {known_as}: {consequence}. {what_to_do}"
         ));
     }
 }

@@ -4,23 +4,23 @@
 use std::collections::BTreeSet;
 
 use hastmon_core::lease::Voters;
-use hastmon_core::lease::change::{Change, ONE_BY_ONE};
+use hastmon_core::lease::change::{MembershipChange, ONE_BY_ONE_HINT};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{Detail, NodeDetail};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 
 /// The name of the shared setting that holds the node list.
 const NODES: &str = "nodes";
 
 /// Describes which nodes have the same node list, and the next step if not all do. `listed`: the nodes in the file.
-pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
+pub(super) fn progress(listed: &[String], detail: &StatusDetail) -> String {
     let wanted: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
-    let in_force: BTreeSet<&str> = detail.nodes.iter().map(|node| node.node.as_str()).collect();
-    if wanted != in_force {
+    let current: BTreeSet<&str> = detail.nodes.iter().map(|node| node.node.as_str()).collect();
+    if wanted != current {
         let next = match why_not_reload(listed, detail) {
             Some(_) => "not yet hastmonctl reload: see the errors",
             None => "hastmonctl reload",
         };
-        let names = in_force.into_iter().collect::<Vec<_>>().join(" ");
+        let names = current.into_iter().collect::<Vec<_>>().join(" ");
         return format!("none yet: hastmon still runs here with {names}. Next: {next}");
     }
     let others = detail.differences.iter().filter(|other| other.setting == NODES).map(|other| other.node.as_str());
@@ -43,7 +43,7 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
     if !gone.is_empty() {
         text += &format!(". Not in it any more, and still there: {}; stop hastmon there", gone.join(" "));
     }
-    if !silent.is_empty() && detail.in_reach == u32::try_from(listed.len()).ok() {
+    if !silent.is_empty() && detail.reachable == u32::try_from(listed.len()).ok() {
         text += &format!(
             ". Answers, and does not call this node: {}; if that lasts, look at the firewall of this host",
             silent.join(" ")
@@ -61,36 +61,37 @@ pub(super) fn progress(listed: &[String], detail: &Detail) -> String {
 }
 
 /// Why a reload of this file would certainly be refused, with what to do instead. `listed`: the nodes of the file.
-pub(super) fn why_not_reload(listed: &[String], detail: &Detail) -> Option<String> {
+pub(super) fn why_not_reload(listed: &[String], detail: &StatusDetail) -> Option<String> {
     // Legacy nodes do not vote, so any change is accepted among them.
-    let in_force: Vec<String> = detail.nodes.iter().map(|node| node.node.clone()).collect();
-    let (wanted, in_force) = (Voters::new(listed.iter().cloned()), Voters::new(in_force));
-    if in_force == wanted || detail.voters == 0 {
+    let current: Vec<String> = detail.nodes.iter().map(|node| node.node.clone()).collect();
+    let (wanted, current) = (Voters::new(listed.iter().cloned()), Voters::new(current));
+    if current == wanted || detail.voters == 0 {
         return None;
     }
-    let change = Change { now: &in_force, new: &wanted };
-    if let Some(other) = change.left_out_of_two() {
+    let change = MembershipChange { active: &current, new: &wanted };
+    if let Some(other) = change.removed_from_pair() {
         // Only the daemon knows whether the other node was seen to shut down.
-        return (detail.in_reach == Some(2))
+        return (detail.reachable == Some(2))
             .then(|| format!("{other} runs hastmon, and could go on alone as well. Next: stop hastmon on {other}"));
     }
-    if let Some(why) = change.why_not_while_kept(detail.kept.as_ref().map(|(holder, votes)| (holder.as_str(), *votes)))
+    if let Some(why) =
+        change.why_not_while_pinned(detail.pinned_votes.as_ref().map(|(holder, votes)| (holder.as_str(), *votes)))
     {
         return Some(why);
     }
-    if let Some(in_reach) = detail.in_reach.filter(|in_reach| *in_reach < detail.needed) {
+    if let Some(in_reach) = detail.reachable.filter(|in_reach| *in_reach < detail.needed) {
         return Some(format!(
             "the nodes cannot change while {in_reach} of {} are in reach, and {} are needed. Next: start hastmon on the others. Where too many are \
              gone for good: hastmon(8), the end of \"Changing the nodes\"",
-            in_force.len(),
+            current.len(),
             detail.needed
         ));
     }
-    change.why_not_at_once().map(|why| format!("{why}. Next: {ONE_BY_ONE}"))
+    change.why_not_in_one_step().map(|why| format!("{why}. Next: {ONE_BY_ONE_HINT}"))
 }
 
 /// The text after the configured number of nodes that may fail, for when fewer may fail right now.
-pub(super) fn than_now(may_fail: usize, now: Option<u32>) -> String {
+pub(super) fn may_fail_suffix(may_fail: usize, now: Option<u32>) -> String {
     match now {
         _ if may_fail == 0 => String::new(),
         None => " when all of them work".to_string(),
@@ -102,23 +103,23 @@ pub(super) fn than_now(may_fail: usize, now: Option<u32>) -> String {
 
 /// A warning that fewer nodes may fail now than configured, with the causes. `None` while paused, which has its own
 /// warning.
-pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Option<String> {
+pub(super) fn redundancy_warning(resource: &str, may_fail: usize, detail: &StatusDetail) -> Option<String> {
     let now = detail.may_fail?;
-    let is_complete = usize::try_from(now).is_ok_and(|now| now >= may_fail) && detail.lacking.is_empty();
+    let is_complete = usize::try_from(now).is_ok_and(|now| now >= may_fail) && detail.node_problems.is_empty();
     if is_complete || detail.pause.is_some() {
         return None;
     }
-    let lacking: Vec<String> = detail.lacking.iter().map(|(node, lacks)| format!("{node} {lacks}")).collect();
+    let lacking: Vec<String> = detail.node_problems.iter().map(|(node, lacks)| format!("{node} {lacks}")).collect();
     let may_run = |node: &NodeDetail| {
         matches!((node.role, node.state), (Some(Role::Primary), Some(State::Unknown)) | (_, Some(State::Failed)))
     };
     let what = match (&detail.runs_on, now) {
-        (None, _) if detail.is_unsure || detail.nodes.iter().any(may_run) => {
+        (None, _) if detail.is_location_uncertain || detail.nodes.iter().any(may_run) => {
             format!("it is not known here whether it runs (hastmonctl explain {resource})")
         }
         // A witness derives its state from the other nodes' replies.
         (None, _)
-            if detail.nodes.iter().any(|node| node.role == Some(Role::Watchdog) && node.state == Some(State::Run)) =>
+            if detail.nodes.iter().any(|node| node.role == Some(Role::Witness) && node.state == Some(State::Run)) =>
         {
             "it runs, and its primary does not call this node".to_string()
         }
@@ -133,23 +134,23 @@ pub(super) fn reserve(resource: &str, may_fail: usize, detail: &Detail) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hastmon_core::wire::detail::Difference;
+    use hastmon_core::wire::detail::ConfigDifference;
 
-    fn detail(connected: &[&str], silent: &[&str], others: &[&str]) -> Detail {
+    fn detail(connected: &[&str], silent: &[&str], others: &[&str]) -> StatusDetail {
         let node = |role| move |name: &&str| NodeDetail { node: (*name).into(), role, ..NodeDetail::default() };
-        let differs = |name: &&str| Difference {
+        let differs = |name: &&str| ConfigDifference {
             node: (*name).into(),
             setting: NODES.into(),
             here: String::new(),
             there: String::new(),
         };
         let nodes = connected.iter().map(node(Some(Role::Secondary))).chain(silent.iter().map(node(None)));
-        Detail {
+        StatusDetail {
             node: "a.lab".into(),
             nodes: nodes.collect(),
             voters: u32::try_from(connected.len() + silent.len()).unwrap(),
             differences: others.iter().map(differs).collect(),
-            ..Detail::default()
+            ..StatusDetail::default()
         }
     }
 
@@ -158,37 +159,45 @@ mod tests {
     }
 
     #[test]
-    fn what_may_fail_now_is_told_apart_from_what_may_fail_by_the_file() {
-        let mut detail = Detail { runs_on: Some("a".into()), may_fail: Some(1), ..detail(&["a", "b", "w"], &[], &[]) };
-        assert_eq!((reserve("web", 1, &detail), than_now(1, Some(1))), (None, String::new()));
+    fn current_redundancy_is_reported_separately_from_configured() {
+        let mut detail =
+            StatusDetail { runs_on: Some("a".into()), may_fail: Some(1), ..detail(&["a", "b", "w"], &[], &[]) };
+        assert_eq!((redundancy_warning("web", 1, &detail), may_fail_suffix(1, Some(1))), (None, String::new()));
         detail.may_fail = Some(0);
-        detail.lacking = vec![("b".into(), "is not in reach: Connection refused".into())];
-        let told = reserve("web", 1, &detail).unwrap();
-        assert_eq!(told, "web: no node may fail now: b is not in reach: Connection refused");
-        assert_eq!(than_now(1, Some(0)), " when all of them work, and none now");
+        detail.node_problems = vec![("b".into(), "is not in reach: Connection refused".into())];
+        let text = redundancy_warning("web", 1, &detail).unwrap();
+        assert_eq!(text, "web: no node may fail now: b is not in reach: Connection refused");
+        assert_eq!(may_fail_suffix(1, Some(0)), " when all of them work, and none now");
         detail.runs_on = None;
-        assert!(reserve("web", 1, &detail).unwrap().starts_with("web: nobody runs it now"));
+        assert!(redundancy_warning("web", 1, &detail).unwrap().starts_with("web: nobody runs it now"));
         (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Primary), Some(State::Unknown));
-        assert!(reserve("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs"));
-        (detail.nodes[0].state, detail.is_unsure) = (None, true);
-        assert!(reserve("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs"));
-        assert_eq!(than_now(1, None), " when all of them work", "nobody is there to ask");
+        assert!(
+            redundancy_warning("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs")
+        );
+        (detail.nodes[0].state, detail.is_location_uncertain) = (None, true);
+        assert!(
+            redundancy_warning("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs")
+        );
+        assert_eq!(may_fail_suffix(1, None), " when all of them work", "nobody is there to ask");
     }
 
     #[test]
-    fn a_witness_that_nobody_can_call_is_sent_to_its_own_firewall() {
-        let mut detail = Detail { in_reach: Some(3), may_fail: Some(0), ..detail(&["a"], &["b", "c"], &[]) };
-        (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Watchdog), Some(State::Run));
+    fn witness_without_inbound_connections_is_pointed_to_its_firewall() {
+        let mut detail = StatusDetail { reachable: Some(3), may_fail: Some(0), ..detail(&["a"], &["b", "c"], &[]) };
+        (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Witness), Some(State::Run));
         assert!(
             progress(&listed(&["a", "b", "c"]), &detail)
                 .ends_with("b c; if that lasts, look at the firewall of this host")
         );
-        assert_eq!(reserve("web", 1, &detail).unwrap(), "web: it runs, and its primary does not call this node");
+        assert_eq!(
+            redundancy_warning("web", 1, &detail).unwrap(),
+            "web: it runs, and its primary does not call this node"
+        );
     }
 
     #[test]
-    fn a_reload_that_would_be_refused_is_not_the_next_step() {
-        let now = Detail { in_reach: Some(3), needed: 2, ..detail(&["a", "b", "w"], &[], &[]) };
+    fn reload_that_would_be_refused_is_not_suggested() {
+        let now = StatusDetail { reachable: Some(3), needed: 2, ..detail(&["a", "b", "w"], &[], &[]) };
         assert_eq!(why_not_reload(&listed(&["a", "b", "w"]), &now), None);
         assert_eq!(why_not_reload(&listed(&["a", "w"]), &now), None);
         let other = listed(&["a", "c", "w"]);
@@ -196,35 +205,35 @@ mod tests {
         assert!(why.contains("add or remove one node") && why.contains("b, c change"), "{why}");
         assert!(progress(&other, &now).ends_with("Next: not yet hastmonctl reload: see the errors"));
         // Two of three nodes are permanently gone.
-        let alone = Detail { in_reach: Some(1), ..now };
+        let alone = StatusDetail { reachable: Some(1), ..now };
         let why = why_not_reload(&listed(&["a", "w"]), &alone).unwrap();
         assert!(why.contains("1 of 3 are in reach") && why.contains("hastmon(8)"), "{why}");
-        let originals = Detail { voters: 0, ..alone };
-        assert_eq!(why_not_reload(&other, &originals), None);
+        let legacy = StatusDetail { voters: 0, ..alone };
+        assert_eq!(why_not_reload(&other, &legacy), None);
     }
 
     #[test]
-    fn a_node_is_not_taken_out_while_it_could_go_on_by_itself() {
-        let pair = |in_reach| Detail { in_reach: Some(in_reach), needed: 2, ..detail(&["a", "b"], &[], &[]) };
+    fn node_cannot_be_removed_while_it_could_continue_alone() {
+        let pair = |in_reach| StatusDetail { reachable: Some(in_reach), needed: 2, ..detail(&["a", "b"], &[], &[]) };
         assert!(why_not_reload(&listed(&["a"]), &pair(2)).unwrap().ends_with("Next: stop hastmon on b"));
         assert_eq!(why_not_reload(&listed(&["a"]), &pair(1)), None);
-        let paused = Detail { kept: Some(("b".into(), 3)), ..detail(&["a", "b", "w"], &[], &[]) };
+        let paused = StatusDetail { pinned_votes: Some(("b".into(), 3)), ..detail(&["a", "b", "w"], &[], &[]) };
         assert!(why_not_reload(&listed(&["a", "w"]), &paused).unwrap().contains("paused on b"));
         assert_eq!(why_not_reload(&listed(&["a", "b"]), &paused), None);
     }
 
     #[test]
-    fn each_step_of_a_growing_cluster_names_the_next() {
+    fn each_step_of_adding_a_node_suggests_the_next() {
         let four = listed(&["a", "b", "c", "w"]);
-        let told = progress(&four, &detail(&["a", "b", "w"], &[], &[]));
-        assert_eq!(told, "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
-        let told = progress(&four, &detail(&["a", "b", "w"], &["c"], &["b"]));
-        assert!(told.starts_with("a w. Next: copy the file to b, and call hastmonctl reload there"), "{told}");
-        assert!(told.contains("Not connected: c;"), "{told}");
+        let text = progress(&four, &detail(&["a", "b", "w"], &[], &[]));
+        assert_eq!(text, "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
+        let text = progress(&four, &detail(&["a", "b", "w"], &["c"], &["b"]));
+        assert!(text.starts_with("a w. Next: copy the file to b, and call hastmonctl reload there"), "{text}");
+        assert!(text.contains("Not connected: c;"), "{text}");
         assert_eq!(progress(&four, &detail(&["b", "c", "w"], &["a"], &[])), "a b c w", "this node itself is there");
         let without_w = progress(&listed(&["a", "b"]), &detail(&["a", "b"], &[], &["w"]));
         assert_eq!(without_w, "a b. Not in it any more, and still there: w; stop hastmon there");
-        let late = Detail { voters: 3, ..detail(&["a", "b", "c", "w"], &[], &[]) };
+        let late = StatusDetail { voters: 3, ..detail(&["a", "b", "c", "w"], &[], &[]) };
         assert!(progress(&four, &late).contains("counted among 3"));
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::config::{Part, Places, Program, Resource};
+use hastmon_core::config::{Part, Program, Resource, SourceLocations};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_parts::sequence::Named;
@@ -15,46 +15,49 @@ use crate::parts;
 const SHORT_STOP: Duration = Duration::from_secs(5);
 
 /// Checks the parts of a resource on `node`, the local node. A witness is skipped, because it does not need them.
-pub(super) fn look(resource: &Resource, node: &str, places: &Places, found: &mut Findings) {
+pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations, found: &mut Findings) {
     let Program::Parts(parts) = &resource.exec else { return };
-    if resource.role_on_start == Role::Watchdog {
+    if resource.role_on_start == Role::Witness {
         return;
     }
     let (name, stop) = (&resource.name, resource.stop_timeout);
-    let asks = |part: &Part| matches!(part, Part::Unit(_) | Part::Process(_));
-    if resource.kill_limit().is_none() && stop < SHORT_STOP && parts.iter().any(asks) {
-        let place = parts.iter().find(|part| asks(part)).map_or(String::new(), |part| place_of(places, name, part));
+    let needs_clean_stop = |part: &Part| matches!(part, Part::Unit(_) | Part::Process(_));
+    if resource.kill_limit().is_none() && stop < SHORT_STOP && parts.iter().any(needs_clean_stop) {
+        let location = parts
+            .iter()
+            .find(|part| needs_clean_stop(part))
+            .map_or(String::new(), |part| location_prefix(locations, name, part));
         found.warning(format!(
-            "{place}{name}: a unit or process is killed before stop_timeout, {stop:?}, is over: set `stop_timeout` if it needs longer, \
+            "{location}{name}: a unit or process is killed before stop_timeout, {stop:?}, is over: set `stop_timeout` if it needs longer, \
              as databases do"
         ));
     }
-    look_at_programs(resource, parts, places, found);
+    check_programs(resource, parts, locations, found);
     // Scripts and programs are checked in more detail elsewhere.
-    let is_told = |part: &&Part| matches!(part, Part::Exec(_) | Part::Process(_));
-    let told: Vec<String> = parts.iter().filter(is_told).map(ToString::to_string).collect();
+    let is_checked_elsewhere = |part: &&Part| matches!(part, Part::Exec(_) | Part::Process(_));
+    let text: Vec<String> = parts.iter().filter(is_checked_elsewhere).map(ToString::to_string).collect();
     let named = match parts::named(parts, node, std::slice::from_ref(name)) {
         Ok(named) => named,
         Err(why) => return found.error(format!("{name}: on {node}: {why}")),
     };
-    for fault in parts::faults(parts, &named).into_iter().filter(|fault| !told.contains(&fault.part)) {
-        let told =
-            format!("{}{name}: {}, on {node}: {}", prefix(places.part(name, &fault.part)), fault.part, fault.why);
-        if fault.may_go {
-            found.warning(format!("{told}, unless a part before it sees to that"));
+    for fault in parts::faults(parts, &named).into_iter().filter(|fault| !text.contains(&fault.part)) {
+        let text =
+            format!("{}{name}: {}, on {node}: {}", prefix(locations.part(name, &fault.part)), fault.part, fault.why);
+        if fault.may_resolve {
+            found.warning(format!("{text}, unless a part before it sees to that"));
         } else {
-            found.error(told);
+            found.error(text);
         }
     }
-    look_at_advice(resource, &named, places, found);
+    check_advice(resource, &named, locations, found);
 }
 
 /// Reports the parts' own warnings, and time limits that are shorter than the parts advise.
-fn look_at_advice(resource: &Resource, named: &[Named], places: &Places, found: &mut Findings) {
+fn check_advice(resource: &Resource, named: &[Named], locations: &SourceLocations, found: &mut Findings) {
     let (name, mut stops) = (&resource.name, Duration::ZERO);
     for named in named {
-        let about = format!("{}{name}: {}", prefix(places.part(name, &named.name)), named.name);
-        if let (Some(why), Program::Parts(parts)) = (named.part.doubt(), &resource.exec) {
+        let about = format!("{}{name}: {}", prefix(locations.part(name, &named.name)), named.name);
+        if let (Some(why), Program::Parts(parts)) = (named.part.warning(), &resource.exec) {
             let why = parts::without_secrets(parts, &why);
             found.warning(format!("{about}: {why}"));
         }
@@ -79,20 +82,20 @@ fn look_at_advice(resource: &Resource, named: &[Named], places: &Places, found: 
     }
 }
 
-fn place_of(places: &Places, resource: &str, part: &Part) -> String {
-    prefix(places.part(resource, &part.to_string()))
+fn location_prefix(locations: &SourceLocations, resource: &str, part: &Part) -> String {
+    prefix(locations.part(resource, &part.to_string()))
 }
 
 /// Checks the programs of `process` parts. Skips those that an earlier script or agent may provide, or that are on an
 /// unmounted file system of the resource.
-fn look_at_programs(resource: &Resource, parts: &[Part], places: &Places, found: &mut Findings) {
+fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocations, found: &mut Findings) {
     for part in parts {
         match part {
             Part::Exec(_) | Part::Ocf { .. } => return,
             Part::Process(words) => {
                 let program = words.first().filter(|path| Path::new(path).exists() || !parts::is_on_any(parts, path));
-                let place = place_of(places, &resource.name, part);
-                program.into_iter().for_each(|path| files::look_at_script(resource, ("process", path), &place, found));
+                let location = location_prefix(locations, &resource.name, part);
+                program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
             Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => {}
         }

@@ -9,7 +9,7 @@ use super::Findings;
 
 /// Why a reload would stop a resource that runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ends {
+pub(crate) enum StopCause {
     /// The resource is no longer in the configuration.
     Removed,
     /// The script or parts have changed. A paused resource is stopped when the pause ends.
@@ -17,29 +17,31 @@ pub(crate) enum Ends {
 }
 
 /// Why `config` would stop the resource here, if it would. Resources running on other nodes are ignored.
-pub(crate) fn ends(config: &Config, name: &str, status: &ResourceStatus) -> Option<Ends> {
+pub(crate) fn stop_cause(config: &Config, name: &str, status: &ResourceStatus) -> Option<StopCause> {
     let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
     match config.resource(name) {
-        None => Some(Ends::Removed),
+        None => Some(StopCause::Removed),
         Some(new) => {
-            (!new.exec.is_shown_as(&status.exec)).then_some(Ends::Changed { is_paused: detail.pause.is_some() })
+            (!new.exec.is_shown_as(&status.exec)).then_some(StopCause::Changed { is_paused: detail.pause.is_some() })
         }
     }
 }
 
 /// Reports the effects of a reload. `file`: the path of the edited configuration. `entries`: the daemon's status of all
 /// resources.
-pub(super) fn look(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
+pub(super) fn check(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
     for Entry { resource: name, outcome } in entries {
         let Ok(status) = outcome else { continue };
         if let (Some(detail), Some(resource)) = (&status.detail, config.resource(name)) {
             let known: Vec<&String> = detail.nodes.iter().map(|node| &node.node).collect();
             let new = resource.nodes.iter().filter(|node| !known.is_empty() && !known.contains(node));
-            new.for_each(|new| found.warning(added(name, new, resource.nodes.len())));
+            new.for_each(|new| found.warning(added_warning(name, new, resource.nodes.len())));
         }
-        match ends(config, name, status) {
-            Some(Ends::Removed) => found.warning(removed(file, name, renamed(config, entries, &status.exec))),
-            Some(Ends::Changed { is_paused }) => found.warning(changed(file, name, is_paused)),
+        match stop_cause(config, name, status) {
+            Some(StopCause::Removed) => {
+                found.warning(removed_warning(file, name, find_renamed(config, entries, &status.exec)))
+            }
+            Some(StopCause::Changed { is_paused }) => found.warning(changed_warning(file, name, is_paused)),
             None => why_not_rename(config, entries, name, status).into_iter().for_each(|why| found.error(why)),
         }
     }
@@ -53,12 +55,12 @@ fn why_not_rename(
     status: &ResourceStatus,
 ) -> Option<String> {
     let holder = status.detail.as_ref()?.renames_first.as_ref().filter(|_| config.resource(name).is_none())?;
-    Some(renamed_too_early(name, &renamed(config, entries, &status.exec)?.name, holder))
+    Some(renamed_too_early(name, &find_renamed(config, entries, &status.exec)?.name, holder))
 }
 
 /// The warning for a new node, which counts towards the majority as soon as it is configured, even if it is not
 /// running.
-fn added(name: &str, new: &str, nodes: usize) -> String {
+fn added_warning(name: &str, new: &str, nodes: usize) -> String {
     let may_fail = match (nodes - 1).saturating_sub(nodes / 2 + 1) {
         0 => "no other one may fail".to_string(),
         more => format!("no more than {more} others may fail"),
@@ -70,12 +72,12 @@ fn added(name: &str, new: &str, nodes: usize) -> String {
 }
 
 /// A new resource in the configuration with the same script or parts, which suggests a rename.
-fn renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec: &str) -> Option<&'a Resource> {
+fn find_renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec: &str) -> Option<&'a Resource> {
     let is_new = |resource: &&Resource| entries.iter().all(|entry| entry.resource != resource.name);
     config.resources.iter().filter(is_new).find(|resource| resource.exec.is_shown_as(exec))
 }
 
-fn removed(file: &str, name: &str, renamed: Option<&Resource>) -> String {
+fn removed_warning(file: &str, name: &str, renamed: Option<&Resource>) -> String {
     let what = format!("{name}: it runs here, and is not in {file} any more: hastmonctl reload stops it");
     match renamed.map(|resource| &resource.name) {
         None => format!(
@@ -91,7 +93,7 @@ fn removed(file: &str, name: &str, renamed: Option<&Resource>) -> String {
     }
 }
 
-fn changed(file: &str, name: &str, is_paused: bool) -> String {
+fn changed_warning(file: &str, name: &str, is_paused: bool) -> String {
     let what = format!("{name}: it runs here, with another script or other parts than {file} has");
     if is_paused {
         return format!("{what}: after hastmonctl reload, the end of the pause stops it and starts it anew");

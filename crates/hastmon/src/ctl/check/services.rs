@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// The systemd unit search path, relative to the root.
-const UNITS: [&str; 7] = [
+const UNIT_DIRS: [&str; 7] = [
     "etc/systemd/system",
     "run/systemd/system",
     "run/systemd/generator",
@@ -21,7 +21,7 @@ const INIT_SCRIPTS: [&str; 2] = ["/etc/init.d/", "/etc/rc.d/"];
 /// Commands that name a service.
 const COMMANDS: [&str; 4] = ["systemctl", "service", "rc-service", "invoke-rc.d"];
 /// Variable names that scripts commonly use for the program they run.
-const PROGRAMS: [&str; 6] = ["program", "prog", "daemon", "binary", "command", "server"];
+const PROGRAM_VARIABLES: [&str; 6] = ["program", "prog", "daemon", "binary", "command", "server"];
 
 /// The enabled units that the script also seems to start, each with the unit that pulls it in. `root` is `/`, except in
 /// tests.
@@ -35,19 +35,21 @@ pub(super) fn started_twice(root: &Path, exec: &str, script: &str) -> Vec<(Strin
 /// The unit's file name and, if it is an alias, that of its target.
 fn with_aliases(root: &Path, name: &str) -> Vec<String> {
     let unit = if name.ends_with(".service") { name.to_string() } else { format!("{name}.service") };
-    let links = UNITS.iter().filter_map(|directory| fs::read_link(root.join(directory).join(&unit)).ok());
+    let links = UNIT_DIRS.iter().filter_map(|directory| fs::read_link(root.join(directory).join(&unit)).ok());
     let targets = links.filter_map(|target| Some(target.file_name()?.to_str()?.to_string()));
     targets.filter(|target| target.ends_with(".service")).chain([unit.clone()]).collect()
 }
 
 /// The unit that pulls this one in, for example `multi-user.target`.
 fn wanted_by(root: &Path, unit: &str) -> Option<String> {
-    UNITS.iter().filter_map(|directory| fs::read_dir(root.join(directory)).ok()).flatten().flatten().find_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
-        let by = name.strip_suffix(".wants").or_else(|| name.strip_suffix(".requires"))?;
-        // Any link counts, even a dangling one.
-        fs::symlink_metadata(entry.path().join(unit)).is_ok().then(|| by.to_string())
-    })
+    UNIT_DIRS.iter().filter_map(|directory| fs::read_dir(root.join(directory)).ok()).flatten().flatten().find_map(
+        |entry| {
+            let name = entry.file_name().into_string().ok()?;
+            let by = name.strip_suffix(".wants").or_else(|| name.strip_suffix(".requires"))?;
+            // Any link counts, even a dangling one.
+            fs::symlink_metadata(entry.path().join(unit)).is_ok().then(|| by.to_string())
+        },
+    )
 }
 
 /// The services that a script passes to service commands, and the program that it runs.
@@ -63,7 +65,7 @@ fn names(script: &str) -> BTreeSet<String> {
             names.extend(values.filter(|word| is_name(word)).map(str::to_string));
         }
     }
-    let programs = PROGRAMS.iter().filter_map(|name| assigned.get(name)).filter(|path| path.starts_with('/'));
+    let programs = PROGRAM_VARIABLES.iter().filter_map(|name| assigned.get(name)).filter(|path| path.starts_with('/'));
     names.extend(programs.filter_map(|path| path.rsplit('/').next()).filter(|name| is_name(name)).map(str::to_string));
     names
 }
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_systemd_starts_at_boot_is_found_however_the_script_names_it() {
+    fn enabled_service_is_found_however_the_script_names_it() {
         let root = host();
         let found = |exec: &str, script: &str| {
             let units: Vec<_> = started_twice(root.path(), exec, script).into_iter().map(|(unit, _)| unit).collect();

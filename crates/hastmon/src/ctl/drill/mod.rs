@@ -19,18 +19,18 @@ use hastmon_core::wire::request::Request;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use self::report::{End, Leg, Report, Way, s};
-use crate::cli::{CtlArgs, Drill};
-use crate::config_file::Source;
-use crate::ctl::client::{ControlError, ask_within, confirms, control_in_use, print, status};
-use crate::history::reader::{Reader, Wanted};
+use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
+use crate::cli::{CtlArgs, DrillArgs};
+use crate::config_file::ConfigSource;
+use crate::ctl::client::{ControlError, confirm, control_in_use, print, query_within, status};
+use crate::history::reader::{EventFilter, HistoryReader};
 use crate::os::{clock, sysexits, thread};
 
 /// The polling interval while waiting.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A leg waits this many heartbeats, plus `PATIENCE`, for the nodes to learn the result of the previous switchover.
-const PATIENCE_BEATS: u32 = 4;
-const PATIENCE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A leg waits this many heartbeats, plus `SETTLE_TIMEOUT`, for the nodes to learn the result of the previous switchover.
+const SETTLE_BEATS: u32 = 4;
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// In the first round, the resource stays on the other node for this many heartbeats. This catches a service that exits
 /// just after starting, for example because its port is taken.
 const STAY_BEATS: u32 = 3;
@@ -41,7 +41,7 @@ const LAST_EVENTS: u64 = 2000;
 
 /// This node's view of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct DrillView {
     node: String,
     role: Role,
     state: Option<State>,
@@ -58,7 +58,7 @@ struct Seen {
 
 /// Whether a leg can begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Ready {
+enum LegReadiness {
     Yes,
     /// The resource is already on the target node.
     Already,
@@ -67,9 +67,9 @@ enum Ready {
 }
 
 /// The operations that a drill needs. Tests replace them with a fake.
-trait Cluster {
+trait DrillCluster {
     /// Queries the current state of the resource.
-    fn look(&mut self) -> Result<Seen, String>;
+    fn observe(&mut self) -> Result<DrillView, String>;
     /// Requests a switchover. `Err` means that there was no reply.
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String>;
     /// Sleeps briefly and returns the time that passed.
@@ -77,10 +77,10 @@ trait Cluster {
     /// Whether the drill was interrupted by a signal.
     fn is_interrupted(&self) -> bool;
     /// Reports a finished leg.
-    fn tell(&mut self, leg: &Leg);
+    fn report_leg(&mut self, leg: &Leg);
 }
 
-impl Seen {
+impl DrillView {
     fn of(resource: &str, status: &ResourceStatus) -> Option<Self> {
         let detail = status.detail.as_ref()?;
         let pause = |(node, paused)| Pause { version: 0, node, paused: Some(paused) };
@@ -93,11 +93,11 @@ impl Seen {
             state: status.worker.as_ref().map(|worker| worker.state),
             runs_on: detail.runs_on.clone(),
             starts_on: detail.nodes.iter().find(starts).map(|node| node.node.clone()),
-            in_reach: detail.in_reach.unwrap_or(detail.voters),
+            in_reach: detail.reachable.unwrap_or(detail.voters),
             needed: detail.needed,
             voters: detail.voters,
             heartbeat: status.heartbeat,
-            paused: detail.pause.clone().map(|told| pause(told).forbids(resource)),
+            paused: detail.pause.clone().map(|message| pause(message).refusal_message(resource)),
         })
     }
 
@@ -116,189 +116,205 @@ impl Seen {
     }
 
     /// Whether the resource can be moved away from this node.
-    fn ready_to_go(&self) -> Ready {
+    fn ready_to_leave(&self) -> LegReadiness {
         let Self { node, role, .. } = self;
         let state = self.state.map_or("unknown", State::as_str);
         let elsewhere = self.runs_on.as_ref().filter(|other| *other != node);
         match elsewhere {
-            _ if self.runs_here() => self.why_not().map_or(Ready::Yes, Ready::Not),
+            _ if self.runs_here() => self.why_not().map_or(LegReadiness::Yes, LegReadiness::Not),
             Some(other) => {
-                Ready::Not(format!("{node} is {role} and not primary: run the drill on {other}, which runs it"))
+                LegReadiness::Not(format!("{node} is {role} and not primary: run the drill on {other}, which runs it"))
             }
-            None if *role == Role::Primary => Ready::Not(format!("it does not run on {node}: its state is {state}")),
-            None => Ready::Not(format!("{node} is {role} and not primary")),
+            None if *role == Role::Primary => {
+                LegReadiness::Not(format!("it does not run on {node}: its state is {state}"))
+            }
+            None => LegReadiness::Not(format!("{node} is {role} and not primary")),
         }
     }
 
     /// Whether the resource can be moved back to this node from `from`.
-    fn ready_to_come(&self, from: &str) -> Ready {
+    fn ready_to_return(&self, from: &str) -> LegReadiness {
         let Self { node, role, .. } = self;
         let state = self.state.map_or("unknown", State::as_str);
         match &self.runs_on {
-            _ if self.runs_here() => Ready::Already,
-            Some(other) if other != from => Ready::Not(format!("it does not run on {from} any more, but on {other}")),
-            None => Ready::Not(format!("{from} is not known to run it")),
-            Some(_) if (*role, self.state) != (Role::Secondary, Some(State::Stopped)) => {
-                Ready::Not(format!("{node} is {role}, its state is {state}"))
+            _ if self.runs_here() => LegReadiness::Already,
+            Some(other) if other != from => {
+                LegReadiness::Not(format!("it does not run on {from} any more, but on {other}"))
             }
-            Some(_) => self.why_not().map_or(Ready::Yes, Ready::Not),
+            None => LegReadiness::Not(format!("{from} is not known to run it")),
+            Some(_) if (*role, self.state) != (Role::Secondary, Some(State::Stopped)) => {
+                LegReadiness::Not(format!("{node} is {role}, its state is {state}"))
+            }
+            Some(_) => self.why_not().map_or(LegReadiness::Yes, LegReadiness::Not),
         }
     }
 
-    fn patience(&self) -> Duration {
-        PATIENCE + self.heartbeat * PATIENCE_BEATS
+    fn settle_timeout(&self) -> Duration {
+        SETTLE_TIMEOUT + self.heartbeat * SETTLE_BEATS
     }
 }
 
 /// The next leg, if any. A successful outward leg is always followed by the return leg, even after an interruption.
-fn next_leg(legs: &[Leg], rounds: u32, is_interrupted: bool) -> Option<(u32, Way)> {
+fn next_leg(legs: &[Leg], rounds: u32, is_interrupted: bool) -> Option<(u32, Direction)> {
     match legs.last() {
         Some(Leg { outcome: Err(_), .. }) => None,
-        Some(Leg { way: Way::There, round, .. }) => Some((*round, Way::Back)),
+        Some(Leg { direction: Direction::There, round, .. }) => Some((*round, Direction::Back)),
         Some(Leg { round, .. }) if *round >= rounds => None,
         _ if is_interrupted => None,
-        Some(Leg { round, .. }) => Some((round + 1, Way::There)),
-        None => Some((1, Way::There)),
+        Some(Leg { round, .. }) => Some((round + 1, Direction::There)),
+        None => Some((1, Direction::There)),
     }
 }
 
 /// The result of attempting a leg.
-enum Tried {
+enum LegResult {
     /// The leg has finished, successfully or not.
-    Over(Leg),
+    Finished(Leg),
     /// The switchover was refused for this reason, and nothing was stopped.
     Refused(String),
     /// The leg was not started, because the drill was interrupted.
-    CalledOff,
+    Cancelled,
 }
 
-struct Run<'a, C> {
+struct DrillRun<'a, C> {
     cluster: &'a mut C,
-    report: Report,
+    report: DrillReport,
 }
 
-impl<C: Cluster> Run<'_, C> {
-    fn all(mut self) -> Report {
-        while let Some((round, way)) = next_leg(&self.report.legs, self.report.rounds, self.is_called_off()) {
-            let leg = match self.leg(round, way) {
-                Tried::Over(leg) => leg,
-                Tried::Refused(why) if self.report.legs.is_empty() => {
-                    self.report.end = End::Refused(why);
+impl<C: DrillCluster> DrillRun<'_, C> {
+    fn run_all(mut self) -> DrillReport {
+        while let Some((round, direction)) = next_leg(&self.report.legs, self.report.rounds, self.is_cancelled()) {
+            let leg = match self.leg(round, direction) {
+                LegResult::Finished(leg) => leg,
+                LegResult::Refused(why) if self.report.legs.is_empty() => {
+                    self.report.end = DrillOutcome::Refused(why);
                     break;
                 }
-                Tried::Refused(why) => {
-                    let node = self.target(way);
-                    Leg { round, way, node, steps: Vec::new(), outcome: Err(why) }
+                LegResult::Refused(why) => {
+                    let node = self.target(direction);
+                    Leg { round, direction, node, steps: Vec::new(), outcome: Err(why) }
                 }
-                Tried::CalledOff => break,
+                LegResult::Cancelled => break,
             };
             if let Err(why) = &leg.outcome {
-                self.report.end = End::Failed(why.clone());
+                self.report.end = DrillOutcome::Failed(why.clone());
             }
-            self.cluster.tell(&leg);
-            let has_arrived = (round, way) == (1, Way::There) && leg.outcome.is_ok();
+            self.cluster.report_leg(&leg);
+            let has_arrived = (round, direction) == (1, Direction::There) && leg.outcome.is_ok();
             self.report.legs.push(leg);
-            if let Some(node) = has_arrived.then(|| self.where_it_ends()).flatten() {
-                self.report.end = End::DoesNotStay(format!(
+            if let Some(node) = has_arrived.then(|| self.crashed_on()).flatten() {
+                self.report.end = DrillOutcome::DoesNotStay(format!(
                     "it has ended on {node} right after its start, and a failover to {node} would not work. See there: hastmonctl explain {}",
                     self.report.resource
                 ));
             }
         }
         let is_short = u32::try_from(self.report.completed()).is_ok_and(|done| done < self.report.rounds);
-        if self.report.end == End::Done && is_short {
-            self.report.end = End::Interrupted;
+        if self.report.end == DrillOutcome::Done && is_short {
+            self.report.end = DrillOutcome::Interrupted;
         }
-        self.find_it();
+        self.locate_resource();
         self.report
     }
 
-    fn is_called_off(&self) -> bool {
-        self.cluster.is_interrupted() || self.report.end != End::Done
+    fn is_cancelled(&self) -> bool {
+        self.cluster.is_interrupted() || self.report.end != DrillOutcome::Done
     }
 
     /// Watches the resource on the other node for a moment. Returns that node if it has to restart the resource.
-    fn where_it_ends(&mut self) -> Option<String> {
+    fn crashed_on(&mut self) -> Option<String> {
         let mut waited = Duration::ZERO;
         loop {
-            let seen = self.cluster.look().ok().filter(|seen| !seen.runs_here() && !self.cluster.is_interrupted())?;
-            if seen.starts_on.is_some() && seen.starts_on == self.report.to {
-                return seen.starts_on;
+            let view =
+                self.cluster.observe().ok().filter(|view| !view.runs_here() && !self.cluster.is_interrupted())?;
+            if view.starts_on.is_some() && view.starts_on == self.report.to {
+                return view.starts_on;
             }
-            if waited >= (seen.heartbeat * STAY_BEATS).clamp(*STAY.start(), *STAY.end()) {
+            if waited >= (view.heartbeat * STAY_BEATS).clamp(*STAY.start(), *STAY.end()) {
                 return None;
             }
             waited += self.cluster.pause();
         }
     }
 
-    fn target(&self, way: Way) -> Option<String> {
-        match way {
-            Way::There => self.report.to.clone(),
-            Way::Back => self.report.from.clone(),
+    fn target(&self, direction: Direction) -> Option<String> {
+        match direction {
+            Direction::There => self.report.to.clone(),
+            Direction::Back => self.report.from.clone(),
         }
     }
 
     /// Runs one leg. A refused switchover stops nothing, so every leg but the first is retried while the nodes catch up
     /// with each other's state.
-    fn leg(&mut self, round: u32, way: Way) -> Tried {
+    fn leg(&mut self, round: u32, direction: Direction) -> LegResult {
         let mut waited = Duration::ZERO;
         loop {
-            let seen = self.cluster.look();
-            let patience = seen.as_ref().map_or(PATIENCE, Seen::patience);
-            let ready = self.ready(way, seen);
-            let node = self.target(way);
+            let view = self.cluster.observe();
+            let timeout = view.as_ref().map_or(SETTLE_TIMEOUT, DrillView::settle_timeout);
+            let ready = self.ready(direction, view);
+            let node = self.target(direction);
             let why = match ready {
-                Ready::Already => return Tried::Over(Leg { round, way, node, steps: Vec::new(), outcome: Ok(()) }),
-                Ready::Not(why) => why,
-                Ready::Yes => match self.cluster.switch(node.as_deref()) {
+                LegReadiness::Already => {
+                    return LegResult::Finished(Leg { round, direction, node, steps: Vec::new(), outcome: Ok(()) });
+                }
+                LegReadiness::Not(why) => why,
+                LegReadiness::Yes => match self.cluster.switch(node.as_deref()) {
                     Ok(SwitchoverReply { outcome: Err(why), steps }) if steps.is_empty() => why,
                     Ok(SwitchoverReply { outcome, steps }) => {
                         let node = node.or_else(|| self.learn_target());
-                        return Tried::Over(Leg { round, way, node, steps, outcome });
+                        return LegResult::Finished(Leg { round, direction, node, steps, outcome });
                     }
                     // Without a reply, it is unknown how far the switchover got.
-                    Err(why) => return Tried::Over(Leg { round, way, node, steps: Vec::new(), outcome: Err(why) }),
+                    Err(why) => {
+                        return LegResult::Finished(Leg {
+                            round,
+                            direction,
+                            node,
+                            steps: Vec::new(),
+                            outcome: Err(why),
+                        });
+                    }
                 },
             };
-            if way == Way::There && self.cluster.is_interrupted() {
-                return Tried::CalledOff;
+            if direction == Direction::There && self.cluster.is_interrupted() {
+                return LegResult::Cancelled;
             }
-            if self.report.legs.is_empty() || waited >= patience {
-                return Tried::Refused(why);
+            if self.report.legs.is_empty() || waited >= timeout {
+                return LegResult::Refused(why);
             }
             waited += self.cluster.pause();
         }
     }
 
-    fn ready(&mut self, way: Way, seen: Result<Seen, String>) -> Ready {
-        let seen = match seen {
-            Ok(seen) => seen,
-            Err(why) => return Ready::Not(why),
+    fn ready(&mut self, direction: Direction, view: Result<DrillView, String>) -> LegReadiness {
+        let view = match view {
+            Ok(view) => view,
+            Err(why) => return LegReadiness::Not(why),
         };
-        self.report.from.get_or_insert_with(|| seen.node.clone());
-        match (way, &self.report.to) {
-            (Way::There, _) => seen.ready_to_go(),
-            (Way::Back, Some(to)) => seen.ready_to_come(to),
-            (Way::Back, None) => Ready::Not("it is not known where it runs".to_string()),
+        self.report.from.get_or_insert_with(|| view.node.clone());
+        match (direction, &self.report.to) {
+            (Direction::There, _) => view.ready_to_leave(),
+            (Direction::Back, Some(to)) => view.ready_to_return(to),
+            (Direction::Back, None) => LegReadiness::Not("it is not known where it runs".to_string()),
         }
     }
 
     /// Records the node that the daemon chose when no target was given. It is the target of all later rounds.
     fn learn_target(&mut self) -> Option<String> {
-        let seen = self.cluster.look().ok()?;
-        self.report.to = seen.runs_on.filter(|node| Some(node) != self.report.from.as_ref());
+        let view = self.cluster.observe().ok()?;
+        self.report.to = view.runs_on.filter(|node| Some(node) != self.report.from.as_ref());
         self.report.to.clone()
     }
 
     /// Records where the resource runs at the end. After a failure, that may take a moment to be known.
-    fn find_it(&mut self) {
+    fn locate_resource(&mut self) {
         let mut waited = Duration::ZERO;
         loop {
-            let seen = self.cluster.look();
-            let patience = seen.as_ref().map_or(Duration::ZERO, Seen::patience);
-            self.report.runs_on = seen.ok().and_then(|seen| seen.runs_on);
-            if self.report.runs_on.is_some() || waited >= patience || matches!(self.report.end, End::Refused(_)) {
+            let view = self.cluster.observe();
+            let timeout = view.as_ref().map_or(Duration::ZERO, DrillView::settle_timeout);
+            self.report.runs_on = view.ok().and_then(|view| view.runs_on);
+            if self.report.runs_on.is_some() || waited >= timeout || matches!(self.report.end, DrillOutcome::Refused(_))
+            {
                 return;
             }
             waited += self.cluster.pause();
@@ -307,30 +323,30 @@ impl<C: Cluster> Run<'_, C> {
 }
 
 /// The daemon of this node.
-struct Here {
+struct LocalDaemon {
     control: PathBuf,
     resource: String,
     is_interrupted: Arc<AtomicBool>,
     shows_legs: bool,
 }
 
-impl Cluster for Here {
-    fn look(&mut self) -> Result<Seen, String> {
+impl DrillCluster for LocalDaemon {
+    fn observe(&mut self) -> Result<DrillView, String> {
         let entries = status(&self.control, std::slice::from_ref(&self.resource))?;
         let Some(Entry { outcome: Ok(status), .. }) = entries.first() else {
             return Err(format!("there is no resource {} on this node", self.resource));
         };
-        Seen::of(&self.resource, status).ok_or_else(|| "hastmon is of another version than hastmonctl".to_string())
+        DrillView::of(&self.resource, status).ok_or_else(|| "hastmon is of another version than hastmonctl".to_string())
     }
 
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String> {
         let request = Request::Switchover { resource: self.resource.clone(), to: to.map(ToString::to_string) };
-        ask_within(&self.control, &request, SwitchoverReply::decode, None).map_err(|error| error.to_string())
+        query_within(&self.control, &request, SwitchoverReply::decode, None).map_err(|error| error.to_string())
     }
 
     fn pause(&mut self) -> Duration {
         let began = clock::now();
-        crate::ctl::sleep(LOOK_EVERY);
+        crate::ctl::sleep(POLL_INTERVAL);
         clock::now().since(began)
     }
 
@@ -338,7 +354,7 @@ impl Cluster for Here {
         self.is_interrupted.load(Ordering::Relaxed)
     }
 
-    fn tell(&mut self, leg: &Leg) {
+    fn report_leg(&mut self, leg: &Leg) {
         if self.shows_legs {
             // Ignore a closed stdout: the resource must still be moved back.
             let _ = print(&leg.text());
@@ -347,48 +363,62 @@ impl Cluster for Here {
 }
 
 /// Runs the drill and prints its result.
-pub(crate) fn drill(args: &CtlArgs, what: &Drill) -> Result<u8, ControlError> {
+pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
 
-    let mut here =
-        Here { control, resource: what.resource.clone(), is_interrupted: Arc::default(), shows_legs: !what.json };
-    let mut report =
-        Report { resource: what.resource.clone(), rounds: what.rounds, to: what.to.clone(), ..Report::default() };
+    let mut daemon = LocalDaemon {
+        control,
+        resource: options.resource.clone(),
+        is_interrupted: Arc::default(),
+        shows_legs: !options.json,
+    };
+    let mut report = DrillReport {
+        resource: options.resource.clone(),
+        rounds: options.rounds,
+        to: options.to.clone(),
+        ..DrillReport::default()
+    };
     // Check the preconditions first, to avoid asking for confirmation of a drill that would be refused.
-    match here.look().map(|seen| (seen.ready_to_go(), seen)) {
-        Ok((Ready::Not(why), seen)) => {
-            (report.from, report.runs_on, report.end) = (Some(seen.node), seen.runs_on, End::Refused(why));
-            return show(&report, what);
+    match daemon.observe().map(|view| (view.ready_to_leave(), view)) {
+        Ok((LegReadiness::Not(why), view)) => {
+            (report.from, report.runs_on, report.end) = (Some(view.node), view.runs_on, DrillOutcome::Refused(why));
+            return show(&report, options);
         }
-        Ok((Ready::Yes | Ready::Already, _)) => {}
+        Ok((LegReadiness::Yes | LegReadiness::Already, _)) => {}
         Err(why) => {
-            report.end = End::Refused(why);
-            return show(&report, what);
+            report.end = DrillOutcome::Refused(why);
+            return show(&report, options);
         }
     }
-    let warning = || warning(what, &known(args, &what.resource).unwrap_or_default());
-    if !what.yes && !confirms(&warning(), "the service may be interrupted", "begin")? {
+    let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
+    if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
     }
-    watch_signals(Arc::clone(&here.is_interrupted))?;
-    show(&Run { cluster: &mut here, report }.all(), what)
+    watch_signals(Arc::clone(&daemon.is_interrupted))?;
+    show(&DrillRun { cluster: &mut daemon, report }.run_all(), options)
 }
 
-fn show(report: &Report, what: &Drill) -> Result<u8, ControlError> {
+fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {
     let done = report.completed();
-    if what.json {
+    if options.json {
         print(&report.json())?;
     } else if !report.legs.is_empty() {
         print(&format!("{}\n{done} of {} rounds. {}\n", report.summary(), report.rounds, report.state()))?;
     }
     Err(ControlError::Refused(match &report.end {
-        End::Done => return Ok(sysexits::OK),
-        End::Refused(why) => format!("{why}. Nothing was done."),
-        End::Interrupted => format!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state()),
-        End::DoesNotStay(why) => format!("The drill has failed: {why}. {}", report.state()),
-        End::Failed(why) => {
-            let (round, way) = report.legs.last().map_or((1, Way::There), |leg| (leg.round, leg.way));
-            format!("The drill has ended in round {round}, on the way {}: {why}. {}", way.as_str(), report.state())
+        DrillOutcome::Done => return Ok(sysexits::OK),
+        DrillOutcome::Refused(why) => format!("{why}. Nothing was done."),
+        DrillOutcome::Interrupted => {
+            format!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state())
+        }
+        DrillOutcome::DoesNotStay(why) => format!("The drill has failed: {why}. {}", report.state()),
+        DrillOutcome::Failed(why) => {
+            let (round, direction) = report.legs.last().map_or((1, Direction::There), |leg| (leg.round, leg.direction));
+            format!(
+                "The drill has ended in round {round}, on the way {}: {why}. {}",
+                direction.as_str(),
+                report.state()
+            )
         }
     }))
 }
@@ -399,16 +429,16 @@ fn watch_signals(is_interrupted: Arc<AtomicBool>) -> io::Result<()> {
     thread::spawn("signals", move || {
         for _ in signals.forever() {
             is_interrupted.store(true, Ordering::Relaxed);
-            let told = "Interrupted: the switchover that runs is waited for, then the resource comes back.";
+            let message = "Interrupted: the switchover that runs is waited for, then the resource comes back.";
             // stderr may be closed.
-            let _ = writeln!(io::stderr(), "{told}");
+            let _ = writeln!(io::stderr(), "{message}");
         }
     })
 }
 
 /// The known durations and time limits of the script.
 #[derive(Debug, Default)]
-struct Known {
+struct ScriptTimings {
     /// The duration of the last `stop` on this node.
     stop: Option<Duration>,
     /// The duration of the last `start` on this node.
@@ -417,51 +447,52 @@ struct Known {
     limits: Option<(Duration, Duration)>,
 }
 
-fn warning(what: &Drill, known: &Known) -> String {
-    let (name, rounds) = (&what.resource, what.rounds);
-    let to = what.to.as_deref().unwrap_or("the best other node");
+fn warning(options: &DrillArgs, timings: &ScriptTimings) -> String {
+    let (name, rounds) = (&options.resource, options.rounds);
+    let to = options.to.as_deref().unwrap_or("the best other node");
     let (often, times) = (if rounds == 1 { "once".to_string() } else { format!("{rounds} times") }, rounds * 2);
     let mut text = format!(
         "This moves {name} to {to} and back, {often}: {times} switchovers.\nEach interrupts the service while stop and start run"
     );
-    let took = [("stop", known.stop), ("start", known.start)];
+    let took = [("stop", timings.stop), ("start", timings.start)];
     let took: Vec<String> =
-        took.iter().filter_map(|(hook, took)| took.map(|took| format!("{hook} {}", s(took)))).collect();
+        took.iter().filter_map(|(hook, took)| took.map(|took| format!("{hook} {}", format_secs(took)))).collect();
     if !took.is_empty() {
         text += &format!("; here they took, last: {}", took.join(", "));
     }
-    if let Some((stop, start)) = known.limits {
+    if let Some((stop, start)) = timings.limits {
         text += &format!(" (at most {} s and {} s)", stop.as_secs_f64(), start.as_secs_f64());
     }
     text + ".\n"
 }
 
 /// Reads the timings from this node's configuration and history, as far as they are readable.
-fn known(args: &CtlArgs, name: &str) -> Option<Known> {
-    let (config, _) = Source::new(&args.common).ok()?.read().ok()?;
+fn script_timings(args: &CtlArgs, name: &str) -> Option<ScriptTimings> {
+    let (config, _) = ConfigSource::new(&args.common).ok()?.read().ok()?;
     let resource: &Resource = config.resource(name)?;
-    let mut known = Known { limits: Some((resource.stop_timeout, resource.start_timeout)), ..Known::default() };
-    let wanted = Wanted { since_ms: None, resource: Some(name.to_string()), level: None };
+    let mut timings =
+        ScriptTimings { limits: Some((resource.stop_timeout, resource.start_timeout)), ..ScriptTimings::default() };
+    let wanted = EventFilter { since_ms: None, resource: Some(name.to_string()), level: None };
     let statedir = crate::ctl::client::statedir(args.control.as_deref(), Ok(config)).ok()?;
-    if let Ok(mut reader) = Reader::new(&statedir, wanted, Some(LAST_EVENTS)) {
+    if let Ok(mut reader) = HistoryReader::new(&statedir, wanted, Some(LAST_EVENTS)) {
         let _ = reader.read(&mut |raw, line| {
             if line.kind == "hook_ended"
-                && let Some((hook, took)) = took(raw)
+                && let Some((hook, took)) = hook_duration(raw)
             {
                 match hook.as_str() {
-                    "stop" => known.stop = Some(took),
-                    "start" => known.start = Some(took),
+                    "stop" => timings.stop = Some(took),
+                    "start" => timings.start = Some(took),
                     _ => {}
                 }
             }
             std::ops::ControlFlow::Continue(())
         });
     }
-    Some(known)
+    Some(timings)
 }
 
 /// The hook name and duration of a successful hook run, from its history line.
-fn took(line: &[u8]) -> Option<(String, Duration)> {
+fn hook_duration(line: &[u8]) -> Option<(String, Duration)> {
     let line: serde_json::Value = serde_json::from_slice(line).ok()?;
     let detail = line.get("detail")?;
     (detail.pointer("/outcome/ended/code")?.as_i64()? == 0).then_some(())?;

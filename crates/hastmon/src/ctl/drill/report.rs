@@ -15,18 +15,18 @@ const MAX_LINES: u128 = 10;
 /// The width of the longest bar, in columns.
 const MAX_BAR: usize = 40;
 /// The minimum bucket width, in microseconds. Times are shown to the millisecond.
-const LEAST_WIDTH_US: u128 = 1000;
+const MIN_WIDTH_US: u128 = 1000;
 
 /// The direction of a leg, which is one half of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     /// From the node where the drill runs to the other one.
     There,
     /// From the other node back to the node where the drill runs.
     Back,
 }
 
-impl Way {
+impl Direction {
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::There => "there",
@@ -40,7 +40,7 @@ impl Way {
 pub(crate) struct Leg {
     /// The round number, from 1.
     pub(crate) round: u32,
-    pub(crate) way: Way,
+    pub(crate) direction: Direction,
     /// The target node, if known.
     pub(crate) node: Option<String>,
     pub(crate) steps: Vec<(String, Duration)>,
@@ -67,16 +67,18 @@ impl Leg {
     /// The text printed when the leg has finished.
     pub(crate) fn text(&self) -> String {
         let to = self.node.as_ref().map_or_else(String::new, |node| format!(" (to {node})"));
-        let mut text = format!("round {}, {}{to}: ", self.round, self.way.as_str());
+        let mut text = format!("round {}, {}{to}: ", self.round, self.direction.as_str());
         text += &match (&self.outcome, self.interruption()) {
             (Ok(()), None) => "it has come by itself, which was not measured".to_string(),
-            (Ok(()), Some(interruption)) => format!("{}, interrupted for {}", s(self.total()), s(interruption)),
+            (Ok(()), Some(interruption)) => {
+                format!("{}, interrupted for {}", format_secs(self.total()), format_secs(interruption))
+            }
             (Err(_), _) => "FAILED".to_string(),
         };
         text.push('\n');
         for (step, took) in &self.steps {
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "  {step}: {}", s(*took));
+            let _ = writeln!(text, "  {step}: {}", format_secs(*took));
         }
         text
     }
@@ -87,7 +89,7 @@ impl Leg {
         let step = |((text, took), name): (&(String, Duration), Option<&str>)| json!({ "name": name, "text": text, "seconds": took.as_secs_f64() });
         json!({
             "round": self.round,
-            "way": self.way.as_str(),
+            "way": self.direction.as_str(),
             "node": self.node,
             "ok": self.outcome.is_ok(),
             "error": self.outcome.as_ref().err(),
@@ -101,7 +103,7 @@ impl Leg {
 
 /// How a drill has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(crate) enum End {
+pub(crate) enum DrillOutcome {
     /// All rounds were completed.
     #[default]
     Done,
@@ -117,7 +119,7 @@ pub(crate) enum End {
 
 /// The complete result of a drill.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct DrillReport {
     pub(crate) resource: String,
     /// The number of rounds requested.
     pub(crate) rounds: u32,
@@ -126,23 +128,23 @@ pub(crate) struct Report {
     /// The node to which the resource went.
     pub(crate) to: Option<String>,
     pub(crate) legs: Vec<Leg>,
-    pub(crate) end: End,
+    pub(crate) end: DrillOutcome,
     /// The node that runs the resource at the end, if known.
     pub(crate) runs_on: Option<String>,
 }
 
-impl Report {
-    fn interruptions(&self, way: Way) -> Vec<Duration> {
-        let of_way = self.legs.iter().filter(|leg| leg.way == way);
-        let mut found: Vec<Duration> = of_way.filter_map(Leg::interruption).collect();
+impl DrillReport {
+    fn interruptions(&self, direction: Direction) -> Vec<Duration> {
+        let legs = self.legs.iter().filter(|leg| leg.direction == direction);
+        let mut found: Vec<Duration> = legs.filter_map(Leg::interruption).collect();
         found.sort_unstable();
         found
     }
 
     /// The number of fully completed rounds.
     pub(crate) fn completed(&self) -> usize {
-        let has_stayed = !matches!(self.end, End::DoesNotStay(_));
-        self.legs.iter().filter(|leg| has_stayed && leg.way == Way::Back && leg.outcome.is_ok()).count()
+        let has_stayed = !matches!(self.end, DrillOutcome::DoesNotStay(_));
+        self.legs.iter().filter(|leg| has_stayed && leg.direction == Direction::Back && leg.outcome.is_ok()).count()
     }
 
     /// Whether the resource runs on its original node.
@@ -162,16 +164,16 @@ impl Report {
 
     /// The downtime statistics: a line for each direction, then a histogram of each on a common scale.
     pub(crate) fn summary(&self) -> String {
-        let all = [Way::There, Way::Back].map(|way| (way, self.interruptions(way)));
+        let all = [Direction::There, Direction::Back].map(|direction| (direction, self.interruptions(direction)));
         let mut text = String::new();
-        for (way, values) in &all {
-            if let Some(Figures { least, median, most }) = figures(values) {
+        for (direction, values) in &all {
+            if let Some(Stats { min, median, max }) = stats(values) {
                 if text.is_empty() {
                     text += "\nInterruption, from stopped to running again:\n";
                 }
-                let (least, median, most) = (s(least), s(median), s(most));
+                let (min, median, max) = (format_secs(min), format_secs(median), format_secs(max));
                 // Writing to a string cannot fail.
-                let _ = writeln!(text, "  {:<5}  least {least}, median {median}, most {most}", way.as_str());
+                let _ = writeln!(text, "  {:<5}  least {min}, median {median}, most {max}", direction.as_str());
             }
         }
         if all.iter().all(|(_, values)| values.len() < 2) {
@@ -179,8 +181,8 @@ impl Report {
         }
         let both: Vec<Duration> = all.iter().flat_map(|(_, values)| values.iter().copied()).collect();
         let scale = Scale::of(&both);
-        for (way, values) in &all {
-            let _ = write!(text, "\n  {}\n{}", way.as_str(), scale.histogram(values));
+        for (direction, values) in &all {
+            let _ = write!(text, "\n  {}\n{}", direction.as_str(), scale.histogram(values));
         }
         text
     }
@@ -188,19 +190,19 @@ impl Report {
     /// The report as JSON.
     pub(crate) fn json(&self) -> String {
         let (outcome, error) = match &self.end {
-            End::Done => ("done", None),
-            End::Refused(why) => ("refused", Some(why)),
-            End::Interrupted => ("interrupted", None),
-            End::Failed(why) | End::DoesNotStay(why) => ("failed", Some(why)),
+            DrillOutcome::Done => ("done", None),
+            DrillOutcome::Refused(why) => ("refused", Some(why)),
+            DrillOutcome::Interrupted => ("interrupted", None),
+            DrillOutcome::Failed(why) | DrillOutcome::DoesNotStay(why) => ("failed", Some(why)),
         };
-        let of = |way| {
-            let values = self.interruptions(way);
-            figures(&values).map(|Figures { least, median, most }| {
+        let of = |direction| {
+            let values = self.interruptions(direction);
+            stats(&values).map(|Stats { min, median, max }| {
                 json!({
                     "count": values.len(),
-                    "least_seconds": least.as_secs_f64(),
+                    "least_seconds": min.as_secs_f64(),
                     "median_seconds": median.as_secs_f64(),
-                    "most_seconds": most.as_secs_f64(),
+                    "most_seconds": max.as_secs_f64(),
                 })
             })
         };
@@ -215,29 +217,29 @@ impl Report {
             "error": error,
             "runs_on": self.runs_on,
             "legs": self.legs.iter().map(Leg::json).collect::<Vec<_>>(),
-            "interruption": { "there": of(Way::There), "back": of(Way::Back) },
+            "interruption": { "there": of(Direction::There), "back": of(Direction::Back) },
         });
         format!("{value:#}\n")
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Figures {
-    least: Duration,
+struct Stats {
+    min: Duration,
     median: Duration,
-    most: Duration,
+    max: Duration,
 }
 
 /// The minimum, median and maximum of sorted values. With an even count, the median is the mean of the middle two.
-fn figures(sorted: &[Duration]) -> Option<Figures> {
-    let (least, most) = (*sorted.first()?, *sorted.last()?);
+fn stats(sorted: &[Duration]) -> Option<Stats> {
+    let (min, max) = (*sorted.first()?, *sorted.last()?);
     let upper = *sorted.get(sorted.len() / 2)?;
     let lower = *sorted.get((sorted.len() - 1) / 2)?;
-    Some(Figures { least, median: lower.saturating_add(upper) / 2, most })
+    Some(Stats { min, median: lower.saturating_add(upper) / 2, max })
 }
 
 /// Formats a duration as seconds, to the millisecond.
-pub(crate) fn s(span: Duration) -> String {
+pub(crate) fn format_secs(span: Duration) -> String {
     format!("{:.3} s", span.as_secs_f64())
 }
 
@@ -253,13 +255,13 @@ impl Scale {
     fn of(values: &[Duration]) -> Self {
         let us = |value: Option<&Duration>| value.map_or(0, Duration::as_micros);
         let (least, most) = (us(values.iter().min()), us(values.iter().max()));
-        let mut width_us = LEAST_WIDTH_US;
+        let mut width_us = MIN_WIDTH_US;
         // 1, 2, 5, 10, 20, 50 ms and so on.
         for factor in [2, 5, 10].into_iter().cycle().zip(0_u32..).map(|(factor, at)| factor * 10_u128.pow(at / 3)) {
             if most / width_us - least / width_us < MAX_LINES {
                 break;
             }
-            width_us = LEAST_WIDTH_US * factor;
+            width_us = MIN_WIDTH_US * factor;
         }
         let first = least / width_us;
         Self { first_us: first * width_us, width_us, lines: most / width_us - first + 1 }
@@ -298,23 +300,23 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn leg(round: u32, way: Way, start_ms: u64) -> Leg {
+    fn leg(round: u32, direction: Direction, start_ms: u64) -> Leg {
         let steps =
             [("stopped here", 100), ("lease given back for b", 3), ("b holds the lease", 7), ("runs", start_ms)];
         let steps = steps.map(|(step, took)| (step.to_string(), ms(took)));
-        let node = if way == Way::There { "b" } else { "a" };
-        Leg { round, way, node: Some(node.to_string()), steps: steps.into(), outcome: Ok(()) }
+        let node = if direction == Direction::There { "b" } else { "a" };
+        Leg { round, direction, node: Some(node.to_string()), steps: steps.into(), outcome: Ok(()) }
     }
 
-    fn report(legs: Vec<Leg>, end: End, runs_on: Option<&str>) -> Report {
+    fn report(legs: Vec<Leg>, end: DrillOutcome, runs_on: Option<&str>) -> DrillReport {
         let node = |name: &str| Some(name.to_string());
         let runs_on = runs_on.map(ToString::to_string);
-        Report { resource: "web".to_string(), rounds: 2, from: node("a"), to: node("b"), legs, end, runs_on }
+        DrillReport { resource: "web".to_string(), rounds: 2, from: node("a"), to: node("b"), legs, end, runs_on }
     }
 
     #[test]
-    fn an_interruption_begins_when_it_is_stopped_and_ends_when_it_runs() {
-        let leg = leg(1, Way::There, 190);
+    fn interruption_lasts_from_stopped_to_running() {
+        let leg = leg(1, Direction::There, 190);
         assert_eq!((leg.total(), leg.interruption()), (ms(300), Some(ms(200))));
         let expected = "round 1, there (to b): 0.300 s, interrupted for 0.200 s\n  stopped here: 0.100 s\n  \
                         lease given back for b: 0.003 s\n  b holds the lease: 0.007 s\n  runs: 0.190 s\n";
@@ -325,24 +327,24 @@ mod tests {
     }
 
     #[test]
-    fn what_came_back_by_itself_is_not_counted() {
-        let leg = Leg { steps: Vec::new(), ..leg(1, Way::Back, 0) };
+    fn automatic_return_is_not_measured() {
+        let leg = Leg { steps: Vec::new(), ..leg(1, Direction::Back, 0) };
         assert_eq!(leg.interruption(), None);
         assert_eq!(leg.text(), "round 1, back (to a): it has come by itself, which was not measured\n");
-        let report = report(vec![leg], End::Done, Some("a"));
+        let report = report(vec![leg], DrillOutcome::Done, Some("a"));
         assert_eq!((report.completed(), report.summary()), (1, String::new()));
     }
 
     #[test]
-    fn the_median_of_an_even_number_lies_between_two() {
-        assert_eq!(figures(&[]), None);
-        assert_eq!(figures(&[ms(3)]), Some(Figures { least: ms(3), median: ms(3), most: ms(3) }));
-        assert_eq!(figures(&[1, 2, 9].map(ms)), Some(Figures { least: ms(1), median: ms(2), most: ms(9) }));
-        assert_eq!(figures(&[1, 2, 4, 9].map(ms)), Some(Figures { least: ms(1), median: ms(3), most: ms(9) }));
+    fn median_of_even_count_is_mean_of_middle_values() {
+        assert_eq!(stats(&[]), None);
+        assert_eq!(stats(&[ms(3)]), Some(Stats { min: ms(3), median: ms(3), max: ms(3) }));
+        assert_eq!(stats(&[1, 2, 9].map(ms)), Some(Stats { min: ms(1), median: ms(2), max: ms(9) }));
+        assert_eq!(stats(&[1, 2, 4, 9].map(ms)), Some(Stats { min: ms(1), median: ms(3), max: ms(9) }));
     }
 
     #[test]
-    fn a_scale_has_few_lines_of_a_round_width() {
+    fn scale_has_few_buckets_of_round_width() {
         let scale = |values: &[u64]| {
             let Scale { first_us, width_us, lines } = Scale::of(&values.iter().copied().map(ms).collect::<Vec<_>>());
             (first_us / 1000, width_us / 1000, lines)
@@ -356,10 +358,10 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_are_shown_apart_and_on_one_scale() {
-        let there = [180, 190, 200].map(|start| leg(1, Way::There, start));
-        let back = [190, 230].map(|start| leg(1, Way::Back, start));
-        let report = report(there.into_iter().chain(back).collect(), End::Done, Some("a"));
+    fn both_directions_are_shown_separately_on_one_scale() {
+        let there = [180, 190, 200].map(|start| leg(1, Direction::There, start));
+        let back = [190, 230].map(|start| leg(1, Direction::Back, start));
+        let report = report(there.into_iter().chain(back).collect(), DrillOutcome::Done, Some("a"));
         let expected = "
 Interruption, from stopped to running again:
   there  least 0.190 s, median 0.200 s, most 0.210 s
@@ -385,7 +387,7 @@ Interruption, from stopped to running again:
     }
 
     #[test]
-    fn long_bars_are_cut_in_proportion_and_nothing_that_was_seen_vanishes() {
+    fn long_bars_are_scaled_and_small_ones_stay_visible() {
         let values: Vec<Duration> = std::iter::repeat_n(ms(5), 1000).chain([ms(6)]).collect();
         let text = Scale::of(&values).histogram(&values);
         let expected = format!("  0.005 - 0.006 s  1000  {}\n  0.006 - 0.007 s    1  #\n", "#".repeat(40));
@@ -393,19 +395,22 @@ Interruption, from stopped to running again:
     }
 
     #[test]
-    fn the_end_says_where_it_runs_and_what_to_do() {
-        let state = |runs_on| report(Vec::new(), End::Done, runs_on).state();
+    fn final_state_names_the_node_and_next_step() {
+        let state = |runs_on| report(Vec::new(), DrillOutcome::Done, runs_on).state();
         assert_eq!(state(Some("a")), "web runs on a, where it was.");
         assert_eq!(state(Some("b")), "web runs on b. To bring it back, here: hastmonctl switchover web a");
         assert!(state(None).contains("hastmonctl explain web"));
     }
 
     #[test]
-    fn programs_get_each_step_by_its_name_and_the_figures_of_each_way() {
-        let failed =
-            Leg { outcome: Err("no".to_string()), steps: leg(2, Way::There, 1).steps, ..leg(2, Way::There, 1) };
-        let legs = vec![leg(1, Way::There, 190), leg(1, Way::Back, 190), failed];
-        let text = report(legs, End::Failed("no".to_string()), Some("a")).json();
+    fn json_has_step_names_and_stats_per_direction() {
+        let failed = Leg {
+            outcome: Err("no".to_string()),
+            steps: leg(2, Direction::There, 1).steps,
+            ..leg(2, Direction::There, 1)
+        };
+        let legs = vec![leg(1, Direction::There, 190), leg(1, Direction::Back, 190), failed];
+        let text = report(legs, DrillOutcome::Failed("no".to_string()), Some("a")).json();
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(
             (&value["schema"], &value["completed"], &value["outcome"]),

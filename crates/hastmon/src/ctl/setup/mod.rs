@@ -10,15 +10,15 @@ use std::path::Path;
 use hastmon_core::config::{self, NodeName};
 use zeroize::Zeroizing;
 
-use crate::cli::{Common, Member, Setup};
-use crate::config_file::{LoadError, Source, quoted};
+use crate::cli::{CommonArgs, HostSpec, SetupArgs};
+use crate::config_file::{ConfigSource, LoadError, shell_quote};
 use crate::ctl::client::ControlError;
 use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
 use crate::text_file;
 
 /// The alphabet of a secret: 64 characters, so 6 bits each.
-const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const SECRET_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 /// 32 characters resist brute force and can still be read aloud.
 const SECRET_LENGTH: usize = 32;
 /// Example parts, written as comments when none are given.
@@ -31,8 +31,8 @@ const EXAMPLE: [&str; 2] = [
 ///
 /// # Errors
 /// If the file exists, the input is missing or invalid, or the file cannot be written or read back.
-pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool), ControlError> {
-    let path = Source::new(common)?.path().to_path_buf();
+pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(String, bool), ControlError> {
+    let path = ConfigSource::new(common)?.path().to_path_buf();
     if path.symlink_metadata().is_ok() {
         return Err(ControlError::Exists { path });
     }
@@ -45,26 +45,26 @@ pub(crate) fn setup(common: &Common, mut wanted: Setup) -> Result<(String, bool)
     }
     let text = text_of(&wanted, &secret()?);
     // Validate as this host or, if it is not listed, as the first host.
-    let is_here = |member: &&Member| member.name == here || here.split('.').next() == Some(&member.name);
+    let is_here = |member: &&HostSpec| member.name == here || here.split('.').next() == Some(&member.name);
     let members = || wanted.nodes.iter().chain(&wanted.witnesses);
     let node = members().find(is_here).or_else(|| members().next()).map_or("", |member| &member.name);
-    let node = NodeName::new(node).map_err(|_| LoadError::Nameless(node.to_string()))?;
+    let node = NodeName::new(node).map_err(|_| LoadError::InvalidNodeName(node.to_string()))?;
     let outcome = config::load(&text, &node);
     if outcome.config.is_none() {
-        let told = outcome.diagnostics.iter().map(|found| found.render("what would be written", &text) + "\n");
-        let report = told.collect::<String>() + "Nothing was written.\n";
-        return Err(LoadError::Faulty { brief: report.clone(), report }.into());
+        let messages = outcome.diagnostics.iter().map(|found| found.render("what would be written", &text) + "\n");
+        let report = messages.collect::<String>() + "Nothing was written.\n";
+        return Err(LoadError::Invalid { summary: report.clone(), report }.into());
     }
     write(&path, &text)?;
-    let common = Common { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
-    let (_, checked) = crate::ctl::check::check(&Source::new(&common)?, None, false)?;
+    let common = CommonArgs { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
+    let (_, checked) = crate::ctl::check::check(&ConfigSource::new(&common)?, None, false)?;
     let has_systemd = Path::new(SYSTEMD).exists();
-    let text = next_steps(&path, &wanted, members().find(is_here), has_systemd) + &checked.complaints();
+    let text = next_steps(&path, &wanted, members().find(is_here), has_systemd) + &checked.problem_lines();
     Ok((text, checked.has_errors()))
 }
 
 /// The configuration, the same for all nodes.
-fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
+fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(4096));
     // Writing to a string cannot fail.
     let _ = writeln!(
@@ -72,16 +72,16 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
         "# The same file on all nodes, readable by root alone. What else can be set: hastmon.conf(5)\nsecret  \"{secret}\""
     );
     for (word, members) in [("node   ", &wanted.nodes), ("witness", &wanted.witnesses)] {
-        for Member { name, address } in members {
-            let ways: Vec<_> = address.split('+').map(config::word).collect();
-            let _ = writeln!(text, "{word} {} {}", config::word(name), ways.join(" "));
+        for HostSpec { name, address } in members {
+            let addresses: Vec<_> = address.split('+').map(config::word).collect();
+            let _ = writeln!(text, "{word} {} {}", config::word(name), addresses.join(" "));
         }
     }
     if let Some(fence) = &wanted.fence {
         let _ = writeln!(text, "fence   {}", config::word(fence));
     }
-    let usual = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
-    let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {usual}");
+    let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
+    let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
     let (comment, parts) = match parts(wanted) {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
@@ -98,7 +98,7 @@ fn text_of(wanted: &Setup, secret: &str) -> Zeroizing<String> {
 }
 
 /// The part lines of the resource, in start order.
-fn parts(wanted: &Setup) -> Vec<String> {
+fn parts(wanted: &SetupArgs) -> Vec<String> {
     let line = |word: &'static str| move |value: &String| format!("{word} {}", config::word(value));
     let addresses = wanted.addresses.iter().map(|address| {
         format!("address {}", address.split_whitespace().map(config::word).collect::<Vec<_>>().join(" "))
@@ -136,7 +136,7 @@ fn command_line(command: &str) -> String {
 fn secret() -> io::Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new([0; SECRET_LENGTH]);
     getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
-    let letters = bytes.iter().filter_map(|byte| LETTERS.get(usize::from(byte % 64)));
+    let letters = bytes.iter().filter_map(|byte| SECRET_ALPHABET.get(usize::from(byte % 64)));
     Ok(Zeroizing::new(letters.map(|letter| char::from(*letter)).collect()))
 }
 
@@ -146,14 +146,14 @@ fn write(path: &Path, text: &str) -> Result<(), ControlError> {
 }
 
 /// The instructions to print: what to run on which host.
-fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: bool) -> String {
+fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_systemd: bool) -> String {
     let path = path.display();
-    let members: Vec<&Member> = wanted.nodes.iter().chain(&wanted.witnesses).collect();
+    let members: Vec<&HostSpec> = wanted.nodes.iter().chain(&wanted.witnesses).collect();
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
-        (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", quoted(unit)),
+        (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
         _ if wanted.process.is_some() => "1. Nothing else may start the program, on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Nothing else may set the address, on any node.".to_string(),
         _ => format!("1. Say in it what is to run: the lines of `resource {}` at its end.", wanted.resource),
@@ -163,7 +163,7 @@ fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: b
         let first = member.address.split('+').next().unwrap_or_default();
         let host = first.rsplit("://").next().unwrap_or_default();
         let host = if host.matches(':').count() == 1 { host.split(':').next().unwrap_or_default() } else { host };
-        add(format!("     scp -p {} {}", quoted(&path.to_string()), quoted(&format!("{host}:{path}"))));
+        add(format!("     scp -p {} {}", shell_quote(&path.to_string()), shell_quote(&format!("{host}:{path}"))));
     }
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let (first, other) = match has_systemd {
@@ -178,22 +178,22 @@ fn next_steps(path: &Path, wanted: &Setup, here: Option<&Member>, has_systemd: b
 mod tests {
     use super::*;
 
-    fn member(word: &str) -> Member {
+    fn member(word: &str) -> HostSpec {
         word.parse().unwrap()
     }
 
-    fn wanted(exec: Option<&str>) -> Setup {
-        Setup {
+    fn wanted(exec: Option<&str>) -> SetupArgs {
+        SetupArgs {
             nodes: vec![member("a=192.0.2.1"), member("b=192.0.2.2")],
             witnesses: vec![member("on=[2001:db8::3]:99")],
             resource: "my web".to_string(),
             exec: exec.map(Into::into),
-            ..Setup::default()
+            ..SetupArgs::default()
         }
     }
 
     #[test]
-    fn what_is_written_reads_as_it_was_meant() {
+    fn generated_file_loads_with_the_given_values() {
         let secret = secret().unwrap();
         assert_eq!(secret.len(), SECRET_LENGTH);
         for exec in [None, Some("/opt/my service.sh")] {
@@ -209,23 +209,23 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_gets_the_addresses_before_it() {
+    fn addresses_are_listed_before_the_unit() {
         let addresses = vec!["192.0.2.10/24".to_string(), "2001:db8::10/64".to_string()];
-        let wanted = Setup { addresses, unit: Some("getty@1".to_string()), ..wanted(None) };
+        let wanted = SetupArgs { addresses, unit: Some("getty@1".to_string()), ..wanted(None) };
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
         let found = outcome.config.unwrap().resources.remove(0).exec.to_string();
         assert_eq!(found, "address 192.0.2.10/24; address 2001:db8::10/64; unit \"getty@1\"");
     }
 
     #[test]
-    fn a_process_has_its_arguments_as_they_were_given() {
+    fn process_arguments_are_preserved() {
         for (typed, found) in [
             ("/usr/sbin/web -f  #1", "process /usr/sbin/web -f \"#1\""),
             ("/usr/sbin/nginx -g \"daemon off;\"", "process /usr/sbin/nginx -g \"daemon off;\""),
             ("/bin/x -g 'daemon off;' --color=#fff", "process /bin/x -g \"daemon off;\" \"--color=#fff\""),
             ("/bin/x \"a \\\"b\" #c '' }\nlease 5", "process /bin/x \"a \\\"b\" \"#c\" \"\" \"}\" \"lease\" 5"),
         ] {
-            let wanted = Setup { process: Some(typed.to_string()), ..wanted(None) };
+            let wanted = SetupArgs { process: Some(typed.to_string()), ..wanted(None) };
             let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
             assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), found);
         }
@@ -234,10 +234,10 @@ mod tests {
     #[test]
     fn no_value_can_cut_its_line_or_add_a_statement() {
         for wanted in [
-            Setup { addresses: vec!["192.0.2.10/24#x".to_string()], ..wanted(None) },
-            Setup { addresses: vec!["192.0.2.10/24\nlease 5".to_string()], ..wanted(None) },
-            Setup { process: Some("/bin/x it's".to_string()), ..wanted(None) },
-            Setup { resource: "a\nlease 5 #".to_string(), ..wanted(None) },
+            SetupArgs { addresses: vec!["192.0.2.10/24#x".to_string()], ..wanted(None) },
+            SetupArgs { addresses: vec!["192.0.2.10/24\nlease 5".to_string()], ..wanted(None) },
+            SetupArgs { process: Some("/bin/x it's".to_string()), ..wanted(None) },
+            SetupArgs { resource: "a\nlease 5 #".to_string(), ..wanted(None) },
         ] {
             let text = text_of(&wanted, "a secret that nobody guesses");
             assert!(config::load(&text, &NodeName::new("b").unwrap()).config.is_none(), "{}", *text);
@@ -245,18 +245,18 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_exists_is_not_touched() {
+    fn existing_file_is_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hastmon.conf");
         std::fs::write(&path, "mine").unwrap();
-        let common = Common { config: Some(path.clone()), debug: 0, node: Some("a".to_string()) };
+        let common = CommonArgs { config: Some(path.clone()), debug: 0, node: Some("a".to_string()) };
         assert!(matches!(setup(&common, wanted(None)), Err(ControlError::Exists { .. })));
         assert!(matches!(write(&path, "other"), Err(ControlError::Write { .. })));
         assert_eq!(std::fs::read_to_string(path).unwrap(), "mine");
     }
 
     #[test]
-    fn each_other_host_is_named_with_what_to_type() {
+    fn next_steps_list_commands_for_each_other_host() {
         let here = member("a=192.0.2.1");
         let text = next_steps(Path::new("/etc/x.conf"), &wanted(None), Some(&here), true);
         assert!(text.contains("a, b, on:\n     systemctl enable --now hastmon\n"), "{text}");

@@ -4,20 +4,25 @@
 use std::io::{self, BufRead, Write};
 use std::net::Ipv4Addr;
 
-use crate::cli::{Member, Setup};
+use crate::cli::{HostSpec, SetupArgs};
 
 /// Prompts for the hosts, the service and, with only two hosts, a fence script.
 ///
 /// # Errors
 /// If the input ends, or on an I/O error.
-pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, output: &mut impl Write) -> io::Result<()> {
+pub(super) fn ask(
+    here: &str,
+    wanted: &mut SetupArgs,
+    input: &mut impl BufRead,
+    output: &mut impl Write,
+) -> io::Result<()> {
     let short = here.split('.').next().unwrap_or_default();
     writeln!(
         output,
         "Which hosts can run the service? The preferred one first, each with its name and the address at which the others\n\
          reach it, such as: {short} 192.0.2.1. This host is called {short}. An empty line ends the list."
     )?;
-    while let Some(member) = member(input, output)? {
+    while let Some(member) = read_host(input, output)? {
         wanted.nodes.push(member);
     }
     if wanted.witnesses.is_empty() {
@@ -26,7 +31,7 @@ pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, outp
             "\nA witness votes and runs nothing. With two hosts it lets one of them take over when the other fails: any third host\n\
              will do. Name and address, or an empty line for none."
         )?;
-        wanted.witnesses.extend(member(input, output)?);
+        wanted.witnesses.extend(read_host(input, output)?);
     }
     if wanted.nodes.len() + wanted.witnesses.len() == 2 && wanted.fence.is_none() {
         writeln!(
@@ -34,7 +39,7 @@ pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, outp
             "\nWithout a witness, two hosts need a script that switches the other one off, or nobody takes over. Its path, or an\n\
              empty line for none."
         )?;
-        wanted.fence = Some(answer(input, output)?).filter(|path| !path.is_empty());
+        wanted.fence = Some(read_answer(input, output)?).filter(|path| !path.is_empty());
     }
     if wanted.exec.is_none() && wanted.unit.is_none() && wanted.process.is_none() {
         writeln!(
@@ -43,13 +48,13 @@ pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, outp
              on all hosts; or, for a program that stays in the foreground, the word process and its command. An empty line to write\n\
              that later."
         )?;
-        let what = answer(input, output)?;
-        let (place, what) = match what.split_once(char::is_whitespace) {
+        let what = read_answer(input, output)?;
+        let (field, what) = match what.split_once(char::is_whitespace) {
             Some(("process", command)) => (&mut wanted.process, command.trim()),
             _ if what.starts_with('/') => (&mut wanted.exec, what.as_str()),
             _ => (&mut wanted.unit, what.as_str()),
         };
-        *place = Some(what.to_string()).filter(|what| !what.is_empty());
+        *field = Some(what.to_string()).filter(|what| !what.is_empty());
     }
     if wanted.addresses.is_empty() {
         writeln!(
@@ -57,18 +62,18 @@ pub(super) fn ask(here: &str, wanted: &mut Setup, input: &mut impl BufRead, outp
             "\nAn address that moves with it, by which clients reach it, with the length of its subnet: 192.0.2.10/24. An empty line\n\
              for none."
         )?;
-        wanted.addresses.extend(Some(answer(input, output)?).filter(|address| !address.is_empty()));
+        wanted.addresses.extend(Some(read_answer(input, output)?).filter(|address| !address.is_empty()));
     }
     writeln!(output)
 }
 
 /// Reads a name and an address; `None` for an empty line.
-fn member(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Option<Member>> {
+fn read_host(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Option<HostSpec>> {
     loop {
-        let answer = answer(input, output)?;
+        let answer = read_answer(input, output)?;
         match answer.parse() {
             _ if answer.is_empty() => return Ok(None),
-            Ok(Member { address, .. }) if is_wrong_number(&address) => {
+            Ok(HostSpec { address, .. }) if is_invalid_ipv4(&address) => {
                 writeln!(output, "{address} is no address: an IPv4 address has four numbers up to 255")?;
             }
             Ok(member) => return Ok(Some(member)),
@@ -78,11 +83,11 @@ fn member(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Optio
 }
 
 /// Whether the text has only digits and dots but is not a valid IPv4 address. It is then a typo, not a host name.
-fn is_wrong_number(address: &str) -> bool {
+fn is_invalid_ipv4(address: &str) -> bool {
     address.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && address.parse::<Ipv4Addr>().is_err()
 }
 
-fn answer(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<String> {
+fn read_answer(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<String> {
     write!(output, "> ")?;
     output.flush()?;
     let mut line = String::new();
@@ -96,19 +101,19 @@ fn answer(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Strin
 mod tests {
     use super::*;
 
-    fn asked(answers: &str) -> (io::Result<()>, Setup, String) {
-        let mut wanted = Setup { resource: "web".to_string(), ..Setup::default() };
+    fn asked(answers: &str) -> (io::Result<()>, SetupArgs, String) {
+        let mut wanted = SetupArgs { resource: "web".to_string(), ..SetupArgs::default() };
         let mut output = Vec::new();
         let result = ask("a.example.org", &mut wanted, &mut answers.as_bytes(), &mut output);
         (result, wanted, String::from_utf8(output).unwrap())
     }
 
     #[test]
-    fn three_hosts_and_a_script_are_asked_for() {
+    fn prompts_read_three_hosts_and_a_script() {
         let (result, wanted, output) =
             asked("a 192.0.2.1\nb\nb 192.0.2.300\nb  192.0.2.2 \n\nw=192.0.2.3\n/opt/web.sh\n\n");
         result.unwrap();
-        let names = |list: &[Member]| list.iter().map(|member| member.name.clone()).collect::<Vec<_>>().join(" ");
+        let names = |list: &[HostSpec]| list.iter().map(|member| member.name.clone()).collect::<Vec<_>>().join(" ");
         assert_eq!((names(&wanted.nodes), names(&wanted.witnesses)), ("a b".to_string(), "w".to_string()));
         assert_eq!((wanted.exec.as_deref(), wanted.fence), (Some("/opt/web.sh"), None));
         for part in ["This host is called a.", "with a blank between them", "192.0.2.300 is no address"] {
@@ -117,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_and_its_address_are_told_from_a_script() {
+    fn unit_name_is_distinguished_from_a_script_path() {
         let (result, wanted, _) = asked("a 192.0.2.1\nb 192.0.2.2\n\nw 192.0.2.3\nnginx\n192.0.2.10/24\n");
         result.unwrap();
         assert_eq!((wanted.unit.as_deref(), wanted.exec), (Some("nginx"), None));
@@ -125,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_hastmon_runs_itself_is_told_by_its_first_word() {
+    fn process_is_recognized_by_its_keyword() {
         let (result, wanted, _) = asked("a=192.0.2.1\nb=192.0.2.2\n\nw=192.0.2.3\nprocess /usr/sbin/web -f\n\n");
         result.unwrap();
         assert_eq!((wanted.process.as_deref(), wanted.unit, wanted.exec), (Some("/usr/sbin/web -f"), None, None));
-        let shown = |list: &[Member]| list.iter().map(|host| host.address.clone()).collect::<Vec<_>>();
+        let shown = |list: &[HostSpec]| list.iter().map(|host| host.address.clone()).collect::<Vec<_>>();
         assert_eq!(
             (shown(&wanted.nodes), shown(&wanted.witnesses)),
             (vec!["192.0.2.1".into(), "192.0.2.2".into()], vec!["192.0.2.3".into()])
@@ -137,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn two_hosts_alone_are_asked_for_a_script_that_fences() {
+    fn two_hosts_are_prompted_for_a_fence_script() {
         let (result, wanted, _) = asked("a 192.0.2.1\nb 192.0.2.2\n\n\n/opt/off.sh\n\n\n");
         result.unwrap();
         assert_eq!((wanted.fence.as_deref(), wanted.exec), (Some("/opt/off.sh"), None));

@@ -13,31 +13,31 @@ use std::time::Duration;
 
 use hastmon_core::wire::reply::{AboutReply, Entry, ResourceStatus};
 
-use super::{Seen, VERSION, next, refuse, restart, service};
+use super::{ResourceSnapshot, VERSION, next_steps, refuse, restart, service};
 use crate::cli::{self, DaemonArgs};
-use crate::config_file::quoted;
-use crate::ctl::client::{ControlError, about, print, process_at};
+use crate::config_file::shell_quote;
+use crate::ctl::client::{ControlError, about, daemon_pid, print};
 use crate::ctl::leave;
 use crate::os::sysexits;
 use crate::store;
 
 /// The suffix that the kernel adds to the path of an executable that was replaced or removed.
-const REPLACED: &[u8] = b" (deleted)";
+const DELETED_SUFFIX: &[u8] = b" (deleted)";
 /// The number of start attempts. The old daemon releases its locks before it exits, but the new one is retried if it
 /// still finds one held.
-const MOST_TRIES: u32 = 10;
+const MAX_START_ATTEMPTS: u32 = 10;
 /// The delay between start attempts. It is short, because the resources keep running only until their lease expires.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How a daemon was started.
 #[derive(Debug)]
-struct Started {
+struct Invocation {
     pid: u32,
     program: PathBuf,
     /// The executable has been replaced or removed since the start.
     is_replaced: bool,
     /// The command-line arguments, without the program name.
-    words: Vec<OsString>,
+    argv: Vec<OsString>,
     args: DaemonArgs,
     /// The daemon's environment, which its scripts inherit.
     environment: Vec<(OsString, OsString)>,
@@ -45,23 +45,23 @@ struct Started {
 
 /// What is known about the daemon on a control socket, from the daemon itself and from the system.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct RunningDaemon {
     about: Option<AboutReply>,
     pid: Option<u32>,
-    started: Option<Started>,
+    started: Option<Invocation>,
 }
 
-impl Found {
+impl RunningDaemon {
     pub(super) fn at(control: &Path) -> Self {
         let about = about(control);
         let pid =
-            about.as_ref().map_or_else(|| process_at(control), |about| store::used_by(Path::new(&about.statedir)));
-        Self { about, pid, started: pid.and_then(|pid| Started::find(pid).ok()) }
+            about.as_ref().map_or_else(|| daemon_pid(control), |about| store::used_by(Path::new(&about.statedir)));
+        Self { about, pid, started: pid.and_then(|pid| Invocation::find(pid).ok()) }
     }
 
     /// The message to print if the daemon already runs the installed program. A daemon that does not answer `About` is
     /// an older one.
-    pub(super) fn in_force(&self) -> Option<String> {
+    pub(super) fn already_upgraded(&self) -> Option<String> {
         let program =
             self.started.as_ref().filter(|started| self.about.is_some() && !started.is_replaced)?.program.display();
         Some(format!("{program} is in force here already: nothing was installed there since hastmon was started"))
@@ -71,32 +71,32 @@ impl Found {
 /// Replaces the daemon, or prints the manual steps.
 pub(super) fn replace(
     control: &Path,
-    Found { about, pid, started }: Found,
+    RunningDaemon { about, pid, started }: RunningDaemon,
     entries: &[Entry<ResourceStatus>],
     options: &str,
 ) -> Result<u8, ControlError> {
     let Some(started) = started else {
-        return refuse(sysexits::UNAVAILABLE, &unknown(pid, options, about.is_some_and(|about| about.leaves)));
+        return refuse(sysexits::UNAVAILABLE, &manual_steps(pid, options, about.is_some_and(|about| about.can_leave)));
     };
     let why_not = started.why_other_version().or_else(|| started.why_by_hand(about.as_ref()));
     if let Some(why) = why_not {
         return refuse(sysexits::UNAVAILABLE, &why);
     }
-    let code = restart(control, "the system's log (facility daemon)", &Seen::all(entries), || {
-        if !leave::end(control).map_err(io::Error::other)? {
+    let code = restart(control, "the system's log (facility daemon)", &ResourceSnapshot::all(entries), || {
+        if !leave::request_leave(control).map_err(io::Error::other)? {
             return Err(io::Error::other("it is being stopped already"));
         }
         started.start()
     })?;
     if code == sysexits::OK {
-        print(&next(entries))?;
+        print(&next_steps(entries))?;
     }
     Ok(code)
 }
 
 /// The manual steps for when the daemon's command line or PID cannot be found. `leaves`: it can leave its resources
 /// running.
-fn unknown(pid: Option<u32>, options: &str, leaves: bool) -> String {
+fn manual_steps(pid: Option<u32>, options: &str, leaves: bool) -> String {
     let shown = pid.map_or(String::new(), |pid| format!(" (ps -ww -o args= -p {pid})"));
     let steps = match leaves {
         true => format!("hastmonctl leave{options} && hastmon{options}"),
@@ -109,12 +109,15 @@ fn unknown(pid: Option<u32>, options: &str, leaves: bool) -> String {
     )
 }
 
-impl Started {
+impl Invocation {
     fn find(pid: u32) -> io::Result<Self> {
         let of = |name: &str| PathBuf::from(format!("/proc/{pid}/{name}"));
         let program = std::fs::read_link(of("exe"))?;
-        let replaced =
-            program.as_os_str().as_bytes().strip_suffix(REPLACED).map(|path| PathBuf::from(OsStr::from_bytes(path)));
+        let replaced = program
+            .as_os_str()
+            .as_bytes()
+            .strip_suffix(DELETED_SUFFIX)
+            .map(|path| PathBuf::from(OsStr::from_bytes(path)));
         let words = split(&std::fs::read(of("cmdline"))?);
         let args = cli::parse_daemon(words.iter().cloned()).map_err(|exit| io::Error::other(exit.text))?;
         let environment = split(&std::fs::read(of("environ"))?).into_iter().filter_map(|variable| {
@@ -126,7 +129,7 @@ impl Started {
             pid,
             is_replaced: replaced.is_some(),
             program: replaced.unwrap_or(program),
-            words: words.into_iter().skip(1).collect(),
+            argv: words.into_iter().skip(1).collect(),
             args,
             environment: environment.collect(),
         })
@@ -134,8 +137,8 @@ impl Started {
 
     /// The command line, quoted for a shell.
     fn command(&self) -> String {
-        let words = self.words.iter().map(|word| format!(" {}", quoted(&word.to_string_lossy())));
-        quoted(&self.program.to_string_lossy()) + &words.collect::<String>()
+        let words = self.argv.iter().map(|word| format!(" {}", shell_quote(&word.to_string_lossy())));
+        shell_quote(&self.program.to_string_lossy()) + &words.collect::<String>()
     }
 
     /// An error message if the restart would run a different version than this program's.
@@ -151,7 +154,7 @@ impl Started {
     /// Why the daemon must be restarted manually, with the commands to run.
     fn why_by_hand(&self, about: Option<&AboutReply>) -> Option<String> {
         let (pid, command) = (self.pid, self.command());
-        let leaves = about.is_some_and(|about| about.leaves);
+        let leaves = about.is_some_and(|about| about.can_leave);
         let given = [self.args.common.config.as_deref(), self.args.statedir.as_deref(), Some(&self.args.pidfile)];
         if !leaves && self.args.legacy_peers {
             return Some(format!(
@@ -181,13 +184,13 @@ impl Started {
 
     /// Starts the daemon with its previous arguments and environment, and waits until it is ready.
     fn start(&self) -> io::Result<()> {
-        for _ in 0..MOST_TRIES {
+        for _ in 0..MAX_START_ATTEMPTS {
             let mut command = Command::new(&self.program);
-            command.args(&self.words).env_clear().envs(self.environment.iter().cloned());
+            command.args(&self.argv).env_clear().envs(self.environment.iter().cloned());
             let status = command.current_dir("/").stdin(Stdio::null()).status()?;
             match status.code() {
                 Some(0) => return Ok(()),
-                Some(code) if code == i32::from(sysexits::TEMPFAIL) => crate::ctl::sleep(PAUSE),
+                Some(code) if code == i32::from(sysexits::TEMPFAIL) => crate::ctl::sleep(RETRY_DELAY),
                 _ => return Err(io::Error::other(format!("{} has failed: {status}", self.command()))),
             }
         }
@@ -205,35 +208,35 @@ fn split(bytes: &[u8]) -> Vec<OsString> {
 mod tests {
     use super::*;
 
-    fn started(line: &str) -> Started {
+    fn started(line: &str) -> Invocation {
         let words = split(line.replace(' ', "\0").as_bytes());
-        Started {
+        Invocation {
             pid: 17,
             program: "/opt/my programs/hastmon".into(),
             is_replaced: true,
             args: cli::parse_daemon(words.iter().cloned()).unwrap(),
-            words: words.into_iter().skip(1).collect(),
+            argv: words.into_iter().skip(1).collect(),
             environment: Vec::new(),
         }
     }
 
     #[test]
-    fn what_cannot_be_done_safely_is_told_with_the_command_that_was_typed() {
-        let about = |leaves| AboutReply { statedir: "/s".into(), leaves, runs: None };
-        let why = |line: &str, leaves| started(line).why_by_hand(Some(&about(leaves)));
+    fn unsafe_restart_is_explained_with_the_original_command() {
+        let about = |can_leave| AboutReply { statedir: "/s".into(), can_leave, identity: None };
+        let why = |line: &str, can_leave| started(line).why_by_hand(Some(&about(can_leave)));
         assert_eq!(why("hastmon -c /x -P /p", true), None);
         let typed = "'/opt/my programs/hastmon'";
-        for (line, leaves, parts) in [
+        for (line, can_leave, parts) in [
             ("hastmon -F -n a", true, ["hastmonctl leave\n", " -F -n a"]),
             ("hastmon -c x", true, ["In that directory", " -c x"]),
             ("hastmon -c /x", false, ["kill 17", " -c /x\n  hastmonctl resume all"]),
             ("hastmon --legacy-peers", false, ["kill 17", " --legacy-peers"]),
         ] {
-            let told = why(line, leaves).unwrap();
-            assert!(parts.iter().all(|part| told.contains(part)) && told.contains(typed), "{line}: {told}");
+            let message = why(line, can_leave).unwrap();
+            assert!(parts.iter().all(|part| message.contains(part)) && message.contains(typed), "{line}: {message}");
         }
-        assert!(unknown(Some(17), " -n a", true).ends_with("-p 17):\n  hastmonctl leave -n a && hastmon -n a"));
-        let of_an_old_one = unknown(None, " -n a", false);
+        assert!(manual_steps(Some(17), " -n a", true).ends_with("-p 17):\n  hastmonctl leave -n a && hastmon -n a"));
+        let of_an_old_one = manual_steps(None, " -n a", false);
         assert!(of_an_old_one.contains("pause all -n a\n") && !of_an_old_one.contains("leave"), "{of_an_old_one}");
     }
 }

@@ -5,9 +5,9 @@ use hastmon_core::config::{Config, Resource};
 use hastmon_core::reason::NoContact;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
-use crate::ctl::check::reload::{Ends, ends};
+use crate::ctl::check::reload::{StopCause, stop_cause};
 use crate::ctl::client::ControlError;
-use crate::ctl::others::ask_others;
+use crate::ctl::others::query_peers;
 
 /// Why a restart with this configuration would interrupt a resource. `entries`: the daemon's status of all resources.
 /// `is_edited`: the daemon runs with a different configuration.
@@ -19,16 +19,16 @@ pub(super) fn why_interrupts(
     if let Some(why) = entries.iter().find_map(|entry| why_stopped(config, entry)) {
         return Ok(Some(why));
     }
-    let mut asked: Vec<&Resource> = Vec::new();
+    let mut queried: Vec<&Resource> = Vec::new();
     for resource in config.resources.iter().filter(|new| entries.iter().any(|entry| entry.resource == new.name)) {
-        if asked.iter().any(|other| (&other.key, &other.remotes) == (&resource.key, &resource.remotes)) {
+        if queried.iter().any(|other| (&other.key, &other.remotes) == (&resource.key, &resource.remotes)) {
             continue;
         }
-        asked.push(resource);
-        let answers = ask_others(config, resource)?;
+        queried.push(resource);
+        let answers = query_peers(config, resource)?;
         // The next daemon knows only the configured secret, not the previous one.
         if let Some((node, _)) =
-            answers.iter().find(|(_, said)| said.as_ref().is_err_and(|why| why.kind == NoContact::SecretsDiffer))
+            answers.iter().find(|(_, reply)| reply.as_ref().is_err_and(|why| why.kind == NoContact::SecretsDiffer))
         {
             return Ok(Some(format!(
                 "{node} runs with another secret than the file here has, and the next daemon would be cut off from it.\n\
@@ -36,7 +36,7 @@ pub(super) fn why_interrupts(
             )));
         }
         let mut lost = answers.iter().filter(|(node, _)| is_edited && is_connected(entries, &resource.name, node));
-        if let Some((node, _)) = lost.find(|(_, said)| said.is_err()) {
+        if let Some((node, _)) = lost.find(|(_, reply)| reply.is_err()) {
             return Ok(Some(format!(
                 "the file has changes that are not in force, and with them the next daemon would not reach {node}.\n\
                  First put the same file on all nodes, and type on each: hastmonctl reload"
@@ -56,10 +56,10 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
 
 /// Why the restart would stop this resource, if it runs here.
 fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
-    let what = match ends(config, name, outcome.as_ref().ok()?)? {
-        Ends::Removed => "is not in the file any more",
-        Ends::Changed { is_paused: false } => "has another script or other parts in the file",
-        Ends::Changed { is_paused: true } => return None,
+    let what = match stop_cause(config, name, outcome.as_ref().ok()?)? {
+        StopCause::Removed => "is not in the file any more",
+        StopCause::Changed { is_paused: false } => "has another script or other parts in the file",
+        StopCause::Changed { is_paused: true } => return None,
     };
     Some(format!(
         "{name} runs here, and {what}: the restart would stop it.\nIf that is meant, first: hastmonctl reload"

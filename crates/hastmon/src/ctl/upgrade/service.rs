@@ -38,7 +38,7 @@ pub(super) struct Service {
 }
 
 /// The text that shows that a unit or script uses `leave`.
-const LEAVES: &str = "hastmonctl leave";
+const LEAVE_COMMAND: &str = "hastmonctl leave";
 
 impl Service {
     /// Queries the service manager. Returns `None` if there is no hastmon service.
@@ -65,7 +65,7 @@ impl Service {
             defined_in: RC_SCRIPT.into(),
             pid: None,
             is_active: Command::new("service").args(["hastmon", "status"]).output()?.status.success(),
-            leaves: std::fs::read_to_string(RC_SCRIPT)?.contains(LEAVES),
+            leaves: std::fs::read_to_string(RC_SCRIPT)?.contains(LEAVE_COMMAND),
         }))
     }
 
@@ -81,7 +81,7 @@ impl Service {
             defined_in: property("FragmentPath").filter(|path| !path.is_empty())?.into(),
             pid: property("MainPID").and_then(|pid| pid.parse().ok()).filter(|pid| *pid != 0),
             is_active: matches!(property("ActiveState"), Some("active" | "reloading")),
-            leaves: property("ExecStop").is_some_and(|stop| stop.contains(LEAVES)),
+            leaves: property("ExecStop").is_some_and(|stop| stop.contains(LEAVE_COMMAND)),
         })
     }
 
@@ -120,8 +120,8 @@ pub(super) fn version_of(program: &Path) -> io::Result<String> {
 pub(crate) fn how_to_start(options: &str, control: &Path) -> String {
     static FOUND: OnceLock<Option<&str>> = OnceLock::new();
     let service = options.is_empty().then(|| *FOUND.get_or_init(|| Some(Service::find().ok()??.start))).flatten();
-    let (noted, _) = note::read(&beside(control, "options")).unwrap_or_default();
-    service.map_or_else(|| format!("hastmon{options}{noted}"), str::to_string)
+    let (saved, _) = note::read(&beside(control, "options")).unwrap_or_default();
+    service.map_or_else(|| format!("hastmon{options}{saved}"), str::to_string)
 }
 
 #[cfg(test)]
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_systemd_says_of_a_unit_is_understood() {
+    fn systemctl_show_output_is_parsed() {
         let text = "ExecStart={ path=/usr/sbin/hastmon ; argv[]=/usr/sbin/hastmon -F ; ignore_errors=no ; pid=17 ; status=0/0 }\n\
                     ActiveState=active\nMainPID=17\nFragmentPath=/lib/systemd/system/hastmon.service\n";
         let service = Service::from_properties(text).unwrap();
@@ -144,7 +144,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_program_that_was_replaced_is_told_from_the_installed_one() {
+    fn replaced_program_is_distinguished_from_the_installed_one() {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("sleep");
         let sleep = ["/usr/bin/sleep", "/bin/sleep"].into_iter().find(|path| Path::new(path).exists()).unwrap();

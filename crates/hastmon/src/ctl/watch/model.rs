@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
-use hastmon_core::wire::detail::{Detail, NodeDetail};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 /// The polling interval when nothing happens. The remaining lease time changes faster, so it is counted down locally in
 /// between.
-pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between polls when events trigger them. A failover produces many events, and one reply covers them
 /// all.
-pub(super) const ASK_SOONEST: Duration = Duration::from_millis(100);
+pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A daemon that has not replied for this long is shown as silent. It normally replies in milliseconds; this allows for
 /// a loaded machine.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// The number of events kept: more than the tallest screen shows.
-pub(super) const EVENTS_KEPT: usize = 200;
+pub(super) const MAX_EVENTS: usize = 200;
 /// The number of output lines kept for a command. A switchover prints fewer than ten.
-const OUTPUT_KEPT: usize = 50;
+const MAX_OUTPUT_LINES: usize = 50;
 
 /// The current time, on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +33,11 @@ pub(super) struct Now {
 
 /// An input to the model.
 #[derive(Debug)]
-pub(super) enum Input {
+pub(super) enum WatchInput {
     /// The result of polling the daemon.
-    Answer(Result<Vec<Entry<ResourceStatus>>, String>),
+    TimedReply(Result<Vec<Entry<ResourceStatus>>, String>),
     /// History events, oldest first. With `is_start`, they replace all earlier ones.
-    Events { is_start: bool, events: Vec<Event> },
+    Events { is_start: bool, events: Vec<WatchEvent> },
     /// The history cannot be read, and why.
     NoHistory(String),
     /// A key press.
@@ -52,7 +52,7 @@ pub(super) enum Input {
 
 /// The displayed fields of a history event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct WatchEvent {
     pub(super) unix_ms: u64,
     pub(super) resource: Option<String>,
     pub(super) level: String,
@@ -78,9 +78,9 @@ pub(super) enum Key {
 
 /// An action for the event loop.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Do {
+pub(super) enum WatchAction {
     /// Run this hastmonctl command.
-    Run(Command),
+    Run(WatchCommand),
     /// Suspend the process, as for Ctrl-Z.
     Suspend,
     /// Redraw the whole screen.
@@ -90,15 +90,15 @@ pub(super) enum Do {
 
 /// A hastmonctl command that the operator can start from `watch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Command {
+pub(super) enum WatchCommand {
     Switchover { resource: String, to: Option<String> },
     Pause(String),
     Resume(String),
 }
 
-impl Command {
+impl WatchCommand {
     /// The arguments, without the program name.
-    pub(super) fn words(&self) -> Vec<&str> {
+    pub(super) fn args(&self) -> Vec<&str> {
         match self {
             Self::Switchover { resource, to } => ["switchover", resource].into_iter().chain(to.as_deref()).collect(),
             Self::Pause(resource) => vec!["pause", resource],
@@ -108,7 +108,7 @@ impl Command {
 
     /// The command line as it would be typed.
     pub(super) fn text(&self) -> String {
-        format!("hastmonctl {}", self.words().join(" "))
+        format!("hastmonctl {}", self.args().join(" "))
     }
 }
 
@@ -123,20 +123,20 @@ pub(super) enum Mode {
     /// Choosing a switchover target. `None` means the best ready node.
     Choose { resource: String, targets: Vec<Option<NodeDetail>>, at: usize },
     /// Waiting for confirmation of a command.
-    Confirm(Command),
+    Confirm(WatchCommand),
 }
 
 /// A started command and its output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Running {
-    pub(super) command: Command,
+pub(super) struct RunningCommand {
+    pub(super) command: WatchCommand,
     pub(super) lines: VecDeque<String>,
-    pub(super) is_over: bool,
+    pub(super) is_finished: bool,
 }
 
 /// A status reply from the daemon, with its time of arrival.
 #[derive(Debug)]
-struct Answer {
+struct TimedReply {
     entries: Vec<Entry<ResourceStatus>>,
     at: Instant,
 }
@@ -151,112 +151,112 @@ pub(super) struct Silence<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Model {
+pub(super) struct WatchModel {
     /// The resources whose events are shown; empty means all.
     names: Vec<String>,
-    answer: Option<Answer>,
+    answer: Option<TimedReply>,
     /// The time of the last reply, in milliseconds since 1970.
     answered_unix_ms: u64,
     /// Why the last poll failed.
     failure: Option<String>,
     /// The start time of the poll in progress.
-    asking: Option<Instant>,
-    asked: Option<Instant>,
+    polling_since: Option<Instant>,
+    last_poll: Option<Instant>,
     /// Something has happened since the last poll.
     is_stale: bool,
-    pub(super) events: VecDeque<Event>,
+    pub(super) events: VecDeque<WatchEvent>,
     /// Why the history cannot be read.
     pub(super) no_history: Option<String>,
     selected: Option<String>,
     pub(super) mode: Mode,
-    pub(super) running: Option<Running>,
+    pub(super) running: Option<RunningCommand>,
     /// A message in response to the last key.
     pub(super) notice: Option<String>,
 }
 
-impl Model {
+impl WatchModel {
     /// `names`: the resources to watch; empty means all.
     pub(super) fn new(now: Now, names: Vec<String>) -> Self {
         Self { names, answered_unix_ms: now.unix_ms, is_stale: true, ..Self::default() }
     }
 
     /// The time of the next poll; `None` while one is in progress.
-    pub(super) fn ask_at(&self) -> Option<Instant> {
-        if self.asking.is_some() {
+    pub(super) fn next_poll(&self) -> Option<Instant> {
+        if self.polling_since.is_some() {
             return None;
         }
-        let pause = if self.is_stale && self.failure.is_none() { ASK_SOONEST } else { ASK_EVERY };
-        Some(self.asked.map_or(Instant::from_nanos(0), |asked| asked + pause))
+        let pause = if self.is_stale && self.failure.is_none() { MIN_POLL_INTERVAL } else { POLL_INTERVAL };
+        Some(self.last_poll.map_or(Instant::from_nanos(0), |asked| asked + pause))
     }
 
     /// Records that a poll has started.
-    pub(super) const fn on_asked(&mut self, now: Now) {
-        self.asking = Some(now.at);
-        self.asked = Some(now.at);
+    pub(super) const fn on_poll_started(&mut self, now: Now) {
+        self.polling_since = Some(now.at);
+        self.last_poll = Some(now.at);
         self.is_stale = false;
     }
 
     /// Handles an input and returns the resulting action, if any.
-    pub(super) fn on(&mut self, now: Now, input: Input) -> Option<Do> {
+    pub(super) fn handle(&mut self, now: Now, input: WatchInput) -> Option<WatchAction> {
         match input {
-            Input::Answer(answer) => self.on_answer(now, answer),
-            Input::Events { is_start, events } => self.on_events(is_start, events),
-            Input::NoHistory(why) => self.no_history = Some(why),
-            Input::Key(key) => return self.on_key(key),
-            Input::Printed(line) => self.on_printed(line),
-            Input::Ended(how) => {
+            WatchInput::TimedReply(answer) => self.on_answer(now, answer),
+            WatchInput::Events { is_start, events } => self.on_events(is_start, events),
+            WatchInput::NoHistory(why) => self.no_history = Some(why),
+            WatchInput::Key(key) => return self.on_key(key),
+            WatchInput::Printed(line) => self.on_printed(line),
+            WatchInput::Ended(how) => {
                 if !how.is_empty() {
                     self.on_printed(how);
                 }
-                self.running.iter_mut().for_each(|running| running.is_over = true);
+                self.running.iter_mut().for_each(|running| running.is_finished = true);
                 self.is_stale = true;
             }
-            Input::Resized => {}
+            WatchInput::Resized => {}
         }
         None
     }
 
     fn on_answer(&mut self, now: Now, answer: Result<Vec<Entry<ResourceStatus>>, String>) {
-        self.asking = None;
+        self.polling_since = None;
         match answer {
             Ok(entries) => {
                 self.answered_unix_ms = now.unix_ms;
                 self.failure = None;
-                self.answer = Some(Answer { entries, at: now.at });
+                self.answer = Some(TimedReply { entries, at: now.at });
             }
             Err(why) => self.failure = Some(why),
         }
     }
 
-    fn on_events(&mut self, is_start: bool, events: Vec<Event>) {
+    fn on_events(&mut self, is_start: bool, events: Vec<WatchEvent>) {
         if is_start {
             self.events.clear();
         }
         self.no_history = None;
         self.is_stale |= !events.is_empty();
-        let is_wanted = |event: &Event| {
+        let is_wanted = |event: &WatchEvent| {
             let is_ours = event.resource.as_ref().is_none_or(|name| self.names.is_empty() || self.names.contains(name));
             is_ours && event.level != "debug"
         };
         self.events.extend(events.into_iter().filter(is_wanted));
-        let surplus = self.events.len().saturating_sub(EVENTS_KEPT);
+        let surplus = self.events.len().saturating_sub(MAX_EVENTS);
         self.events.drain(..surplus);
     }
 
     fn on_printed(&mut self, line: String) {
         let Some(running) = &mut self.running else { return };
         running.lines.push_back(line);
-        if running.lines.len() > OUTPUT_KEPT {
+        if running.lines.len() > MAX_OUTPUT_LINES {
             running.lines.pop_front();
         }
     }
 
-    fn on_key(&mut self, key: Key) -> Option<Do> {
+    fn on_key(&mut self, key: Key) -> Option<WatchAction> {
         self.notice = None;
         match key {
-            Key::Interrupt => return Some(Do::Quit),
-            Key::Suspend => return Some(Do::Suspend),
-            Key::Redraw => return Some(Do::Redraw),
+            Key::Interrupt => return Some(WatchAction::Quit),
+            Key::Suspend => return Some(WatchAction::Suspend),
+            Key::Redraw => return Some(WatchAction::Redraw),
             _ => {}
         }
         match std::mem::replace(&mut self.mode, Mode::Table) {
@@ -267,8 +267,9 @@ impl Model {
                 None
             }
             Mode::Confirm(command) if matches!(key, Key::Char('y' | 'Y')) => {
-                self.running = Some(Running { command: command.clone(), lines: VecDeque::new(), is_over: false });
-                Some(Do::Run(command))
+                self.running =
+                    Some(RunningCommand { command: command.clone(), lines: VecDeque::new(), is_finished: false });
+                Some(WatchAction::Run(command))
             }
             Mode::Confirm(_) => {
                 self.notice = Some("Nothing was done.".to_string());
@@ -277,17 +278,17 @@ impl Model {
         }
     }
 
-    fn on_table_key(&mut self, key: Key) -> Option<Do> {
+    fn on_table_key(&mut self, key: Key) -> Option<WatchAction> {
         match key {
-            Key::Char('q') => return Some(Do::Quit),
+            Key::Char('q') => return Some(WatchAction::Quit),
             Key::Up | Key::Char('k') => self.select(usize::checked_sub),
             Key::Down | Key::Char('j') => self.select(usize::checked_add),
             Key::Char('?' | 'h') => self.mode = Mode::Help,
             // Dismiss the output of a finished command.
-            Key::Escape => _ = self.running.take_if(|running| running.is_over),
+            Key::Escape => _ = self.running.take_if(|running| running.is_finished),
             Key::Char('s') => self.begin(Self::choose),
-            Key::Char('p') => self.begin(|_, name, _| Ok(Mode::Confirm(Command::Pause(name)))),
-            Key::Char('u') => self.begin(|_, name, _| Ok(Mode::Confirm(Command::Resume(name)))),
+            Key::Char('p') => self.begin(|_, name, _| Ok(Mode::Confirm(WatchCommand::Pause(name)))),
+            Key::Char('u') => self.begin(|_, name, _| Ok(Mode::Confirm(WatchCommand::Resume(name)))),
             _ => {}
         }
         None
@@ -295,7 +296,7 @@ impl Model {
 
     /// Begins an operation on the selected resource, or shows why that is not possible.
     fn begin(&mut self, what: impl FnOnce(&Self, String, &ResourceStatus) -> Result<Mode, String>) {
-        if let Some(running) = self.running.as_ref().filter(|running| !running.is_over) {
+        if let Some(running) = self.running.as_ref().filter(|running| !running.is_finished) {
             self.notice = Some(format!("{} is still at work.", running.command.text()));
             return;
         }
@@ -332,7 +333,7 @@ impl Model {
             Key::Down | Key::Char('j') => at.saturating_add(1).min(last),
             Key::Enter => {
                 let to = targets.get(at).and_then(Option::as_ref).map(|node| node.node.clone());
-                self.mode = Mode::Confirm(Command::Switchover { resource, to });
+                self.mode = Mode::Confirm(WatchCommand::Switchover { resource, to });
                 return;
             }
             Key::Escape | Key::Char('q' | 'n') => {
@@ -368,7 +369,7 @@ impl Model {
 
     /// Returns details if the daemon is not replying.
     pub(super) fn silence(&self, now: Now) -> Option<Silence<'_>> {
-        let waits = self.asking.is_some_and(|asking| now.at.since(asking) >= SILENT_AFTER);
+        let waits = self.polling_since.is_some_and(|asking| now.at.since(asking) >= SILENT_AFTER);
         let why = match &self.failure {
             Some(why) => why.as_str(),
             None if waits => "it has taken the question",
@@ -385,14 +386,14 @@ impl Model {
 
 /// All nodes of a resource.
 pub(super) fn nodes(status: &ResourceStatus) -> &[NodeDetail] {
-    status.detail.as_ref().map_or(&[], |detail: &Detail| detail.nodes.as_slice())
+    status.detail.as_ref().map_or(&[], |detail: &StatusDetail| detail.nodes.as_slice())
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use hastmon_core::types::State;
-    use hastmon_core::wire::detail::{Protection, Trouble};
+    use hastmon_core::wire::detail::{Protection, StatusProblem};
     use hastmon_core::wire::reply::{RemoteStatus, WorkerStatus};
 
     /// The time `ms` milliseconds after the start of the test.
@@ -407,28 +408,28 @@ pub(super) mod tests {
             state: Some(state),
             priority: Some(priority),
             connected_for: connected_for.map(Duration::from_secs),
-            was: None,
+            last_report: None,
         }
     }
 
     /// A resource that runs on node a of a, b and w, seen from a.
     pub(in crate::ctl::watch) fn entry(name: &str) -> Entry<ResourceStatus> {
-        let detail = Detail {
+        let detail = StatusDetail {
             node: "a".to_string(),
             protection: Protection::Lease,
             epoch: 17,
             lease_left: Some(Duration::from_millis(2500)),
             votes: Some(3),
-            in_reach: Some(3),
+            reachable: Some(3),
             voters: 3,
             needed: 2,
             runs_on: Some("a".to_string()),
             nodes: vec![
                 node("a", Role::Primary, State::Run, 0, None),
                 node("b", Role::Secondary, State::Stopped, 1, Some(75)),
-                node("w", Role::Watchdog, State::Run, 100, Some(12)),
+                node("w", Role::Witness, State::Run, 100, Some(12)),
             ],
-            ..Detail::default()
+            ..StatusDetail::default()
         };
         let status = ResourceStatus {
             exec: "/x".to_string(),
@@ -459,16 +460,16 @@ pub(super) mod tests {
         status.role = Role::Secondary;
         status.worker = Some(WorkerStatus { state: State::Stopped, attempts: 0 });
         let detail = status.detail.as_mut().unwrap();
-        (detail.runs_on, detail.lease_left, detail.votes, detail.in_reach) = (None, None, None, Some(1));
+        (detail.runs_on, detail.lease_left, detail.votes, detail.reachable) = (None, None, None, Some(1));
         detail.nodes = vec![node("a", Role::Secondary, State::Stopped, 0, None)];
         detail.nodes.extend(["b", "w"].map(|name| NodeDetail { node: name.to_string(), ..NodeDetail::default() }));
-        let trouble = |text: &str| Trouble::new(true, text.to_string());
-        detail.troubles = vec![trouble("no primary"), trouble("1 of 3 votes")];
+        let trouble = |text: &str| StatusProblem::new(true, text.to_string());
+        detail.problems = vec![trouble("no primary"), trouble("1 of 3 votes")];
         entry
     }
 
-    pub(in crate::ctl::watch) fn event(resource: Option<&str>, level: &str, text: &str) -> Event {
-        Event {
+    pub(in crate::ctl::watch) fn event(resource: Option<&str>, level: &str, text: &str) -> WatchEvent {
+        WatchEvent {
             unix_ms: at(0).unix_ms,
             resource: resource.map(str::to_string),
             level: level.to_string(),
@@ -477,89 +478,89 @@ pub(super) mod tests {
     }
 
     /// A model that has received this reply.
-    pub(in crate::ctl::watch) fn answered(entries: Vec<Entry<ResourceStatus>>) -> Model {
-        let mut model = Model::new(at(0), Vec::new());
-        model.on_asked(at(0));
-        assert_eq!(model.on(at(0), Input::Answer(Ok(entries))), None);
+    pub(in crate::ctl::watch) fn answered(entries: Vec<Entry<ResourceStatus>>) -> WatchModel {
+        let mut model = WatchModel::new(at(0), Vec::new());
+        model.on_poll_started(at(0));
+        assert_eq!(model.handle(at(0), WatchInput::TimedReply(Ok(entries))), None);
         model
     }
 
-    pub(in crate::ctl::watch) fn press(model: &mut Model, keys: &[Key]) -> Option<Do> {
-        keys.iter().fold(None, |_, key| model.on(at(0), Input::Key(*key)))
+    pub(in crate::ctl::watch) fn press(model: &mut WatchModel, keys: &[Key]) -> Option<WatchAction> {
+        keys.iter().fold(None, |_, key| model.handle(at(0), WatchInput::Key(*key)))
     }
 
-    fn typed(model: &mut Model, keys: &str) -> Option<Do> {
+    fn typed(model: &mut WatchModel, keys: &str) -> Option<WatchAction> {
         press(model, &keys.chars().map(Key::Char).collect::<Vec<_>>())
     }
 
-    fn switchover(to: Option<&str>) -> Command {
-        Command::Switchover { resource: "web".to_string(), to: to.map(str::to_string) }
+    fn switchover(to: Option<&str>) -> WatchCommand {
+        WatchCommand::Switchover { resource: "web".to_string(), to: to.map(str::to_string) }
     }
 
     #[test]
-    fn the_daemon_is_asked_every_second_and_soon_after_an_event() {
-        let mut model = Model::new(at(0), Vec::new());
-        assert!(model.ask_at().unwrap() <= at(0).at, "at once, at first");
-        model.on_asked(at(0));
-        assert_eq!(model.ask_at(), None, "one question at a time");
-        model.on(at(5), Input::Answer(Ok(vec![entry("web")])));
-        assert_eq!(model.ask_at(), Some(at(0).at + ASK_EVERY));
+    fn daemon_is_polled_every_second_and_soon_after_an_event() {
+        let mut model = WatchModel::new(at(0), Vec::new());
+        assert!(model.next_poll().unwrap() <= at(0).at, "at once, at first");
+        model.on_poll_started(at(0));
+        assert_eq!(model.next_poll(), None, "one question at a time");
+        model.handle(at(5), WatchInput::TimedReply(Ok(vec![entry("web")])));
+        assert_eq!(model.next_poll(), Some(at(0).at + POLL_INTERVAL));
         for ms in [6, 7, 8] {
             let events = vec![event(Some("web"), "info", "connected")];
-            model.on(at(ms), Input::Events { is_start: false, events });
-            assert_eq!(model.ask_at(), Some(at(0).at + ASK_SOONEST), "many events are one question");
+            model.handle(at(ms), WatchInput::Events { is_start: false, events });
+            assert_eq!(model.next_poll(), Some(at(0).at + MIN_POLL_INTERVAL), "many events are one question");
         }
-        model.on_asked(at(100));
-        model.on(at(105), Input::Answer(Ok(vec![entry("web")])));
-        assert_eq!(model.ask_at(), Some(at(100).at + ASK_EVERY));
+        model.on_poll_started(at(100));
+        model.handle(at(105), WatchInput::TimedReply(Ok(vec![entry("web")])));
+        assert_eq!(model.next_poll(), Some(at(100).at + POLL_INTERVAL));
     }
 
     #[test]
-    fn a_daemon_that_is_gone_is_asked_every_second_whatever_happens_and_said_to_be_silent_until_it_answers() {
+    fn unreachable_daemon_is_polled_every_second_and_shown_as_silent() {
         let mut model = answered(vec![entry("web")]);
         assert_eq!(model.silence(at(900)), None);
-        model.on_asked(at(1000));
-        model.on(at(1001), Input::Answer(Err("refused".to_string())));
-        model.on(at(1002), Input::Events { is_start: false, events: vec![event(None, "info", "x")] });
-        assert_eq!(model.ask_at(), Some(at(1000).at + ASK_EVERY));
+        model.on_poll_started(at(1000));
+        model.handle(at(1001), WatchInput::TimedReply(Err("refused".to_string())));
+        model.handle(at(1002), WatchInput::Events { is_start: false, events: vec![event(None, "info", "x")] });
+        assert_eq!(model.next_poll(), Some(at(1000).at + POLL_INTERVAL));
         let since = at(0).unix_ms;
         assert_eq!(model.silence(at(5000)), Some(Silence { since_unix_ms: since, why: "refused" }));
         assert_eq!(model.entries().len(), 1, "what was known is still shown");
-        model.on_asked(at(6000));
-        model.on(at(6001), Input::Answer(Ok(vec![entry("web")])));
+        model.on_poll_started(at(6000));
+        model.handle(at(6001), WatchInput::TimedReply(Ok(vec![entry("web")])));
         assert_eq!(model.silence(at(6002)), None);
     }
 
     #[test]
-    fn a_daemon_that_hangs_is_said_to_be_silent_while_it_is_being_asked() {
+    fn hanging_daemon_is_shown_as_silent_during_the_poll() {
         let mut model = answered(vec![entry("web")]);
-        model.on_asked(at(1000));
+        model.on_poll_started(at(1000));
         assert_eq!(model.silence(at(1000 + 2999)), None);
         assert_eq!(model.silence(at(1000 + 3000)).map(|silence| silence.since_unix_ms), Some(at(0).unix_ms));
-        assert_eq!(model.ask_at(), None);
+        assert_eq!(model.next_poll(), None);
     }
 
     #[test]
-    fn what_runs_down_is_counted_down_between_answers() {
+    fn remaining_time_is_counted_down_between_replies() {
         let model = answered(vec![entry("web")]);
         assert_eq!(model.left(at(400), Duration::from_millis(2500)), Duration::from_millis(2100));
         assert_eq!(model.left(at(9000), Duration::from_millis(2500)), Duration::ZERO);
     }
 
     #[test]
-    fn a_resource_stays_selected_when_others_come_and_go() {
+    fn selection_survives_added_and_removed_resources() {
         let mut model = answered(vec![entry("db"), entry("web")]);
         assert_eq!((typed(&mut model, "k"), model.selected()), (None, 0));
         assert_eq!((typed(&mut model, "jjj"), model.selected()), (None, 1));
-        model.on(at(1), Input::Answer(Ok(vec![entry("db"), entry("mail"), entry("web")])));
+        model.handle(at(1), WatchInput::TimedReply(Ok(vec![entry("db"), entry("mail"), entry("web")])));
         assert_eq!(model.selected(), 2);
-        model.on(at(2), Input::Answer(Ok(vec![entry("db")])));
+        model.handle(at(2), WatchInput::TimedReply(Ok(vec![entry("db")])));
         assert_eq!(model.selected(), 0);
         assert_eq!((typed(&mut model, "j"), model.selected()), (None, 0));
     }
 
     #[test]
-    fn a_switchover_needs_a_node_and_a_yes() {
+    fn switchover_needs_a_target_and_confirmation() {
         let mut model = answered(vec![entry("web")]);
         assert_eq!(typed(&mut model, "s"), None);
         let Mode::Choose { targets, .. } = &model.mode else { panic!("{:?}", model.mode) };
@@ -567,13 +568,13 @@ pub(super) mod tests {
         assert_eq!(targets, [None, Some("b")], "the best, or a secondary; no watchdog");
         assert_eq!(press(&mut model, &[Key::Down, Key::Enter]), None);
         assert_eq!(model.mode, Mode::Confirm(switchover(Some("b"))));
-        assert_eq!(typed(&mut model, "y"), Some(Do::Run(switchover(Some("b")))));
+        assert_eq!(typed(&mut model, "y"), Some(WatchAction::Run(switchover(Some("b")))));
         assert_eq!(switchover(Some("b")).text(), "hastmonctl switchover web b");
         assert_eq!(switchover(None).text(), "hastmonctl switchover web");
     }
 
     #[test]
-    fn whatever_is_not_a_yes_is_a_no() {
+    fn any_key_but_y_cancels() {
         let keys = [Key::Enter, Key::Escape, Key::Up, Key::Char('n'), Key::Char('q'), Key::Char(' '), Key::Other];
         for key in keys {
             for first in ['s', 'p', 'u'] {
@@ -604,20 +605,20 @@ pub(super) mod tests {
         ]);
         for key in keys {
             let outcome = press(&mut answered(vec![entry("web")]), &[key]);
-            assert!(!matches!(outcome, Some(Do::Run(_))), "{key:?}");
+            assert!(!matches!(outcome, Some(WatchAction::Run(_))), "{key:?}");
         }
     }
 
     #[test]
-    fn a_pause_and_its_end_need_a_yes() {
+    fn pause_and_resume_need_confirmation() {
         let mut model = answered(vec![entry("web")]);
-        assert_eq!(typed(&mut model, "py"), Some(Do::Run(Command::Pause("web".to_string()))));
-        model.on(at(1), Input::Ended(String::new()));
-        assert_eq!(typed(&mut model, "uy"), Some(Do::Run(Command::Resume("web".to_string()))));
+        assert_eq!(typed(&mut model, "py"), Some(WatchAction::Run(WatchCommand::Pause("web".to_string()))));
+        model.handle(at(1), WatchInput::Ended(String::new()));
+        assert_eq!(typed(&mut model, "uy"), Some(WatchAction::Run(WatchCommand::Resume("web".to_string()))));
     }
 
     #[test]
-    fn where_it_cannot_be_switched_over_is_said_instead_of_asked() {
+    fn impossible_switchover_shows_a_notice() {
         let notice = |entry| {
             let mut model = answered(vec![entry]);
             typed(&mut model, "s");
@@ -634,48 +635,48 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn one_command_at_a_time_and_what_it_prints_is_kept_until_it_is_put_away() {
+    fn one_command_runs_at_a_time_and_its_output_stays_until_dismissed() {
         let mut model = answered(vec![entry("web")]);
         typed(&mut model, "py");
         assert_eq!(typed(&mut model, "u"), None);
         assert_eq!(model.notice.as_deref(), Some("hastmonctl pause web is still at work."));
         press(&mut model, &[Key::Escape]);
-        for line in 0..OUTPUT_KEPT + 5 {
-            model.on(at(1), Input::Printed(line.to_string()));
+        for line in 0..MAX_OUTPUT_LINES + 5 {
+            model.handle(at(1), WatchInput::Printed(line.to_string()));
         }
-        model.on(at(2), Input::Ended("exit status: 1".to_string()));
+        model.handle(at(2), WatchInput::Ended("exit status: 1".to_string()));
         let running = model.running.as_ref().unwrap();
-        assert_eq!((running.is_over, running.lines.len()), (true, OUTPUT_KEPT));
+        assert_eq!((running.is_finished, running.lines.len()), (true, MAX_OUTPUT_LINES));
         assert_eq!(running.lines.back().map(String::as_str), Some("exit status: 1"));
-        assert!(model.ask_at().unwrap() <= at(0).at + ASK_SOONEST, "what has come of it is asked for");
+        assert!(model.next_poll().unwrap() <= at(0).at + MIN_POLL_INTERVAL, "what has come of it is asked for");
         press(&mut model, &[Key::Escape]);
         assert_eq!(model.running, None);
     }
 
     #[test]
-    fn without_an_answer_no_key_does_harm() {
-        let mut model = Model::new(at(0), Vec::new());
+    fn keys_are_harmless_before_the_first_reply() {
+        let mut model = WatchModel::new(at(0), Vec::new());
         assert_eq!(typed(&mut model, "spujk?x"), None);
-        assert_eq!(typed(&mut model, "q"), Some(Do::Quit));
-        assert_eq!(press(&mut model, &[Key::Interrupt]), Some(Do::Quit));
-        assert_eq!(press(&mut model, &[Key::Suspend]), Some(Do::Suspend));
+        assert_eq!(typed(&mut model, "q"), Some(WatchAction::Quit));
+        assert_eq!(press(&mut model, &[Key::Interrupt]), Some(WatchAction::Quit));
+        assert_eq!(press(&mut model, &[Key::Suspend]), Some(WatchAction::Suspend));
     }
 
     #[test]
-    fn events_are_those_of_what_is_watched_and_begin_again_with_the_history() {
-        let mut model = Model::new(at(0), vec!["web".to_string()]);
+    fn events_are_filtered_and_reset_with_the_history() {
+        let mut model = WatchModel::new(at(0), vec!["web".to_string()]);
         let some = |texts: &[&str]| texts.iter().map(|text| event(Some("web"), "info", text)).collect::<Vec<_>>();
-        model.on(at(0), Input::NoHistory("no such directory".to_string()));
-        model.on(at(0), Input::Events { is_start: true, events: some(&["one", "two"]) });
+        model.handle(at(0), WatchInput::NoHistory("no such directory".to_string()));
+        model.handle(at(0), WatchInput::Events { is_start: true, events: some(&["one", "two"]) });
         assert_eq!(model.no_history, None);
         let others =
             vec![event(Some("db"), "info", "x"), event(Some("web"), "debug", "x"), event(None, "info", "three")];
-        model.on(at(0), Input::Events { is_start: false, events: others });
-        let texts = |model: &Model| model.events.iter().map(|event| event.text.clone()).collect::<Vec<_>>();
+        model.handle(at(0), WatchInput::Events { is_start: false, events: others });
+        let texts = |model: &WatchModel| model.events.iter().map(|event| event.text.clone()).collect::<Vec<_>>();
         assert_eq!(texts(&model), ["one", "two", "three"]);
-        model.on(at(0), Input::Events { is_start: true, events: some(&["two"]) });
+        model.handle(at(0), WatchInput::Events { is_start: true, events: some(&["two"]) });
         assert_eq!(texts(&model), ["two"]);
-        model.on(at(0), Input::Events { is_start: false, events: some(&["x"; EVENTS_KEPT]) });
-        assert_eq!((model.events.len(), model.events[0].text.as_str()), (EVENTS_KEPT, "x"));
+        model.handle(at(0), WatchInput::Events { is_start: false, events: some(&["x"; MAX_EVENTS]) });
+        assert_eq!((model.events.len(), model.events[0].text.as_str()), (MAX_EVENTS, "x"));
     }
 }

@@ -9,12 +9,12 @@ use ratatui::crossterm::{cursor, execute, terminal};
 use ratatui::layout::Rect;
 use ratatui::{Frame, TerminalOptions, Viewport};
 
-use super::model::{Input, Key};
+use super::model::{Key, WatchInput};
 
 /// Leaves the alternate screen and shows the cursor. It is sent in a single write that needs no lock.
-const LEAVE: &[u8] = b"\x1b[?1049l\x1b[?25h";
+const RESTORE_SEQUENCE: &[u8] = b"\x1b[?1049l\x1b[?25h";
 /// The size assumed for a terminal that does not report one, such as a serial line.
-const UNKNOWN: (u16, u16) = (80, 24);
+const FALLBACK_SIZE: (u16, u16) = (80, 24);
 
 /// The terminal in raw mode on the alternate screen. Dropping it restores the terminal.
 pub(super) struct Terminal {
@@ -30,7 +30,7 @@ impl Terminal {
     pub(super) fn take() -> io::Result<Self> {
         let default = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            let _ = give_back();
+            let _ = restore();
             default(panic);
         }));
         let area = area();
@@ -50,7 +50,7 @@ impl Terminal {
     /// # Errors
     /// If the terminal cannot be restored or set up.
     pub(super) fn take_again(&mut self) -> io::Result<()> {
-        give_back()?;
+        restore()?;
         self.enter()
     }
 
@@ -59,7 +59,7 @@ impl Terminal {
     /// # Errors
     /// If the terminal cannot be restored or set up, or the signal cannot be sent.
     pub(super) fn suspend(&mut self) -> io::Result<()> {
-        give_back()?;
+        restore()?;
         // Signal the whole process group. The system ignores this in an orphaned group, which nobody could continue.
         rustix::process::kill_current_process_group(rustix::process::Signal::TSTP)?;
         self.enter()
@@ -93,14 +93,14 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         // The terminal may be gone.
-        let _ = give_back();
+        let _ = restore();
     }
 }
 
 /// Restores the terminal. It is safe to call more than once.
-fn give_back() -> io::Result<()> {
+fn restore() -> io::Result<()> {
     let mode = terminal::disable_raw_mode();
-    rustix::io::write(rustix::stdio::stdout(), LEAVE)?;
+    rustix::io::write(rustix::stdio::stdout(), RESTORE_SEQUENCE)?;
     mode
 }
 
@@ -112,7 +112,7 @@ fn screen(area: Rect) -> io::Result<ratatui::Terminal<CrosstermBackend<io::Stdou
 
 fn area() -> Rect {
     let is_known = |(columns, rows): &(u16, u16)| *columns > 0 && *rows > 0;
-    let (columns, rows) = terminal::size().ok().filter(is_known).unwrap_or(UNKNOWN);
+    let (columns, rows) = terminal::size().ok().filter(is_known).unwrap_or(FALLBACK_SIZE);
     Rect::new(0, 0, columns, rows)
 }
 
@@ -120,19 +120,19 @@ fn area() -> Rect {
 ///
 /// # Errors
 /// If the terminal cannot be read.
-pub(super) fn next() -> io::Result<Input> {
+pub(super) fn next() -> io::Result<WatchInput> {
     loop {
         match event::read()? {
-            event::Event::Resize(..) => return Ok(Input::Resized),
+            event::Event::Resize(..) => return Ok(WatchInput::Resized),
             event::Event::Key(key) if key.kind != KeyEventKind::Release => {
-                return Ok(Input::Key(meaning(key.code, key.modifiers.contains(KeyModifiers::CONTROL))));
+                return Ok(WatchInput::Key(map_key(key.code, key.modifiers.contains(KeyModifiers::CONTROL))));
             }
             _ => {}
         }
     }
 }
 
-const fn meaning(code: KeyCode, is_control: bool) -> Key {
+const fn map_key(code: KeyCode, is_control: bool) -> Key {
     match (code, is_control) {
         (KeyCode::Char('c'), true) => Key::Interrupt,
         (KeyCode::Char('z'), true) => Key::Suspend,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_gives_the_terminal_back_before_it_says_anything() {
+    fn panic_restores_the_terminal_before_printing() {
         let program = std::env::current_exe().unwrap();
         let test = format!(
             "{} --exact ctl::watch::terminal::tests::panics_on_purpose --ignored --nocapture",
@@ -171,17 +171,17 @@ mod tests {
         let text = String::from_utf8(output.stdout).unwrap();
         let settings = [text.lines().next(), text.lines().last()].map(Option::unwrap);
         assert!(settings[0].contains(":0:0") && settings[0] == settings[1], "{text:?}");
-        let place = |part: &str| text.find(part).unwrap_or_else(|| panic!("no {part:?} in {text:?}"));
-        let left = place("\u{1b}[?1049l\u{1b}[?25h");
-        assert!(place("\u{1b}[?1049h") < left && left < place("on purpose\r\n"), "{text:?}");
+        let offset = |part: &str| text.find(part).unwrap_or_else(|| panic!("no {part:?} in {text:?}"));
+        let left = offset("\u{1b}[?1049l\u{1b}[?25h");
+        assert!(offset("\u{1b}[?1049h") < left && left < offset("on purpose\r\n"), "{text:?}");
     }
 
     #[test]
-    fn what_keys_mean() {
-        assert_eq!(meaning(KeyCode::Char('c'), true), Key::Interrupt);
-        assert_eq!(meaning(KeyCode::Char('c'), false), Key::Char('c'));
-        assert_eq!(meaning(KeyCode::Char('y'), true), Key::Other, "a yes is typed on purpose");
-        assert_eq!(meaning(KeyCode::Up, false), Key::Up);
-        assert_eq!(meaning(KeyCode::F(1), false), Key::Other);
+    fn key_codes_are_mapped() {
+        assert_eq!(map_key(KeyCode::Char('c'), true), Key::Interrupt);
+        assert_eq!(map_key(KeyCode::Char('c'), false), Key::Char('c'));
+        assert_eq!(map_key(KeyCode::Char('y'), true), Key::Other, "a yes is typed on purpose");
+        assert_eq!(map_key(KeyCode::Up, false), Key::Up);
+        assert_eq!(map_key(KeyCode::F(1), false), Key::Other);
     }
 }

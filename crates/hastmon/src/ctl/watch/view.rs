@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hastmon_core::types::Role;
-use hastmon_core::wire::detail::{Detail, NodeDetail, Trouble};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -13,15 +13,15 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};
 
-use super::model::{Mode, Model, Now, nodes};
-use crate::ctl::view::{Summary, summarize};
+use super::model::{Mode, Now, WatchModel, nodes};
+use crate::ctl::view::{StatusSummary, summarize};
 use crate::os::log::{clean, format_line};
 use crate::text::wrap;
 
 /// The minimum and maximum width of the resource name column.
-const NAME: (u16, u16) = (6, 24);
+const NAME_WIDTH: (u16, u16) = (6, 24);
 /// The width of the markers before a name: `>` for the selected row, `!` for a problem.
-const MARK: u16 = 2;
+const MARKER_WIDTH: u16 = 2;
 /// The table columns after the name: title, width and rank. The highest rank is dropped first on a narrow screen.
 const COLUMNS: [(&str, u16, u8); 7] = [
     ("ROLE", 9, 3),
@@ -38,7 +38,7 @@ const NODE_COLUMNS: [(&str, u16); 6] =
 /// The maximum number of lines for a command's output.
 const COMMAND_LINES: u16 = 8;
 /// Below this height, the table gets all lines.
-const SMALL: u16 = 8;
+const SMALL_HEIGHT: u16 = 8;
 /// The maximum number of lines for the prompt at the bottom.
 const PROMPT_LINES: usize = 3;
 
@@ -61,13 +61,13 @@ const HELP: [&str; 13] = [
 
 /// Display settings that are not part of the model: colours and the time zone.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct Theme {
     pub(super) has_colours: bool,
     pub(super) zone: TimeZone,
 }
 
-impl Look {
-    fn of(&self, is_grave: bool) -> Style {
+impl Theme {
+    fn problem_style(&self, is_grave: bool) -> Style {
         let style = Style::new();
         match (self.has_colours, is_grave) {
             (true, true) => style.fg(Color::Red),
@@ -123,10 +123,10 @@ impl Page<'_> {
             return;
         }
         self.buffer.set_stringn(area.x, area.y, mark, area.width.into(), PLAIN);
-        let mut x = area.x.saturating_add(MARK);
+        let mut x = area.x.saturating_add(MARKER_WIDTH);
         for (width, text, style) in cells {
-            let room = area.right().saturating_sub(x).min(*width);
-            self.buffer.set_stringn(x.min(area.right()), area.y, text, room.into(), *style);
+            let space = area.right().saturating_sub(x).min(*width);
+            self.buffer.set_stringn(x.min(area.right()), area.y, text, space.into(), *style);
             x = x.saturating_add(*width).saturating_add(1);
         }
     }
@@ -138,17 +138,17 @@ impl Page<'_> {
 }
 
 /// Draws the whole screen.
-pub(super) fn draw(model: &Model, now: Now, look: &Look, frame: &mut Frame<'_>) {
+pub(super) fn draw(model: &WatchModel, now: Now, theme: &Theme, frame: &mut Frame<'_>) {
     let area = frame.area();
     let mut page = Page { buffer: frame.buffer_mut(), area };
     let prompt = prompt(model, area.width.into());
     let bottom = u16::try_from(prompt.len()).unwrap_or(1).min(area.height.saturating_sub(1));
-    head(&mut page.take(1), model, now, look);
+    head(&mut page.take(1), model, now, theme);
     let body = page.area.height.saturating_sub(bottom);
     match &model.mode {
         Mode::Help => HELP.iter().for_each(|line| page.take(body).line(line, PLAIN)),
         Mode::Choose { targets, at, .. } => choice(&mut page.take(body), targets, *at),
-        Mode::Table | Mode::Confirm(_) => parts(&mut page.take(body), model, now, look),
+        Mode::Table | Mode::Confirm(_) => parts(&mut page.take(body), model, now, theme),
     }
     let is_question = matches!(model.mode, Mode::Choose { .. } | Mode::Confirm(_));
     let y = area.bottom().saturating_sub(bottom);
@@ -157,7 +157,7 @@ pub(super) fn draw(model: &Model, now: Now, look: &Look, frame: &mut Frame<'_>) 
 }
 
 /// The bottom lines: a question, the response to the last key, or the key list.
-fn prompt(model: &Model, width: usize) -> Vec<String> {
+fn prompt(model: &WatchModel, width: usize) -> Vec<String> {
     let text = match (&model.mode, &model.notice) {
         (Mode::Confirm(command), _) => {
             format!("Really? y = yes, every other key = no: {}", clean(&command.text()))
@@ -174,21 +174,21 @@ fn prompt(model: &Model, width: usize) -> Vec<String> {
 
 /// Draws the top line: the `status` summary or a notice that the daemon is silent, with the node name and the time on
 /// the right.
-fn head(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
+fn head(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     let area = page.area;
     let node = model.entries().iter().find_map(detail).map(|detail| format!("{} ", clean(&detail.node)));
-    let corner = format!(" {}{}", node.unwrap_or_default(), look.clock(now.unix_ms));
+    let corner = format!(" {}{}", node.unwrap_or_default(), theme.clock(now.unix_ms));
     if let Some(silence) = model.silence(now) {
-        let since = look.clock(silence.since_unix_ms);
+        let since = theme.clock(silence.since_unix_ms);
         let text = format!("no answer from hastmon since {since}; trying again ({})", clean(silence.why));
-        page.line(&text, look.of(true).bold());
+        page.line(&text, theme.problem_style(true).bold());
     } else if model.is_new() {
         page.line("asking hastmon ...", PLAIN);
     } else {
-        let Summary { counts, troubles } = summarize(model.entries().iter());
-        let troubles = troubles.iter().map(|(is_grave, text)| (clean(text), look.of(*is_grave)));
-        let troubles: Vec<_> = troubles.collect();
-        let rest = troubles.iter().flat_map(|(text, style)| [("; ", PLAIN), (text.as_str(), *style)]);
+        let StatusSummary { counts, problems } = summarize(model.entries().iter());
+        let problems = problems.iter().map(|(is_grave, text)| (clean(text), theme.problem_style(*is_grave)));
+        let problems: Vec<_> = problems.collect();
+        let rest = problems.iter().flat_map(|(text, style)| [("; ", PLAIN), (text.as_str(), *style)]);
         page.parts(&[(counts.as_str(), BOLD)].into_iter().chain(rest).collect::<Vec<_>>());
     }
     // Draw the node and time only if there is space: problems are more important.
@@ -200,18 +200,18 @@ fn head(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     }
 }
 
-fn detail(entry: &Entry<ResourceStatus>) -> Option<&Detail> {
+fn detail(entry: &Entry<ResourceStatus>) -> Option<&StatusDetail> {
     entry.outcome.as_ref().ok()?.detail.as_ref()
 }
 
 /// Draws the table, the command output, the selected resource and the events. Each gets the height it needs up to its
 /// share, and the events get the rest.
-fn parts(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
+fn parts(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     let rows = u16::try_from(model.entries().len()).unwrap_or(u16::MAX).saturating_add(1);
-    let share = if page.area.height < SMALL { page.area.height } else { page.area.height.saturating_mul(2) / 5 };
-    table(&mut page.take(rows.min(share)), model, now, look);
+    let share = if page.area.height < SMALL_HEIGHT { page.area.height } else { page.area.height.saturating_mul(2) / 5 };
+    table(&mut page.take(rows.min(share)), model, now, theme);
     if let Some(running) = &model.running {
-        let how = if running.is_over { "over; Esc puts this away" } else { "at work" };
+        let how = if running.is_finished { "over; Esc puts this away" } else { "at work" };
         let printed = u16::try_from(running.lines.len()).unwrap_or(u16::MAX).saturating_add(1);
         let mut page = page.take(printed.min(COMMAND_LINES));
         page.heading(&format!("{} ({how})", clean(&running.command.text())));
@@ -221,20 +221,20 @@ fn parts(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     if let Some(entry) = model.entries().get(model.selected()) {
         let share = page.area.height.saturating_mul(3) / 5;
         let events = page.area.height.saturating_sub(share);
-        let used = resource(&mut Page { buffer: page.buffer, area: Rect { height: share, ..page.area } }, entry, look);
+        let used = resource(&mut Page { buffer: page.buffer, area: Rect { height: share, ..page.area } }, entry, theme);
         debug_assert!(used <= page.area.height.saturating_sub(events), "a page takes no more than it has");
         page.take(used);
     }
-    events(page, model, look);
+    events(page, model, theme);
 }
 
-fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
+fn table(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     // The total width of the columns up to a rank.
     let width =
         |last: u8| COLUMNS.iter().filter(|(.., rank)| *rank <= last).map(|(_, width, _)| width + 1).sum::<u16>();
     let ranks = COLUMNS.iter().map(|(.., rank)| *rank);
-    let last = ranks.filter(|rank| MARK + NAME.0 + width(*rank) <= page.area.width).max().unwrap_or(0);
-    let name = page.area.width.saturating_sub(MARK + width(last)).clamp(1, NAME.1);
+    let last = ranks.filter(|rank| MARKER_WIDTH + NAME_WIDTH.0 + width(*rank) <= page.area.width).max().unwrap_or(0);
+    let name = page.area.width.saturating_sub(MARKER_WIDTH + width(last)).clamp(1, NAME_WIDTH.1);
     let row = |first: String, cells: [String; 7], style: Style| -> Vec<(u16, String, Style)> {
         let cells = COLUMNS.iter().zip(cells).filter(|((.., rank), _)| *rank <= last);
         let cells = cells.map(|((_, width, _), text)| (*width, text, style));
@@ -242,24 +242,24 @@ fn table(page: &mut Page<'_>, model: &Model, now: Now, look: &Look) {
     };
     let count = model.entries().len();
     let titles = COLUMNS.map(|(title, ..)| title.to_string());
-    let room = usize::from(page.area.height).saturating_sub(1);
+    let space = usize::from(page.area.height).saturating_sub(1);
     // Scroll so that the selected row is visible.
-    let first = (model.selected() + 1).saturating_sub(room).min(count.saturating_sub(room));
-    let title = if count > room { format!("{}/{count}", model.selected() + 1) } else { "RESOURCE".to_string() };
+    let first = (model.selected() + 1).saturating_sub(space).min(count.saturating_sub(space));
+    let title = if count > space { format!("{}/{count}", model.selected() + 1) } else { "RESOURCE".to_string() };
     page.cells("", &row(title, titles, BOLD));
-    for (at, entry) in model.entries().iter().enumerate().skip(first).take(room) {
+    for (at, entry) in model.entries().iter().enumerate().skip(first).take(space) {
         let is_selected = at == model.selected();
-        let troubles = detail(entry).map_or(&[][..], |detail| detail.troubles.as_slice());
-        let is_grave = troubles.iter().any(|trouble| trouble.is_grave);
-        let style = if troubles.is_empty() { PLAIN } else { look.of(is_grave) };
-        let is_wrong = !troubles.is_empty() || entry.outcome.is_err();
+        let problems = detail(entry).map_or(&[][..], |detail| detail.problems.as_slice());
+        let is_grave = problems.iter().any(|problem| problem.is_severe);
+        let style = if problems.is_empty() { PLAIN } else { theme.problem_style(is_grave) };
+        let is_wrong = !problems.is_empty() || entry.outcome.is_err();
         let mark = [if is_selected { '>' } else { ' ' }, if is_wrong { '!' } else { ' ' }].iter().collect::<String>();
         let style = if is_selected { style.bold() } else { style };
         page.cells(&mark, &row(clean(&entry.resource), cells(model, now, entry), style));
     }
 }
 
-fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] {
+fn cells(model: &WatchModel, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] {
     let status = match &entry.outcome {
         Ok(status) => status,
         Err(error) => return std::array::from_fn(|at| if at == 0 { format!("error {error}") } else { String::new() }),
@@ -273,15 +273,15 @@ fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] 
     };
     let lease = match (detail.is_forced, detail.lease_left, &detail.bound) {
         (true, ..) => "FORCED".to_string(),
-        _ if detail.is_kept => "kept".to_string(),
-        _ if detail.is_bound_old => dash(),
-        (false, None, Some((holder, _))) if detail.is_bound_kept => format!("{} kept", clean(holder)),
+        _ if detail.is_lease_pinned => "kept".to_string(),
+        _ if detail.is_vote_recovered => dash(),
+        (false, None, Some((holder, _))) if detail.is_vote_pinned => format!("{} kept", clean(holder)),
         (false, Some(left), _) => seconds(model.left(now, left)),
         (false, None, Some((holder, left))) => format!("{} {}", clean(holder), seconds(model.left(now, *left))),
         (false, None, None) => dash(),
     };
     // A primary shows its votes; other nodes show the votes that they could get.
-    let votes = if status.role == Role::Primary { detail.votes } else { detail.in_reach };
+    let votes = if status.role == Role::Primary { detail.votes } else { detail.reachable };
     [
         status.role.to_string(),
         state,
@@ -289,7 +289,7 @@ fn cells(model: &Model, now: Now, entry: &Entry<ResourceStatus>) -> [String; 7] 
         lease,
         votes.map_or_else(dash, |votes| format!("{votes}/{}", detail.voters)),
         detail.protection.as_str().to_string(),
-        detail.standby.map_or_else(dash, |after| format!("~{}", seconds(after))),
+        detail.takeover_time.map_or_else(dash, |after| format!("~{}", seconds(after))),
     ]
 }
 
@@ -314,27 +314,27 @@ fn roughly(span: Duration) -> String {
 }
 
 /// Draws the selected resource's problems, nodes and outbound connections. Returns the number of lines used.
-fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> u16 {
+fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -> u16 {
     let height = page.area.height;
     page.heading(&clean(&entry.resource));
     let Ok(status) = &entry.outcome else { return height - page.area.height };
     if let Some(by) = paused(status) {
-        page.line(&format!("paused: {}", clean(by)), look.of(false).bold());
+        page.line(&format!("paused: {}", clean(by)), theme.problem_style(false).bold());
     }
     let detail = status.detail.as_ref();
     // A pause is the first problem in the list, and was already shown above in more detail.
-    let is_told = usize::from(paused(status).is_some() && detail.is_some_and(|detail| detail.pause.is_some()));
-    let troubles = detail.map_or(&[][..], |detail| detail.troubles.as_slice());
-    for Trouble { is_grave, text, .. } in troubles.iter().skip(is_told) {
-        page.line(&format!("! {}", clean(text)), look.of(*is_grave));
+    let already_shown = usize::from(paused(status).is_some() && detail.is_some_and(|detail| detail.pause.is_some()));
+    let problems = detail.map_or(&[][..], |detail| detail.problems.as_slice());
+    for StatusProblem { is_severe, text, .. } in problems.iter().skip(already_shown) {
+        page.line(&format!("! {}", clean(text)), theme.problem_style(*is_severe));
     }
-    if let Some(why) = detail.and_then(|detail| detail.waits.as_ref()) {
+    if let Some(why) = detail.and_then(|detail| detail.waiting_for.as_ref()) {
         page.line(&format!("waits: {}", clean(why)), PLAIN);
     }
-    for failure in detail.map_or(&[][..], |detail| detail.script.as_slice()) {
-        page.line(&format!("script: {}", clean(failure)), look.of(false));
+    for failure in detail.map_or(&[][..], |detail| detail.script_failures.as_slice()) {
+        page.line(&format!("script: {}", clean(failure)), theme.problem_style(false));
     }
-    if let Some(standby) = detail.and_then(|detail| detail.standby_told.as_ref()) {
+    if let Some(standby) = detail.and_then(|detail| detail.takeover_outlook.as_ref()) {
         page.line(&format!("standby: {}", clean(standby)), PLAIN);
     }
     page.cells("", &NODE_COLUMNS.map(|(title, width)| (width, title.to_string(), BOLD)));
@@ -342,7 +342,7 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> 
     for node in nodes(status) {
         page.cells("", &node_cells(node, node.node == me));
     }
-    for silent in nodes(status).iter().filter_map(NodeDetail::silent) {
+    for silent in nodes(status).iter().filter_map(NodeDetail::describe_silence) {
         page.line(&format!("  silent: {}", clean(&silent)), PLAIN);
     }
     for remote in &status.remotes {
@@ -357,13 +357,13 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, look: &Look) -> 
 
 fn node_cells(node: &NodeDetail, is_me: bool) -> [(u16, String, Style); 6] {
     let dash = || "-".to_string();
-    let connection = match (is_me, node.connected_for, node.was) {
+    let connection = match (is_me, node.connected_for, node.last_report) {
         (true, ..) => "this node",
         (false, Some(_), _) => "connected",
         (false, None, Some(_)) => "silent",
         (false, None, None) => "not connected",
     };
-    let since = node.connected_for.or(node.was.map(|(.., silent_for)| silent_for));
+    let since = node.connected_for.or(node.last_report.map(|(.., silent_for)| silent_for));
     let [name, role, state, link, width, priority] = NODE_COLUMNS.map(|(_, width)| width);
     [
         (name, clean(&node.node), PLAIN),
@@ -377,8 +377,8 @@ fn node_cells(node: &NodeDetail, is_me: bool) -> [(u16, String, Style); 6] {
 
 fn choice(page: &mut Page<'_>, targets: &[Option<NodeDetail>], chosen: usize) {
     // Scroll so that the chosen target is visible.
-    let room = usize::from(page.area.height);
-    let first = (chosen + 1).saturating_sub(room);
+    let space = usize::from(page.area.height);
+    let first = (chosen + 1).saturating_sub(space);
     for (at, target) in targets.iter().enumerate().skip(first) {
         let mark = if at == chosen { ">" } else { " " };
         match target {
@@ -388,7 +388,7 @@ fn choice(page: &mut Page<'_>, targets: &[Option<NodeDetail>], chosen: usize) {
     }
 }
 
-fn events(page: &mut Page<'_>, model: &Model, look: &Look) {
+fn events(page: &mut Page<'_>, model: &WatchModel, theme: &Theme) {
     match &model.no_history {
         None => page.heading("Last events"),
         Some(why) => page.heading(&format!("No events: {}", clean(why))),
@@ -396,29 +396,29 @@ fn events(page: &mut Page<'_>, model: &Model, look: &Look) {
     let skip = model.events.len().saturating_sub(page.area.height.into());
     for event in model.events.iter().skip(skip) {
         let (level, style) = match event.level.as_str() {
-            "error" => ("ERROR ", look.of(true)),
-            "warning" => ("WARNING ", look.of(false)),
+            "error" => ("ERROR ", theme.problem_style(true)),
+            "warning" => ("WARNING ", theme.problem_style(false)),
             _ => ("", PLAIN),
         };
         let text = format_line(event.resource.as_deref(), format_args!("{}", event.text));
-        page.parts(&[(&look.clock(event.unix_ms), PLAIN), (" ", PLAIN), (level, style), (&text, PLAIN)]);
+        page.parts(&[(&theme.clock(event.unix_ms), PLAIN), (" ", PLAIN), (level, style), (&text, PLAIN)]);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::model::tests::{answered, at, entry, event, press, stopped};
-    use super::super::model::{Input, Key};
+    use super::super::model::{Key, WatchInput};
     use super::*;
-    use hastmon_core::pause::Paused;
+    use hastmon_core::pause::PauseDetails;
     use hastmon_core::types::State;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    fn buffer(model: &Model, now: Now, (width, height): (u16, u16), has_colours: bool) -> Buffer {
-        let look = Look { has_colours, zone: TimeZone::UTC };
+    fn buffer(model: &WatchModel, now: Now, (width, height): (u16, u16), has_colours: bool) -> Buffer {
+        let theme = Theme { has_colours, zone: TimeZone::UTC };
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        terminal.draw(|frame| draw(model, now, &look, frame)).unwrap();
+        terminal.draw(|frame| draw(model, now, &theme, frame)).unwrap();
         terminal.backend().buffer().clone()
     }
 
@@ -428,22 +428,22 @@ mod tests {
     }
 
     /// The screen as text, without spaces at the ends of lines.
-    fn screen(model: &Model, now: Now, size: (u16, u16)) -> String {
+    fn screen(model: &WatchModel, now: Now, size: (u16, u16)) -> String {
         lines(&buffer(model, now, size, false)).join("\n")
     }
 
-    fn cluster() -> Model {
+    fn cluster() -> WatchModel {
         let mut model = answered(vec![entry("web"), entry("db"), stopped("storage")]);
         let events = vec![
             event(Some("web"), "info", "connected to b (tcp4://192.0.2.2)"),
             event(Some("storage"), "warning", "lost the majority"),
         ];
-        model.on(at(0), Input::Events { is_start: true, events });
+        model.handle(at(0), WatchInput::Events { is_start: true, events });
         model
     }
 
     #[test]
-    fn a_screen_of_80_columns_has_everything() {
+    fn screen_of_80_columns_shows_everything() {
         let expected = "\
 2 of 3 resources run; storage: no primary, 1 of 3 votes               a 00:00:00
   RESOURCE   ROLE      STATE      PRIMARY  LEASE     VOTES PROTECTION    STANDBY
@@ -474,15 +474,15 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
     }
 
     #[test]
-    fn the_selected_resource_says_what_is_wrong_and_that_it_is_paused() {
+    fn selected_resource_shows_its_pause_and_problems() {
         let mut paused = stopped("storage");
         let status = paused.outcome.as_mut().unwrap();
         status.lines = vec![("paused".to_string(), "by root on a since then".to_string())];
-        let by_root = Paused { by: "root".to_string(), since_unix_s: 0, left: None };
+        let by_root = PauseDetails { by: "root".to_string(), since_unix_s: 0, left: None };
         let detail = status.detail.as_mut().unwrap();
         detail.pause = Some(("a".to_string(), by_root));
-        detail.troubles.insert(0, Trouble::new(false, "paused by root on a".to_string()));
-        detail.waits = Some("for votes".to_string());
+        detail.problems.insert(0, StatusProblem::new(false, "paused by root on a".to_string()));
+        detail.waiting_for = Some("for votes".to_string());
         let found = screen(&answered(vec![paused]), at(0), (120, 40));
         for part in [
             "\n>!storage",
@@ -495,25 +495,25 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
     }
 
     #[test]
-    fn a_node_that_has_fallen_silent_is_not_shown_as_a_second_primary() {
+    fn silent_node_is_not_shown_as_a_second_primary() {
         let mut taken_over = entry("web");
         let nodes = &mut taken_over.outcome.as_mut().unwrap().detail.as_mut().unwrap().nodes;
-        let was = Some((Role::Primary, State::Run, Duration::from_millis(4100)));
-        nodes[1] = NodeDetail { node: "b".to_string(), was, ..NodeDetail::default() };
+        let last_report = Some((Role::Primary, State::Run, Duration::from_millis(4100)));
+        nodes[1] = NodeDetail { node: "b".to_string(), last_report, ..NodeDetail::default() };
         let found = screen(&answered(vec![taken_over]), at(0), (80, 24));
         assert!(found.contains("\n  b            -         -          silent        4 s     -\n"), "{found}");
         assert!(found.contains("\n  silent: b for 4.1 s; before that it was primary, state run\n"), "{found}");
     }
 
     #[test]
-    fn a_wide_screen_gives_the_names_more_room() {
+    fn wide_screen_widens_the_name_column() {
         let found = screen(&answered(vec![entry("a-resource-with-a-long-name")]), at(0), (120, 40));
         assert!(found.contains("> a-resource-with-a-long-n primary   run "), "{found}");
         assert_eq!(found.lines().count(), 40);
     }
 
     #[test]
-    fn a_tiny_screen_has_what_matters_most() {
+    fn tiny_screen_shows_the_essentials() {
         let found = screen(&cluster(), at(0), (20, 5));
         let expected = "\
 2 of 3 resources run
@@ -535,7 +535,7 @@ j/k select  s switch";
     }
 
     #[test]
-    fn a_question_can_be_read_on_a_small_screen() {
+    fn prompt_is_readable_on_a_small_screen() {
         let mut model = cluster();
         press(&mut model, &[Key::Char('s')]);
         let found = screen(&model, at(0), (80, 24));
@@ -550,39 +550,39 @@ j/k select  s switch";
     }
 
     #[test]
-    fn what_a_command_prints_is_shown_as_it_comes() {
+    fn command_output_is_shown_as_it_arrives() {
         let mut model = cluster();
         press(&mut model, &[Key::Char('p'), Key::Char('y')]);
-        model.on(at(0), Input::Printed("paused on a b w".to_string()));
+        model.handle(at(0), WatchInput::Printed("paused on a b w".to_string()));
         let found = screen(&model, at(0), (80, 24));
         assert!(found.contains("\n-- hastmonctl pause web (at work) ---"), "{found}");
         assert!(found.contains("\npaused on a b w\n"), "{found}");
-        model.on(at(0), Input::Ended("exit status: 1".to_string()));
+        model.handle(at(0), WatchInput::Ended("exit status: 1".to_string()));
         let found = screen(&model, at(0), (80, 24));
         assert!(found.contains("(over; Esc puts this away)") && found.contains("\nexit status: 1\n"), "{found}");
     }
 
     #[test]
-    fn a_silent_daemon_is_said_before_all_else_and_what_was_known_stays() {
+    fn silent_daemon_is_shown_in_the_header_and_old_data_stays() {
         let mut model = cluster();
-        model.on(at(1000), Input::Answer(Err("Cannot reach hastmon".to_string())));
+        model.handle(at(1000), WatchInput::TimedReply(Err("Cannot reach hastmon".to_string())));
         let found = screen(&model, at(61_000), (80, 24));
         let head = "no answer from hastmon since 00:00:00; trying again (Cannot reach hastmon)";
         assert!(found.starts_with(head) && found.contains("\n> web "), "{found}");
-        let never = Model::new(at(0), Vec::new());
+        let never = WatchModel::new(at(0), Vec::new());
         assert!(screen(&never, at(100), (80, 24)).starts_with("asking hastmon ... "));
     }
 
     #[test]
-    fn an_unreadable_history_is_one_line() {
+    fn unreadable_history_is_shown_in_one_line() {
         let mut model = answered(vec![entry("web")]);
-        model.on(at(0), Input::NoHistory("/var/lib/hastmon: Permission denied".to_string()));
+        model.handle(at(0), WatchInput::NoHistory("/var/lib/hastmon: Permission denied".to_string()));
         let found = screen(&model, at(0), (80, 24));
         assert!(found.contains("\n-- No events: /var/lib/hastmon: Permission denied ---"), "{found}");
     }
 
     #[test]
-    fn of_many_resources_those_around_the_selected_one_are_shown() {
+    fn long_table_scrolls_to_the_selected_resource() {
         let mut model = answered((0..1000).map(|number| entry(&format!("r{number}"))).collect());
         let found = screen(&model, at(0), (80, 24));
         assert!(found.contains("\n  1/1000") && found.contains("\n> r0 ") && !found.contains(" r7 "), "{found}");
@@ -592,7 +592,7 @@ j/k select  s switch";
     }
 
     #[test]
-    fn a_resource_that_the_daemon_does_not_know_is_an_error_in_its_row() {
+    fn unknown_resource_shows_an_error_in_its_row() {
         let mut unknown = entry("nosuch");
         unknown.outcome = Err(1);
         let found = screen(&answered(vec![unknown]), at(0), (80, 24));
@@ -600,7 +600,7 @@ j/k select  s switch";
     }
 
     #[test]
-    fn colours_say_nothing_that_words_do_not() {
+    fn colours_add_no_information_to_the_text() {
         let model = cluster();
         let (with, without) = (buffer(&model, at(0), (80, 24), true), buffer(&model, at(0), (80, 24), false));
         assert_eq!(lines(&with), lines(&without));
@@ -610,7 +610,7 @@ j/k select  s switch";
     }
 
     #[test]
-    fn nothing_that_others_say_steers_the_terminal() {
+    fn external_text_cannot_inject_control_sequences() {
         const EVIL: &str = "\u{1b}]0;x\u{7}\u{9b}2J\r\n\u{202e}";
         let mut evil = stopped(EVIL);
         let status = evil.outcome.as_mut().unwrap();
@@ -621,19 +621,21 @@ j/k select  s switch";
             .for_each(|remote| (remote.addr, remote.state) = (EVIL.to_string(), Some(EVIL.to_string())));
         let detail = status.detail.as_mut().unwrap();
         detail.nodes.iter_mut().for_each(|node| (node.node, node.role) = (EVIL.to_string(), Some(Role::Secondary)));
-        detail.troubles.iter_mut().for_each(|trouble| trouble.text = EVIL.to_string());
-        (detail.node, detail.runs_on, detail.waits) =
+        detail.problems.iter_mut().for_each(|problem| problem.text = EVIL.to_string());
+        (detail.node, detail.runs_on, detail.waiting_for) =
             (EVIL.to_string(), Some(EVIL.to_string()), Some(EVIL.to_string()));
         detail.bound = Some((EVIL.to_string(), Duration::from_secs(1)));
         status.role = Role::Primary;
         for keys in [&[][..], &[Key::Char('s')], &[Key::Char('s'), Key::Enter], &[Key::Char('p'), Key::Char('y')]] {
             let mut model = answered(vec![evil.clone()]);
             press(&mut model, keys);
-            model.on(at(0), Input::Printed(EVIL.to_string()));
-            model.on(at(0), Input::Events { is_start: true, events: vec![event(Some(EVIL), EVIL, EVIL)] });
-            model.on(at(0), Input::NoHistory(EVIL.to_string()));
+            model.handle(at(0), WatchInput::Printed(EVIL.to_string()));
+            model.handle(at(0), WatchInput::Events { is_start: true, events: vec![event(Some(EVIL), EVIL, EVIL)] });
+            model.handle(at(0), WatchInput::NoHistory(EVIL.to_string()));
             for failure in [None, Some(EVIL)] {
-                failure.into_iter().for_each(|why| _ = model.on(at(0), Input::Answer(Err(why.to_string()))));
+                failure
+                    .into_iter()
+                    .for_each(|why| _ = model.handle(at(0), WatchInput::TimedReply(Err(why.to_string()))));
                 let buffer = buffer(&model, at(0), (200, 60), true);
                 let steers = |text: &str| text.chars().any(|letter| letter.is_control() || letter == '\u{202e}');
                 assert!(!buffer.content.iter().any(|cell| steers(cell.symbol())));

@@ -6,21 +6,21 @@
 use std::path::{Path, PathBuf};
 
 use crate::cli::{DEFAULT_PIDFILE, DaemonArgs};
-use crate::config_file::quoted;
+use crate::config_file::shell_quote;
 use crate::file_name::{beside, locks_beside};
 use crate::note;
 use crate::os::pidfile::Pidfile;
 
-pub(super) struct Trail {
+pub(super) struct WorkerLocation {
     /// The pidfile beside which the workers have their files.
     pub(super) workers: PathBuf,
     /// The lock on that pidfile if it is not this daemon's own, so that no other daemon takes it and the workers with
     /// it.
     earlier: Option<Pidfile>,
-    notes: [PathBuf; 2],
+    files: [PathBuf; 2],
 }
 
-impl Trail {
+impl WorkerLocation {
     /// Reads the previous daemon's pointer and writes this daemon's. Call it while the pidfile and the state directory
     /// are locked.
     pub(super) fn follow(
@@ -41,18 +41,18 @@ impl Trail {
         {
             log::info!("cannot write {}: {error}; the next daemon needs the same -P", path.display());
         }
-        Self { workers, earlier, notes: [path, beside(&absolute(control.as_ref()), "options")] }
+        Self { workers, earlier, files: [path, beside(&absolute(control.as_ref()), "options")] }
     }
 
     /// Saves the options that hastmonctl cannot know. Call it once this daemon owns the control socket.
-    pub(super) fn note_options(&self, args: &DaemonArgs) {
-        let option = |name, path: &Path| format!(" {name} {}", quoted(&absolute(path).to_string_lossy()));
+    pub(super) fn save_options(&self, args: &DaemonArgs) {
+        let option = |name, path: &Path| format!(" {name} {}", shell_quote(&absolute(path).to_string_lossy()));
         let options = [
             (args.pidfile != Path::new(DEFAULT_PIDFILE)).then(|| option("-P", &args.pidfile)),
             args.statedir.as_deref().map(|statedir| option("-s", statedir)),
             args.legacy_peers.then(|| " --legacy-peers".to_string()),
         ];
-        let [_, path] = &self.notes;
+        let [_, path] = &self.files;
         // The file is only used for advice, so errors are ignored.
         let _ = note::write(path, &options.into_iter().flatten().collect::<String>());
     }
@@ -61,7 +61,7 @@ impl Trail {
     pub(super) fn end(self) {
         // A pidfile that cannot be removed is taken over by the next daemon.
         let _ = self.earlier.map(Pidfile::remove);
-        let [workers, options] = &self.notes;
+        let [workers, options] = &self.files;
         if !is_in_use(&self.workers) {
             note::remove(workers);
         }

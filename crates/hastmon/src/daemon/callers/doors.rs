@@ -11,7 +11,7 @@ use hastmon_core::wire::nv::List;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::daemon::News;
+use crate::daemon::LoopEvent;
 use crate::daemon::control_socket::ControlSocket;
 use crate::daemon::sockets::{BACKLOG, Sockets};
 use crate::os::clock;
@@ -20,7 +20,7 @@ use crate::os::clock;
 /// meanwhile.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// The interval at which a persistent `accept` failure is logged.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A newly accepted connection.
 #[derive(Debug)]
@@ -34,27 +34,27 @@ pub(in crate::daemon) enum Accepted {
 
 /// All listening sockets.
 #[derive(Debug)]
-pub(super) struct Doors {
-    news: mpsc::Sender<News>,
-    network: Door<TcpListener>,
-    control: Door<ControlSocket>,
-    metrics: Option<Door<TcpListener>>,
+pub(super) struct Listeners {
+    to_loop: mpsc::Sender<LoopEvent>,
+    network: Listener<TcpListener>,
+    control: Listener<ControlSocket>,
+    metrics: Option<Listener<TcpListener>>,
 }
 
 /// A listening socket. When this is dropped, the connections already queued are accepted, and the socket is closed.
 #[derive(Debug)]
-struct Door<T> {
+struct Listener<T> {
     socket: Rc<T>,
     _open: oneshot::Sender<()>,
 }
 
-impl Doors {
-    pub(super) fn open(sockets: Sockets, news: mpsc::Sender<News>) -> Self {
+impl Listeners {
+    pub(super) fn open(sockets: Sockets, to_loop: mpsc::Sender<LoopEvent>) -> Self {
         Self {
-            network: open_door(sockets.network, "the network", news.clone(), accept_network),
-            control: open_door(sockets.control, "the control socket", news.clone(), accept_control),
-            metrics: sockets.metrics.map(|socket| open_door(socket, METRICS, news.clone(), accept_metrics)),
-            news,
+            network: spawn_listener(sockets.network, "the network", to_loop.clone(), accept_network),
+            control: spawn_listener(sockets.control, "the control socket", to_loop.clone(), accept_control),
+            metrics: sockets.metrics.map(|socket| spawn_listener(socket, METRICS, to_loop.clone(), accept_metrics)),
+            to_loop,
         }
     }
 
@@ -63,7 +63,7 @@ impl Doors {
         Sockets {
             network: Rc::clone(&self.network.socket),
             control: Rc::clone(&self.control.socket),
-            metrics: self.metrics.as_ref().map(|door| Rc::clone(&door.socket)),
+            metrics: self.metrics.as_ref().map(|listener| Rc::clone(&listener.socket)),
         }
     }
 
@@ -72,21 +72,27 @@ impl Doors {
         if !Rc::ptr_eq(&sockets.network, &self.network.socket) {
             let address = sockets.network.local_addr().map_or_else(|_| "?".to_string(), |address| address.to_string());
             log::info!("listening on {address} from now on");
-            self.network = open_door(sockets.network, "the network", self.news.clone(), accept_network);
+            self.network = spawn_listener(sockets.network, "the network", self.to_loop.clone(), accept_network);
         }
-        let old = self.metrics.as_ref().map(|door| Rc::as_ptr(&door.socket));
+        let old = self.metrics.as_ref().map(|listener| Rc::as_ptr(&listener.socket));
         if old != sockets.metrics.as_ref().map(Rc::as_ptr) {
-            self.metrics = sockets.metrics.map(|socket| open_door(socket, METRICS, self.news.clone(), accept_metrics));
+            self.metrics =
+                sockets.metrics.map(|socket| spawn_listener(socket, METRICS, self.to_loop.clone(), accept_metrics));
         }
         if !Rc::ptr_eq(&sockets.control, &self.control.socket) {
             log::info!("the control socket is {} from now on", sockets.control.path.display());
-            self.control.socket.hide();
-            self.control = open_door(sockets.control, "the control socket", self.news.clone(), accept_control);
+            self.control.socket.unlink();
+            self.control = spawn_listener(sockets.control, "the control socket", self.to_loop.clone(), accept_control);
         }
     }
 }
 
-fn open_door<T, F>(socket: Rc<T>, place: &'static str, news: mpsc::Sender<News>, accept: fn(Rc<T>) -> F) -> Door<T>
+fn spawn_listener<T, F>(
+    socket: Rc<T>,
+    name: &'static str,
+    to_loop: mpsc::Sender<LoopEvent>,
+    accept: fn(Rc<T>) -> F,
+) -> Listener<T>
 where
     T: 'static,
     F: Future<Output = io::Result<Accepted>> + 'static,
@@ -94,27 +100,27 @@ where
     let (open, mut closed) = oneshot::channel();
     let inside = Rc::clone(&socket);
     tokio::task::spawn_local(async move {
-        let mut told = None;
+        let mut logged_at = None;
         loop {
             let accepted = tokio::select! {
                 accepted = accept(Rc::clone(&inside)) => accepted,
                 _ = &mut closed => break,
             };
             match accepted {
-                Ok(accepted) => drop(news.send(News::Accepted(accepted)).await),
-                Err(error) => pause_accepting(&error, place, &mut told).await,
+                Ok(accepted) => drop(to_loop.send(LoopEvent::Accepted(accepted)).await),
+                Err(error) => pause_accepting(&error, name, &mut logged_at).await,
             }
         }
         // Accept the connections that the kernel has already queued, because closing the socket would reset them.
         for _ in 0..BACKLOG {
             tokio::select! {
                 biased;
-                Ok(accepted) = accept(Rc::clone(&inside)) => drop(news.send(News::Accepted(accepted)).await),
+                Ok(accepted) = accept(Rc::clone(&inside)) => drop(to_loop.send(LoopEvent::Accepted(accepted)).await),
                 () = std::future::ready(()) => break,
             }
         }
     });
-    Door { socket, _open: open }
+    Listener { socket, _open: open }
 }
 
 async fn accept_network(listener: Rc<TcpListener>) -> io::Result<Accepted> {
@@ -132,11 +138,11 @@ async fn accept_control(control: Rc<ControlSocket>) -> io::Result<Accepted> {
     control.listener.accept().await.map(|(stream, _)| Accepted::Control(stream))
 }
 
-async fn pause_accepting(error: &io::Error, place: &str, told: &mut Option<Instant>) {
+async fn pause_accepting(error: &io::Error, name: &str, logged_at: &mut Option<Instant>) {
     let now = clock::now();
-    if told.is_none_or(|at| now.since(at) >= TELL_AGAIN) {
-        *told = Some(now);
-        log::warn!("cannot accept connections on {place}: {error}; those who come have to wait");
+    if logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
+        *logged_at = Some(now);
+        log::warn!("cannot accept connections on {name}: {error}; those who come have to wait");
     }
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }

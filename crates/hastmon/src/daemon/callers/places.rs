@@ -16,7 +16,7 @@ const ALL_ADDRESSES: usize = 256;
 const ALL_PER_RESOURCE: usize = 16;
 /// Network clients may use at most the descriptor limit divided by this value. Workers and the control socket need the
 /// rest.
-const KEPT_PART: u64 = 2;
+const NETWORK_SHARE_DIVISOR: u64 = 2;
 /// The maximum number of connections to the control socket.
 const MAX_CONTROL: usize = 64;
 /// The maximum number of simultaneous metrics collectors. Each reply takes memory.
@@ -24,7 +24,7 @@ const MAX_COLLECTORS: usize = 8;
 
 /// A group of clients that share one connection limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Whose {
+pub(super) enum ClientGroup {
     /// All clients of the control socket.
     Control,
     /// All clients at one configured address.
@@ -33,7 +33,7 @@ pub(super) enum Whose {
     Node(IpAddr, String),
 }
 
-impl Whose {
+impl ClientGroup {
     /// The group's network address.
     pub(super) const fn address(&self) -> Option<IpAddr> {
         match self {
@@ -45,57 +45,58 @@ impl Whose {
 
 /// Counts a connection for as long as it lives.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct ConnectionSlot {
     _count: Rc<()>,
     pub(super) address: Option<IpAddr>,
 }
 
 /// The connection counts.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct ConnectionLimits {
     /// Each connection holds a clone of its group's counter.
-    counts: HashMap<Whose, Rc<()>>,
+    counts: HashMap<ClientGroup, Rc<()>>,
     /// The number of network connections that the descriptor limit allows.
-    most: usize,
+    max_network: usize,
     /// Each metrics collector holds a clone of this counter.
     collectors: Rc<()>,
 }
 
-impl Places {
+impl ConnectionLimits {
     /// `descriptors` is the process's descriptor limit; `None` means unlimited.
     pub(super) fn new(descriptors: Option<u64>) -> Self {
-        let most = descriptors.and_then(|all| usize::try_from(all / KEPT_PART).ok()).unwrap_or(usize::MAX);
-        Self { counts: HashMap::new(), most, collectors: Rc::default() }
+        let max_network =
+            descriptors.and_then(|all| usize::try_from(all / NETWORK_SHARE_DIVISOR).ok()).unwrap_or(usize::MAX);
+        Self { counts: HashMap::new(), max_network, collectors: Rc::default() }
     }
 
     /// Takes a slot for a connection, or says why there is none. The limits grow with `resources`.
-    pub(super) fn take(&mut self, whose: &Whose, resources: usize) -> Result<Slot, String> {
+    pub(super) fn take(&mut self, group: &ClientGroup, resources: usize) -> Result<ConnectionSlot, String> {
         self.counts.retain(|_, count| Rc::strong_count(count) > 1);
-        let address = whose.address();
+        let address = group.address();
         let limit = if address.is_some() { PER_ADDRESS + PER_RESOURCE * resources } else { MAX_CONTROL };
-        let all = self.most.min(ALL_ADDRESSES + ALL_PER_RESOURCE * resources);
+        let all = self.max_network.min(ALL_ADDRESSES + ALL_PER_RESOURCE * resources);
         // The control socket has its own limit, so the administrator can connect when the network slots are full.
         let is_full = address.is_some() && self.on_network() >= all;
-        let count = self.counts.entry(whose.clone()).or_default();
+        let count = self.counts.entry(group.clone()).or_default();
         if is_full || Rc::strong_count(count) > limit {
             return Err(format!("more than {limit} connections of it, or {all} of all"));
         }
-        Ok(Slot { _count: Rc::clone(count), address })
+        Ok(ConnectionSlot { _count: Rc::clone(count), address })
     }
 
     /// Takes a slot for a metrics collector.
-    pub(super) fn for_collector(&self) -> Option<Slot> {
+    pub(super) fn for_collector(&self) -> Option<ConnectionSlot> {
         let is_free = Rc::strong_count(&self.collectors) <= MAX_COLLECTORS;
-        is_free.then(|| Slot { _count: Rc::clone(&self.collectors), address: None })
+        is_free.then(|| ConnectionSlot { _count: Rc::clone(&self.collectors), address: None })
     }
 
     /// The number of descriptors available to network clients that are unused.
     pub(super) fn spare(&self) -> usize {
-        self.most.saturating_sub(self.on_network())
+        self.max_network.saturating_sub(self.on_network())
     }
 
     fn on_network(&self) -> usize {
-        let counts = self.counts.iter().filter(|(whose, _)| whose.address().is_some());
+        let counts = self.counts.iter().filter(|(group, _)| group.address().is_some());
         counts.map(|(_, count)| Rc::strong_count(count) - 1).sum()
     }
 }
@@ -105,16 +106,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_behind_one_address_has_places_for_all_its_resources() {
-        let mut places = Places::new(Some(20_000));
+    fn each_node_behind_one_address_has_slots_for_all_its_resources() {
+        let mut limits = ConnectionLimits::new(Some(20_000));
         let gateway = IpAddr::from([192, 0, 2, 1]);
         let mut taken = Vec::new();
-        for node in ["b", "c"].map(|node| Whose::Node(gateway, node.to_string())) {
-            taken.extend((0..5000).map_while(|_| places.take(&node, 1000).ok()));
+        for node in ["b", "c"].map(|node| ClientGroup::Node(gateway, node.to_string())) {
+            taken.extend((0..5000).map_while(|_| limits.take(&node, 1000).ok()));
         }
         assert_eq!(taken.len(), 2 * (PER_ADDRESS + PER_RESOURCE * 1000));
-        assert_eq!(places.spare(), 10_000 - taken.len());
+        assert_eq!(limits.spare(), 10_000 - taken.len());
         drop(taken);
-        assert_eq!(places.spare(), 10_000);
+        assert_eq!(limits.spare(), 10_000);
     }
 }

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use super::doors::Accepted;
-use crate::daemon::News;
+use crate::daemon::LoopEvent;
 use crate::net::MessageReader;
 
 /// The maximum number of clients whose first message is awaited. A node sends it right after connecting, and needs no
@@ -20,19 +20,19 @@ use crate::net::MessageReader;
 const MAX_WAITING: usize = 64;
 /// The size limit of the first message, in bytes. Enough for a resource with the maximum number of nodes with the
 /// longest host names.
-const FIRST_LIMIT: usize = 8 << 10;
+const MAX_FIRST_MESSAGE: usize = 8 << 10;
 /// The timeout for the first message. Enough for one retransmitted packet.
-const FIRST_TIME: Duration = Duration::from_secs(2);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of addresses from which a second attempt is expected; more than a cluster has. Further ones are
 /// reported at once.
 const MAX_EXPECTED: usize = 64;
 /// The timeout for the second attempt: the time for its first message, and as much to connect.
-const SECOND_TIME: Duration = Duration::from_secs(4);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// All unauthenticated clients.
 #[derive(Debug)]
-pub(super) struct Strangers {
-    news: mpsc::Sender<News>,
+pub(super) struct Unauthenticated {
+    to_loop: mpsc::Sender<LoopEvent>,
     /// The clients whose first message is awaited, oldest first. Dropping a sender closes its connection.
     waiting: Vec<(IpAddr, oneshot::Sender<()>)>,
     /// The addresses that are reported as unknown unless their sender is dropped in time.
@@ -40,55 +40,55 @@ pub(super) struct Strangers {
 }
 
 /// The outcome of trying to read a client's first message.
-pub(super) enum First {
-    Said(TcpStream, List),
+pub(super) enum FirstRead {
+    Received(TcpStream, List),
     /// The message has not arrived yet, and goes to the main loop later.
-    Awaited,
+    Pending,
     /// The client is not a node, or there is no free slot.
-    SentAway,
+    Rejected,
 }
 
-impl Strangers {
-    pub(super) fn new(news: mpsc::Sender<News>) -> Self {
-        Self { news, waiting: Vec::new(), expected: HashMap::new() }
+impl Unauthenticated {
+    pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>) -> Self {
+        Self { to_loop, waiting: Vec::new(), expected: HashMap::new() }
     }
 
     /// Reads a first message of protocol 1. `spare` is the number of descriptors that known clients leave unused.
-    pub(super) fn hear(&mut self, mut stream: TcpStream, peer: SocketAddr, spare: usize) -> First {
-        let mut reader = MessageReader::taking(&[Version::V1], FIRST_LIMIT);
+    pub(super) fn read_first(&mut self, mut stream: TcpStream, peer: SocketAddr, spare: usize) -> FirstRead {
+        let mut reader = MessageReader::with_versions(&[Version::V1], MAX_FIRST_MESSAGE);
         // Read a message that has already arrived without taking a slot, so that a burst of connections does not evict
         // any.
-        match reader.next_at_once(&stream) {
-            Ok(Some(message)) => return First::Said(stream, message),
+        match reader.try_next(&stream) {
+            Ok(Some(message)) => return FirstRead::Received(stream, message),
             Ok(None) if spare > 0 => {}
-            Ok(None) | Err(_) => return First::SentAway,
+            Ok(None) | Err(_) => return FirstRead::Rejected,
         }
         self.keep_within(spare.min(MAX_WAITING) - 1);
-        let (address, news) = (peer.ip().to_canonical(), self.news.clone());
-        let (place, mut lost) = oneshot::channel();
-        self.waiting.push((address, place));
+        let (address, to_loop) = (peer.ip().to_canonical(), self.to_loop.clone());
+        let (slot, mut lost) = oneshot::channel();
+        self.waiting.push((address, slot));
         tokio::task::spawn_local(async move {
             let message = tokio::select! {
                 biased;
-                message = tokio::time::timeout(FIRST_TIME, reader.next(&mut stream)) => message.ok().and_then(Result::ok),
+                message = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, reader.next(&mut stream)) => message.ok().and_then(Result::ok),
                 _ = &mut lost => None,
             };
-            let told = match message {
-                Some(message) => News::Accepted(Accepted::Unknown(stream, peer, message)),
+            let event = match message {
+                Some(message) => LoopEvent::Accepted(Accepted::Unknown(stream, peer, message)),
                 None => {
                     drop(stream);
-                    News::Input(Input::Stranger(address))
+                    LoopEvent::Input(Input::UnknownClient(address))
                 }
             };
-            let _ = news.send(told).await;
+            let _ = to_loop.send(event).await;
         });
-        First::Awaited
+        FirstRead::Pending
     }
 
     /// Closes connections until at most `most` remain, each time the oldest of the address with the most. A flood of
     /// silent connections therefore cannot lock a node out.
     pub(super) fn keep_within(&mut self, most: usize) {
-        self.waiting.retain(|(_, place)| !place.is_closed());
+        self.waiting.retain(|(_, slot)| !slot.is_closed());
         while self.waiting.len() > most {
             let mut counts = BTreeMap::<IpAddr, usize>::new();
             self.waiting.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
@@ -100,27 +100,27 @@ impl Strangers {
 
     /// Records a closed first attempt. It is reported only if no second one follows, because every connection of a node
     /// begins this way.
-    pub(super) fn expect_again(&mut self, address: IpAddr) -> Option<Input> {
-        self.expected.retain(|_, patience| !patience.is_closed());
+    pub(super) fn expect_retry(&mut self, address: IpAddr) -> Option<Input> {
+        self.expected.retain(|_, cancel| !cancel.is_closed());
         if self.expected.contains_key(&address) {
             return None;
         }
         if self.expected.len() >= MAX_EXPECTED {
-            return Some(Input::Stranger(address));
+            return Some(Input::UnknownClient(address));
         }
-        let (patience, mut has_come) = oneshot::channel();
-        self.expected.insert(address, patience);
-        let news = self.news.clone();
+        let (cancel, mut has_come) = oneshot::channel();
+        self.expected.insert(address, cancel);
+        let to_loop = self.to_loop.clone();
         tokio::task::spawn_local(async move {
-            if tokio::time::timeout(SECOND_TIME, &mut has_come).await.is_err() {
-                let _ = news.send(News::Input(Input::Stranger(address))).await;
+            if tokio::time::timeout(RETRY_TIMEOUT, &mut has_come).await.is_err() {
+                let _ = to_loop.send(LoopEvent::Input(Input::UnknownClient(address))).await;
             }
         });
         None
     }
 
     /// Records that the second attempt has arrived.
-    pub(super) fn expect_no_more(&mut self, address: IpAddr) {
+    pub(super) fn on_retry(&mut self, address: IpAddr) {
         self.expected.remove(&address);
     }
 }
@@ -130,16 +130,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_of_the_address_with_most_connections_gives_way() {
-        let mut strangers = Strangers::new(mpsc::channel(1).0);
-        let mut callers = [1, 2, 2, 2, 3].map(|last| {
-            let (place, lost) = oneshot::channel();
-            strangers.waiting.push((IpAddr::from([192, 0, 2, last]), place));
+    fn oldest_connection_of_the_busiest_address_is_closed_first() {
+        let mut pending = Unauthenticated::new(mpsc::channel(1).0);
+        let mut clients = [1, 2, 2, 2, 3].map(|last| {
+            let (slot, lost) = oneshot::channel();
+            pending.waiting.push((IpAddr::from([192, 0, 2, last]), slot));
             lost
         });
         let mut left_within = |most| {
-            strangers.keep_within(most);
-            callers.each_mut().map(|lost| lost.try_recv() == Err(oneshot::error::TryRecvError::Empty))
+            pending.keep_within(most);
+            clients.each_mut().map(|lost| lost.try_recv() == Err(oneshot::error::TryRecvError::Empty))
         };
         assert_eq!(left_within(5), [true; 5]);
         assert_eq!(left_within(3), [true, false, false, true, true]);

@@ -3,38 +3,38 @@
 
 use std::time::Duration;
 
-use hastmon_core::daemon::{Caller, ConnId, Input, Operator};
+use hastmon_core::daemon::{Client, ConnId, Input, Operator};
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
-use super::places::Slot;
-use crate::daemon::News;
-use crate::net::{MessageReader, NetError, send, suit};
-use crate::outbox::Unsent;
+use super::places::ConnectionSlot;
+use crate::daemon::LoopEvent;
+use crate::net::{MessageReader, NetError, configure_stream, send};
+use crate::outbox::OutboxReceiver;
 use crate::session::SessionError;
-use crate::ways::{self, Line};
+use crate::ways::{self, PeerLink};
 
 /// The time within which a client must send its request, and within which it must read the reply.
-pub(super) const TALK_TIME: Duration = Duration::from_secs(5);
+pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection whose first message has been read, or could not be.
 #[derive(Debug)]
-pub(in crate::daemon) struct Heard {
+pub(in crate::daemon) struct FirstMessage {
     pub(super) conn: ConnId,
-    pub(super) caller: Caller,
+    pub(super) client: Client,
     /// The message with its connection. `Err(None)` means that the client closed without sending, which is harmless.
-    pub(super) message: Result<(Version, List, Stream, Slot), Option<String>>,
+    pub(super) message: Result<(Version, List, ClientStream, ConnectionSlot), Option<String>>,
 }
 
 #[derive(Debug)]
-pub(super) enum Stream {
+pub(super) enum ClientStream {
     Network(TcpStream),
     Control(UnixStream),
 }
 
-impl Stream {
+impl ClientStream {
     pub(super) async fn send(&mut self, message: &List) -> Result<(), NetError> {
         match self {
             Self::Network(stream) => send(stream, message, NETWORK_LIMIT).await,
@@ -52,54 +52,57 @@ impl Stream {
     }
 }
 
-pub(super) async fn hear(mut stream: Stream, slot: Slot, conn: ConnId) -> Heard {
-    let (caller, message) = match &mut stream {
-        Stream::Control(stream) => {
+pub(super) async fn read_first_message(mut stream: ClientStream, slot: ConnectionSlot, conn: ConnId) -> FirstMessage {
+    let (client, message) = match &mut stream {
+        ClientStream::Control(stream) => {
             let mut reader = MessageReader::new(CONTROL_LIMIT);
             let operator = stream
                 .peer_cred()
                 .ok()
                 .map(|peer| Operator { uid: peer.uid(), pid: peer.pid().and_then(|pid| u32::try_from(pid).ok()) });
-            (Caller::ControlSocket(operator), tokio::time::timeout(TALK_TIME, reader.next_with_version(stream)).await)
+            (
+                Client::ControlSocket(operator),
+                tokio::time::timeout(CLIENT_TIMEOUT, reader.next_with_version(stream)).await,
+            )
         }
-        Stream::Network(stream) => match (stream.peer_addr(), stream.local_addr(), suit(stream)) {
+        ClientStream::Network(stream) => match (stream.peer_addr(), stream.local_addr(), configure_stream(stream)) {
             (Ok(peer), Ok(local), Ok(())) => {
-                let mut reader = MessageReader::taking(&[Version::V0, Version::V1], NETWORK_LIMIT);
-                let said = tokio::time::timeout(TALK_TIME, reader.next_with_version(stream)).await;
-                (Caller::Network { peer, local }, said)
+                let mut reader = MessageReader::with_versions(&[Version::V0, Version::V1], NETWORK_LIMIT);
+                let received = tokio::time::timeout(CLIENT_TIMEOUT, reader.next_with_version(stream)).await;
+                (Client::Network { peer, local }, received)
             }
             // The client disconnected before anything was read.
-            _ => (Caller::ControlSocket(None), Ok(Err(NetError::Closed))),
+            _ => (Client::ControlSocket(None), Ok(Err(NetError::Closed))),
         },
     };
     let message = match message {
         Ok(Ok((version, message))) => Ok((version, message, stream, slot)),
         Ok(Err(NetError::Closed)) => Err(None),
         Ok(Err(error)) => Err(Some(error.to_string())),
-        Err(_) => Err(Some(format!("no whole message for {TALK_TIME:?}"))),
+        Err(_) => Err(Some(format!("no whole message for {CLIENT_TIMEOUT:?}"))),
     };
-    Heard { conn, caller, message }
+    FirstMessage { conn, client, message }
 }
 
 /// Exchanges messages with a peer until the link ends. Returns the reason, if it is worth logging.
-pub(super) async fn converse(
+pub(super) async fn run_link(
     conn: ConnId,
-    line: Line,
-    unsent: Unsent<List>,
-    news: &mpsc::Sender<News>,
+    line: PeerLink,
+    unsent: OutboxReceiver<List>,
+    to_loop: &mpsc::Sender<LoopEvent>,
 ) -> Option<String> {
-    let hear = async |heard| {
+    let on_receive = async |received| {
         // Path events are reported by the connecting side. Reserve queue space first: a waiting task keeps memory for
         // all that it holds, and there is one task per resource and node.
-        if let ways::Heard::Message(message) = heard
-            && let Ok(room) = news.reserve().await
+        if let ways::LinkEvent::Message(message) = received
+            && let Ok(permit) = to_loop.reserve().await
         {
-            room.send(News::Input(Input::Said(conn, message)));
+            permit.send(LoopEvent::Input(Input::PeerMessage(conn, message)));
         }
         Ok(())
     };
     // A peer closing the connection does not need its own log line.
-    let is_worth_telling =
+    let is_worth_logging =
         |error: &SessionError| !matches!(error, SessionError::Net(NetError::Closed | NetError::Io(_)));
-    line.converse(unsent, hear).await.filter(is_worth_telling).map(|error| error.to_string())
+    line.run(unsent, on_receive).await.filter(is_worth_logging).map(|error| error.to_string())
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// The time within which a collector must send its request, and within which it must read the reply.
-const TALK_TIME: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest request with its headers, in bytes: those of Prometheus and of browsers are shorter.
 const MAX_REQUEST: usize = 8 << 10;
 /// The initial size of the read buffer.
@@ -15,17 +15,17 @@ const CHUNK: usize = 1024;
 
 /// A parsed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum HttpRequest {
     Metrics { with_body: bool },
     Refused(&'static str),
 }
 
 /// Serves one request. `metrics` is called for the text if needed, and returns `None` if it is unavailable.
 pub(in crate::daemon) async fn serve(mut stream: TcpStream, metrics: impl AsyncFnOnce() -> Option<String>) {
-    let Ok(Some(head)) = tokio::time::timeout(TALK_TIME, head(&mut stream)).await else { return };
-    let (status, body, with_body) = match understand(&head) {
-        Wanted::Refused(status) => (status, String::new(), true),
-        Wanted::Metrics { with_body } => match metrics().await {
+    let Ok(Some(head)) = tokio::time::timeout(CLIENT_TIMEOUT, head(&mut stream)).await else { return };
+    let (status, body, with_body) = match parse(&head) {
+        HttpRequest::Refused(status) => (status, String::new(), true),
+        HttpRequest::Metrics { with_body } => match metrics().await {
             Some(text) => ("200 OK", text, with_body),
             None => ("503 Service Unavailable", String::new(), with_body),
         },
@@ -42,7 +42,7 @@ pub(in crate::daemon) async fn serve(mut stream: TcpStream, metrics: impl AsyncF
         answer.push_str(&body);
     }
     // A client that does not read the reply in time loses it.
-    let _ = tokio::time::timeout(TALK_TIME, async {
+    let _ = tokio::time::timeout(CLIENT_TIMEOUT, async {
         stream.write_all(answer.as_bytes()).await?;
         stream.shutdown().await
     })
@@ -60,17 +60,18 @@ async fn head(stream: &mut TcpStream) -> Option<Vec<u8>> {
     Some(head)
 }
 
-fn understand(head: &[u8]) -> Wanted {
+fn parse(head: &[u8]) -> HttpRequest {
     let line = head.split(|byte| *byte == b'\r').next().and_then(|line| str::from_utf8(line).ok()).unwrap_or_default();
-    let mut words = line.split(' ');
-    let (method, target, version) = (words.next(), words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let mut tokens = line.split(' ');
+    let (method, target, version) =
+        (tokens.next(), tokens.next().unwrap_or_default(), tokens.next().unwrap_or_default());
     let path = target.split('?').next().unwrap_or_default();
     match method {
-        _ if !version.starts_with("HTTP/1.") || words.next().is_some() => Wanted::Refused("400 Bad Request"),
-        Some("GET" | "HEAD") if path != "/metrics" => Wanted::Refused("404 Not Found"),
-        Some("GET") => Wanted::Metrics { with_body: true },
-        Some("HEAD") => Wanted::Metrics { with_body: false },
-        _ => Wanted::Refused("405 Method Not Allowed"),
+        _ if !version.starts_with("HTTP/1.") || tokens.next().is_some() => HttpRequest::Refused("400 Bad Request"),
+        Some("GET" | "HEAD") if path != "/metrics" => HttpRequest::Refused("404 Not Found"),
+        Some("GET") => HttpRequest::Metrics { with_body: true },
+        Some("HEAD") => HttpRequest::Metrics { with_body: false },
+        _ => HttpRequest::Refused("405 Method Not Allowed"),
     }
 }
 
@@ -82,20 +83,20 @@ mod tests {
     #[test]
     fn a_request_is_for_the_metrics_or_refused_with_the_reason() {
         for (line, wanted) in [
-            ("GET /metrics HTTP/1.1", Wanted::Metrics { with_body: true }),
-            ("GET /metrics?name=x HTTP/1.0", Wanted::Metrics { with_body: true }),
-            ("HEAD /metrics HTTP/1.1", Wanted::Metrics { with_body: false }),
-            ("GET / HTTP/1.1", Wanted::Refused("404 Not Found")),
-            ("POST /metrics HTTP/1.1", Wanted::Refused("405 Method Not Allowed")),
-            ("GET /metrics", Wanted::Refused("400 Bad Request")),
-            ("GET /metrics HTTP/2", Wanted::Refused("400 Bad Request")),
-            ("GET /metrics HTTP/1.1 x", Wanted::Refused("400 Bad Request")),
-            ("\u{0}", Wanted::Refused("400 Bad Request")),
-            ("", Wanted::Refused("400 Bad Request")),
+            ("GET /metrics HTTP/1.1", HttpRequest::Metrics { with_body: true }),
+            ("GET /metrics?name=x HTTP/1.0", HttpRequest::Metrics { with_body: true }),
+            ("HEAD /metrics HTTP/1.1", HttpRequest::Metrics { with_body: false }),
+            ("GET / HTTP/1.1", HttpRequest::Refused("404 Not Found")),
+            ("POST /metrics HTTP/1.1", HttpRequest::Refused("405 Method Not Allowed")),
+            ("GET /metrics", HttpRequest::Refused("400 Bad Request")),
+            ("GET /metrics HTTP/2", HttpRequest::Refused("400 Bad Request")),
+            ("GET /metrics HTTP/1.1 x", HttpRequest::Refused("400 Bad Request")),
+            ("\u{0}", HttpRequest::Refused("400 Bad Request")),
+            ("", HttpRequest::Refused("400 Bad Request")),
         ] {
-            assert_eq!(understand(format!("{line}\r\nHost: x\r\n\r\n").as_bytes()), wanted, "{line:?}");
+            assert_eq!(parse(format!("{line}\r\nHost: x\r\n\r\n").as_bytes()), wanted, "{line:?}");
         }
-        assert_eq!(understand(b"\xff\xfe\r\n\r\n"), Wanted::Refused("400 Bad Request"));
+        assert_eq!(parse(b"\xff\xfe\r\n\r\n"), HttpRequest::Refused("400 Bad Request"));
     }
 
     /// The server's response to `request`.
@@ -103,13 +104,13 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let mut caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
             let asks = async {
-                caller.write_all(request).await.unwrap();
+                client.write_all(request).await.unwrap();
                 let mut text = String::new();
                 // A request that is cut off is answered by a reset.
-                let _ = caller.read_to_string(&mut text).await;
+                let _ = client.read_to_string(&mut text).await;
                 text
             };
             let served = serve(stream, async || Some("x_up 1\n".to_string()));
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_has_its_length_and_ends_the_connection() {
+    fn response_has_a_content_length_and_closes_the_connection() {
         assert_eq!(
             answer(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"),
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: 7\r\nConnection: close\r\n\r\nx_up 1\n"
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_end_is_not_read_without_end() {
+    fn overlong_request_is_dropped() {
         assert_eq!(answer(&vec![b'x'; MAX_REQUEST]), "");
     }
 }

@@ -13,13 +13,13 @@ use hashbrown::HashMap;
 use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
-use hastmon_core::lease::FOR_EVER;
+use hastmon_core::lease::FOREVER;
 use hastmon_core::supervisor::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::types::{Role, State};
 
-use self::text::{Text, Type};
-use super::notify::Counts;
+use self::text::{MetricType, MetricsText};
+use super::notify::NotifyCounts;
 use crate::os::clock;
 
 /// The histogram buckets for hook durations, in seconds: from a trivial `status` to a `start` that checks a file
@@ -37,19 +37,19 @@ pub(super) struct Metrics {
     strangers: u64,
     refused: u64,
     lost: u64,
-    resources: HashMap<String, OfResource>,
+    resources: HashMap<String, ResourceMetrics>,
 }
 
 #[derive(Debug, Default)]
-struct OfResource {
+struct ResourceMetrics {
     takeovers: u64,
     complaints: u64,
-    hooks: BTreeMap<&'static str, Tally>,
+    hooks: BTreeMap<&'static str, HookStats>,
 }
 
 /// The run statistics of one hook of one resource. Code that updates them at each heartbeat keeps this handle, to avoid
 /// a lookup by name.
-pub(super) type Tally = Rc<RefCell<Durations>>;
+pub(super) type HookStats = Rc<RefCell<Durations>>;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Durations {
@@ -77,7 +77,7 @@ impl Metrics {
     }
 
     /// Counts an event.
-    pub(super) fn note(&mut self, resource: Option<&str>, event: &Event) {
+    pub(super) fn count_event(&mut self, resource: Option<&str>, event: &Event) {
         let count = event.count();
         *self.events.entry(event.kind()).or_default() += count;
         let event = if let Event::Repeated { last, .. } = event { last } else { event };
@@ -101,11 +101,11 @@ impl Metrics {
     }
 
     /// The counter for `status` runs whose result is unchanged.
-    pub(super) fn of_status(&mut self, resource: &str) -> Tally {
+    pub(super) fn status_counter(&mut self, resource: &str) -> HookStats {
         Rc::clone(self.of(resource).hooks.entry(Hook::Status.name()).or_default())
     }
 
-    fn of(&mut self, resource: &str) -> &mut OfResource {
+    fn of(&mut self, resource: &str) -> &mut ResourceMetrics {
         self.resources.entry_ref(resource).or_default()
     }
 
@@ -115,11 +115,15 @@ impl Metrics {
     }
 
     /// All metrics in the Prometheus text format.
-    pub(super) fn text(&self, now: Instant, daemon: &Daemon, notified: &Counts) -> String {
-        let mut text = Text::default();
-        text.family("hastmon_build_info", Type::Gauge, "The version of hastmon; always 1.");
+    pub(super) fn text(&self, now: Instant, daemon: &Daemon, notified: &NotifyCounts) -> String {
+        let mut text = MetricsText::default();
+        text.family("hastmon_build_info", MetricType::Gauge, "The version of hastmon; always 1.");
         text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node", &daemon.config().node)], 1.0);
-        text.family("hastmon_start_time_seconds", Type::Gauge, "When the daemon was started, in seconds since 1970.");
+        text.family(
+            "hastmon_start_time_seconds",
+            MetricType::Gauge,
+            "When the daemon was started, in seconds since 1970.",
+        );
         text.sample(&[], self.began_unix_s as f64);
         states(&mut text, daemon);
         leases(&mut text, now, daemon);
@@ -129,28 +133,36 @@ impl Metrics {
         text.finish()
     }
 
-    fn counters(&self, text: &mut Text, daemon: &Daemon, notified: &Counts) {
+    fn counters(&self, text: &mut MetricsText, daemon: &Daemon, notified: &NotifyCounts) {
         let of = |supervisor: &Supervisor| self.resources.get(&supervisor.settings().name);
-        text.family("hastmon_failovers_total", Type::Counter, "How often this node has taken the resource over.");
+        text.family("hastmon_failovers_total", MetricType::Counter, "How often this node has taken the resource over.");
         each(text, daemon, |supervisor| of(supervisor).map_or(0, |of| of.takeovers) as f64);
         text.family(
             "hastmon_complaints_total",
-            Type::Counter,
+            MetricType::Counter,
             "Complaints that this node has heard, or as a watchdog has made.",
         );
         each(text, daemon, |supervisor| of(supervisor).map_or(0, |of| of.complaints) as f64);
-        text.family("hastmon_refused_callers_total", Type::Counter, "Callers on the network that were sent away.");
+        text.family(
+            "hastmon_refused_callers_total",
+            MetricType::Counter,
+            "Callers on the network that were sent away.",
+        );
         text.sample(&[("reason", "stranger")], self.strangers as f64);
         text.sample(&[("reason", "refused")], self.refused as f64);
-        text.family("hastmon_events_total", Type::Counter, "Events by kind, as hastmonctl history --json names them.");
+        text.family(
+            "hastmon_events_total",
+            MetricType::Counter,
+            "Events by kind, as hastmonctl history --json names them.",
+        );
         for (kind, count) in &self.events {
             text.sample(&[("kind", kind)], *count as f64);
         }
-        text.family("hastmon_events_lost_total", Type::Counter, "Events that are missing in the history.");
+        text.family("hastmon_events_lost_total", MetricType::Counter, "Events that are missing in the history.");
         text.sample(&[], self.lost as f64);
         text.family(
             "hastmon_notifications_total",
-            Type::Counter,
+            MetricType::Counter,
             "Calls of the notify script, and those that were left out.",
         );
         let results = [("done", &notified.done), ("failed", &notified.failed), ("left_out", &notified.left_out)];
@@ -161,7 +173,7 @@ impl Metrics {
 
     /// Writes a series for every resource and hook from the start. A series that first appears with a failure shows no
     /// increase, and raises no alert.
-    fn hooks(&self, text: &mut Text, daemon: &Daemon) {
+    fn hooks(&self, text: &mut MetricsText, daemon: &Daemon) {
         let of = |resource: &str, hook: &str| {
             self.resources.get(resource).and_then(|of| Some(*of.hooks.get(hook)?.borrow())).unwrap_or_default()
         };
@@ -169,7 +181,7 @@ impl Metrics {
             let names = daemon.resources().iter().map(|supervisor| supervisor.settings().name.as_str());
             names.flat_map(|resource| Hook::NAMES.iter().map(move |hook| (resource, *hook)))
         };
-        text.family("hastmon_hook_duration_seconds", Type::Histogram, "How long calls of the script took.");
+        text.family("hastmon_hook_duration_seconds", MetricType::Histogram, "How long calls of the script took.");
         for (resource, hook) in all() {
             let durations = of(resource, hook);
             let labels = [("resource", resource), ("hook", hook)];
@@ -177,7 +189,7 @@ impl Metrics {
         }
         text.family(
             "hastmon_hook_failures_total",
-            Type::Counter,
+            MetricType::Counter,
             "Calls of the script that did not do what was asked.",
         );
         for (resource, hook) in all() {
@@ -187,22 +199,22 @@ impl Metrics {
 }
 
 /// Writes one sample for each resource.
-fn each(text: &mut Text, daemon: &Daemon, value: impl Fn(&Supervisor) -> f64) {
+fn each(text: &mut MetricsText, daemon: &Daemon, value: impl Fn(&Supervisor) -> f64) {
     for supervisor in daemon.resources() {
         text.sample(&[("resource", &supervisor.settings().name)], value(supervisor));
     }
 }
 
-fn states(text: &mut Text, daemon: &Daemon) {
+fn states(text: &mut MetricsText, daemon: &Daemon) {
     let one_if = |yes: bool| f64::from(u8::from(yes));
-    text.family("hastmon_role", Type::Gauge, "1 for the role of this node, 0 for the others.");
+    text.family("hastmon_role", MetricType::Gauge, "1 for the role of this node, 0 for the others.");
     for supervisor in daemon.resources() {
         for role in Role::ALL {
             let labels = [("resource", supervisor.settings().name.as_str()), ("role", role.as_str())];
             text.sample(&labels, one_if(supervisor.role() == role));
         }
     }
-    text.family("hastmon_state", Type::Gauge, "1 for the state of the resource on this node, 0 for the others.");
+    text.family("hastmon_state", MetricType::Gauge, "1 for the state of the resource on this node, 0 for the others.");
     for supervisor in daemon.resources() {
         let now = supervisor.state().unwrap_or(State::Unknown);
         for state in State::ALL {
@@ -210,73 +222,93 @@ fn states(text: &mut Text, daemon: &Daemon) {
             text.sample(&labels, one_if(now == state));
         }
     }
-    text.family("hastmon_start_attempts", Type::Gauge, "Attempts to start the resource since it ran last.");
-    each(text, daemon, |supervisor| supervisor.tenure().map_or(0.0, |tenure| f64::from(tenure.attempts())));
+    text.family("hastmon_start_attempts", MetricType::Gauge, "Attempts to start the resource since it ran last.");
+    each(text, daemon, |supervisor| supervisor.role_machine().map_or(0.0, |machine| f64::from(machine.attempts())));
 }
 
-fn leases(text: &mut Text, now: Instant, daemon: &Daemon) {
+fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
     text.family(
         "hastmon_lease_epoch",
-        Type::Gauge,
+        MetricType::Gauge,
         "The highest epoch of a lease that this node knows; 0 without one.",
     );
     each(text, daemon, |supervisor| supervisor.epoch().unwrap_or(0) as f64);
     text.family(
         "hastmon_lease_held",
-        Type::Gauge,
+        MetricType::Gauge,
         "1 if this node holds the lease, by votes or by the word of an operator.",
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.holds_lease(now))));
     text.family(
         "hastmon_lease_remaining_seconds",
-        Type::Gauge,
+        MetricType::Gauge,
         "For how long this node holds the lease if nobody renews it; +Inf while a majority keeps its votes for it.",
     );
     each(text, daemon, |supervisor| {
         let until = supervisor.held_until().filter(|_| supervisor.role() == Role::Primary);
-        let left = |until: Instant| if until == FOR_EVER { f64::INFINITY } else { until.since(now).as_secs_f64() };
+        let left = |until: Instant| if until == FOREVER { f64::INFINITY } else { until.since(now).as_secs_f64() };
         until.map_or(0.0, left)
     });
     text.family(
         "hastmon_paused",
-        Type::Gauge,
+        MetricType::Gauge,
         "1 if the resource is paused: nothing is started, stopped or taken over.",
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.is_paused())));
-    text.family("hastmon_votes_kept", Type::Gauge, "Nodes that keep their votes for this one while it is paused.");
-    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.kept())));
-    text.family("hastmon_lease_forced", Type::Gauge, "1 if an operator has made this node primary without a majority.");
+    text.family(
+        "hastmon_votes_kept",
+        MetricType::Gauge,
+        "Nodes that keep their votes for this one while it is paused.",
+    );
+    each(text, daemon, |supervisor| supervisor.quorum().map_or(0.0, |lease| f64::from(lease.pinned_votes())));
+    text.family(
+        "hastmon_lease_forced",
+        MetricType::Gauge,
+        "1 if an operator has made this node primary without a majority.",
+    );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.runs_by_force())));
-    text.family("hastmon_voters", Type::Gauge, "Nodes that vote on the resource.");
+    text.family("hastmon_voters", MetricType::Gauge, "Nodes that vote on the resource.");
     each(text, daemon, |supervisor| supervisor.settings().nodes.len() as f64);
-    text.family("hastmon_votes_reachable", Type::Gauge, "Nodes that vote and that this node reaches, itself included.");
-    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.in_reach())));
+    text.family(
+        "hastmon_votes_reachable",
+        MetricType::Gauge,
+        "Nodes that vote and that this node reaches, itself included.",
+    );
+    each(text, daemon, |supervisor| supervisor.quorum().map_or(0.0, |lease| f64::from(lease.reachable_voters())));
     text.family(
         "hastmon_gives_votes",
-        Type::Gauge,
+        MetricType::Gauge,
         "0 while this node gives no votes: it cannot read or write what it promises.",
     );
-    each(text, daemon, |supervisor| f64::from(u8::from(supervisor.gives_votes())));
-    text.family("hastmon_votes", Type::Gauge, "Votes that this node has.");
-    each(text, daemon, |supervisor| supervisor.members().map_or(0.0, |lease| f64::from(lease.votes())));
+    each(text, daemon, |supervisor| f64::from(u8::from(supervisor.can_vote())));
+    text.family("hastmon_votes", MetricType::Gauge, "Votes that this node has.");
+    each(text, daemon, |supervisor| supervisor.quorum().map_or(0.0, |lease| f64::from(lease.votes())));
 }
 
-fn workers(text: &mut Text, now: Instant, daemon: &Daemon) {
-    text.family("hastmon_complaints", Type::Gauge, "Complaints that count now.");
+fn workers(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
+    text.family("hastmon_complaints", MetricType::Gauge, "Complaints that count now.");
     each(text, daemon, |supervisor| f64::from(supervisor.complaints(now)));
-    text.family("hastmon_complaints_threshold", Type::Gauge, "With more complaints than this a secondary takes over.");
+    text.family(
+        "hastmon_complaints_threshold",
+        MetricType::Gauge,
+        "With more complaints than this a secondary takes over.",
+    );
     each(text, daemon, |supervisor| f64::from(supervisor.settings().complaint_count));
-    text.family("hastmon_heartbeat_interval_seconds", Type::Gauge, "The time between two heartbeats, as configured.");
+    text.family(
+        "hastmon_heartbeat_interval_seconds",
+        MetricType::Gauge,
+        "The time between two heartbeats, as configured.",
+    );
     each(text, daemon, |supervisor| supervisor.settings().heartbeat_interval.as_secs_f64());
     text.family(
         "hastmon_heartbeat_lateness_seconds",
-        Type::Gauge,
+        MetricType::Gauge,
         "How late the worker was at worst in the last minute; 0 below a tenth of a heartbeat.",
     );
     each(text, daemon, |supervisor| supervisor.lateness(now).map_or(0.0, |late| late.as_secs_f64()));
     text.family(
         "hastmon_worker_silent_seconds",
-        Type::Gauge,
+        MetricType::Gauge,
         "For how long a worker that should speak is silent; 0 while it does.",
     );
     each(text, daemon, |supervisor| supervisor.stuck_for(now).map_or(0.0, |silent| silent.as_secs_f64()));
@@ -288,7 +320,7 @@ mod tests {
     use hastmon_core::config::{NodeName, load};
     use hastmon_core::daemon::PeerProtocol;
     use hastmon_core::event::RoleReason;
-    use hastmon_core::hooks::{Exit, Outcome};
+    use hastmon_core::hooks::{Exit, HookOutcome};
 
     fn daemon() -> Daemon {
         let text = "resource web { exec /x on a { remote none } } resource db { exec /x on a { remote none } }";
@@ -297,25 +329,25 @@ mod tests {
     }
 
     fn shown(metrics: &Metrics) -> String {
-        metrics.text(Instant::from_nanos(2), &daemon(), &Counts::default())
+        metrics.text(Instant::from_nanos(2), &daemon(), &NotifyCounts::default())
     }
 
     fn ended(hook: Hook, code: i32, ms: u64) -> Event {
-        let outcome = Outcome::Ended(Exit::Code(code));
+        let outcome = HookOutcome::Ended(Exit::Code(code));
         Event::HookEnded { hook, outcome, took: Duration::from_millis(ms), output: Vec::new(), parts: Vec::new() }
     }
 
     #[test]
-    fn what_has_happened_is_counted_floods_as_often_as_they_were() {
+    fn events_are_counted_including_suppressed_repeats() {
         let mut metrics = Metrics::new();
         let stranger = Event::StrangerRefused { address: "192.0.2.1".to_string(), expected: String::new() };
-        metrics.note(None, &Event::Repeated { last: Box::new(stranger.clone()), others: 41 });
-        metrics.note(None, &stranger);
+        metrics.count_event(None, &Event::Repeated { last: Box::new(stranger.clone()), others: 41 });
+        metrics.count_event(None, &stranger);
         let reason = RoleReason::Takeover { complaints: 4 };
-        metrics.note(Some("web"), &Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason });
+        metrics.count_event(Some("web"), &Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason });
         let reason = RoleReason::Operator("hastmonctl".to_string());
-        metrics.note(Some("db"), &Event::RoleChanged { old: Role::Init, new: Role::Primary, reason });
-        metrics.note(Some("web"), &Event::Complaining { count: 1 });
+        metrics.count_event(Some("db"), &Event::RoleChanged { old: Role::Init, new: Role::Primary, reason });
+        metrics.count_event(Some("web"), &Event::Complaining { count: 1 });
         let text = shown(&metrics);
         for line in [
             "hastmon_refused_callers_total{reason=\"stranger\"} 43",
@@ -333,12 +365,12 @@ mod tests {
     }
 
     #[test]
-    fn calls_of_the_script_are_counted_by_how_long_they_took() {
+    fn hook_runs_are_counted_by_duration() {
         let mut metrics = Metrics::new();
-        metrics.note(Some("web"), &ended(Hook::Start, 1, 70));
-        metrics.note(Some("web"), &ended(Hook::Start, 0, 600_000));
-        metrics.note(Some("web"), &ended(Hook::Status, 1, 5));
-        [6, 4].into_iter().for_each(|ms| metrics.of_status("web").borrow_mut().add(Duration::from_millis(ms)));
+        metrics.count_event(Some("web"), &ended(Hook::Start, 1, 70));
+        metrics.count_event(Some("web"), &ended(Hook::Start, 0, 600_000));
+        metrics.count_event(Some("web"), &ended(Hook::Status, 1, 5));
+        [6, 4].into_iter().for_each(|ms| metrics.status_counter("web").borrow_mut().add(Duration::from_millis(ms)));
         let text = shown(&metrics);
         for line in [
             "hastmon_hook_duration_seconds_bucket{resource=\"web\",hook=\"start\",le=\"0.05\"} 0",
@@ -356,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn each_series_is_there_before_anything_has_happened_and_none_comes_later() {
+    fn every_series_exists_from_the_start() {
         let series = |metrics: &Metrics| {
             let text = shown(metrics);
             let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -369,17 +401,18 @@ mod tests {
         for hook in
             [Hook::Start, Hook::Stop, Hook::Kill, Hook::Status, Hook::Connect, Hook::Disconnect, Hook::Complain, role]
         {
-            metrics.note(Some("web"), &ended(hook, 2, 1));
+            metrics.count_event(Some("web"), &ended(hook, 2, 1));
         }
-        metrics.note(None, &Event::StrangerRefused { address: "192.0.2.1".to_string(), expected: String::new() });
+        metrics
+            .count_event(None, &Event::StrangerRefused { address: "192.0.2.1".to_string(), expected: String::new() });
         assert_eq!(series(&metrics), before);
     }
 
     #[test]
-    fn a_resource_that_has_gone_is_not_measured_any_more() {
+    fn metrics_of_a_removed_resource_are_dropped() {
         let mut metrics = Metrics::new();
-        metrics.note(Some("old"), &ended(Hook::Start, 0, 1));
-        metrics.note(Some("web"), &ended(Hook::Start, 0, 1));
+        metrics.count_event(Some("old"), &ended(Hook::Start, 0, 1));
+        metrics.count_event(Some("web"), &ended(Hook::Start, 0, 1));
         metrics.forget_gone(&daemon());
         let text = shown(&metrics);
         assert!(!text.contains("\"old\"") && text.contains("resource=\"web\",hook=\"start\""), "{text}");

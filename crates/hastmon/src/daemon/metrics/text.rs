@@ -8,7 +8,7 @@ pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Type {
+pub(super) enum MetricType {
     /// A value that goes up and down.
     Gauge,
     /// A value that only grows. Its name ends in `_total`.
@@ -19,22 +19,22 @@ pub(super) enum Type {
 
 /// The output being built. Each family is written once, followed by all its samples.
 #[derive(Debug, Default)]
-pub(super) struct Text {
+pub(super) struct MetricsText {
     text: String,
     family: &'static str,
 }
 
-impl Text {
+impl MetricsText {
     /// Begins a family: the samples that follow belong to it.
-    pub(super) fn family(&mut self, name: &'static str, what: Type, help: &str) {
-        let word = match what {
-            Type::Gauge => "gauge",
-            Type::Counter => "counter",
-            Type::Histogram => "histogram",
+    pub(super) fn family(&mut self, name: &'static str, kind: MetricType, help: &str) {
+        let type_name = match kind {
+            MetricType::Gauge => "gauge",
+            MetricType::Counter => "counter",
+            MetricType::Histogram => "histogram",
         };
         self.family = name;
         // Writing to a string cannot fail.
-        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {word}");
+        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {type_name}");
     }
 
     /// Writes a sample of the current family.
@@ -81,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn families_samples_and_histograms_have_the_form_of_the_format() {
-        let mut text = Text::default();
-        text.family("x_up", Type::Gauge, "Whether it is up.");
+    fn families_samples_and_histograms_follow_the_text_format() {
+        let mut text = MetricsText::default();
+        text.family("x_up", MetricType::Gauge, "Whether it is up.");
         text.sample(&[], 1.0);
         text.sample(&[("resource", "a\"b\\c\nd"), ("role", "primary")], 0.25);
-        text.family("x_seconds", Type::Histogram, "How long.");
+        text.family("x_seconds", MetricType::Histogram, "How long.");
         text.histogram(&[("hook", "start")], &["0.1", "1"], &[2, 0, 1], 7.5);
         let expected = r#"# HELP x_up Whether it is up.
 # TYPE x_up gauge

@@ -14,23 +14,23 @@ use crate::ipc::{Channel, ToWorker};
 /// The maximum number of messages queued for a stuck or unstarted worker. This covers many minutes.
 const MAX_UNSENT: usize = 1024;
 /// The retry delay when the system lacks memory or descriptors.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The channel to one worker, shared by the main loop and the worker's task.
 #[derive(Debug, Default)]
-pub(super) struct Line {
+pub(super) struct WorkerChannel {
     pub(super) resource: String,
     channel: OnceCell<Channel>,
     unsent: RefCell<VecDeque<(ToWorker, Vec<OwnedFd>)>>,
     is_behind: Notify,
     /// Signals that the worker must start now, if it has not yet.
-    pub(super) hurry: Notify,
+    pub(super) urgent: Notify,
     /// Asks the worker's task to report when all pending messages have been read.
-    pub(super) hear_out: Notify,
+    pub(super) drain: Notify,
     pub(super) kill: Notify,
 }
 
-impl Line {
+impl WorkerChannel {
     pub(super) fn new(resource: String) -> Self {
         Self { resource, ..Self::default() }
     }
@@ -46,11 +46,11 @@ impl Line {
     }
 
     /// Whether the queue is empty.
-    pub(super) fn is_clear(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.unsent.borrow().is_empty()
     }
 
-    pub(super) fn tell(&self, message: ToWorker, with: impl IntoIterator<Item = OwnedFd>) {
+    pub(super) fn send(&self, message: ToWorker, with: impl IntoIterator<Item = OwnedFd>) {
         let mut unsent = self.unsent.borrow_mut();
         if let (ToWorker::Deadline(_), Some((ToWorker::Deadline(_), _))) = (&message, unsent.back()) {
             unsent.pop_back();
@@ -67,9 +67,9 @@ impl Line {
     pub(super) async fn catch_up(&self) {
         loop {
             self.is_behind.notified().await;
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             if let Some(channel) = self.channel() {
-                let _ = Box::pin(channel.room()).await;
+                let _ = Box::pin(channel.writable()).await;
             }
             self.flush();
         }
@@ -107,29 +107,31 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
-    use hastmon_core::guardian::Brief;
+    use hastmon_core::guardian::WorkerRequest;
     use hastmon_core::time::Instant;
 
     use super::*;
     use crate::ipc::pair;
 
     #[tokio::test]
-    async fn a_worker_that_is_behind_gets_every_brief_in_order_and_the_last_deadline() {
-        let (line, (ours, theirs)) = (Line::default(), pair().unwrap());
+    async fn slow_worker_gets_every_request_in_order_and_the_last_deadline() {
+        let (line, (ours, theirs)) = (WorkerChannel::default(), pair().unwrap());
         let worker = Channel::new(theirs).unwrap();
         line.connect(ours);
-        (0..1000).for_each(|number| line.tell(ToWorker::Brief(Brief { number, ..Brief::default() }), None));
+        (0..1000).for_each(|number| {
+            line.send(ToWorker::Request(WorkerRequest { number, ..WorkerRequest::default() }), None)
+        });
         assert!(worker.has_unread(), "no task was needed for the first");
-        (0..=5000).for_each(|at| line.tell(ToWorker::Deadline(Instant::from_nanos(at)), None));
+        (0..=5000).for_each(|at| line.send(ToWorker::Deadline(Instant::from_nanos(at)), None));
         let next = async || worker.receive::<ToWorker>().await.unwrap().unwrap().0;
-        let hears = async {
+        let receiving = async {
             for number in 0..1000 {
-                assert!(matches!(next().await, ToWorker::Brief(brief) if brief.number == number));
+                assert!(matches!(next().await, ToWorker::Request(request) if request.number == number));
             }
             while !matches!(next().await, ToWorker::Deadline(at) if at.as_nanos() == 5000) {}
         };
         tokio::select! {
-            () = hears => {}
+            () = receiving => {}
             () = line.catch_up() => {}
             () = line.kill.notified() => panic!("it is killed"),
         }

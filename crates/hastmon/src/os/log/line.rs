@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_forge_a_line_or_steer_a_terminal_is_shown_as_a_code() {
+    fn characters_that_could_forge_a_line_or_control_a_terminal_are_escaped() {
         assert_eq!(text("a\nb\r\tc"), "a\\nb\\r\\tc");
         assert_eq!(text("\u{1b}[2J\0\u{7f}\u{9b}"), "\\u{1b}[2J\\u{0}\\u{7f}\\u{9b}");
         assert_eq!(text("a\u{202e}b\u{2028}"), "a\\u{202e}b\\u{2028}");
@@ -91,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn a_line_at_the_limit_is_whole_and_a_longer_one_says_what_is_left_out() {
+    fn overlong_line_is_cut_and_says_how_much_is_left_out() {
         let whole = "x".repeat(TEXT_BYTES_MAX);
         assert_eq!(text(&whole), whole);
         assert_eq!(text(&(whole.clone() + "yz")), whole + "... (2 bytes left out)");
     }
 
     #[test]
-    fn a_line_is_cut_between_characters_and_between_codes() {
+    fn line_is_cut_between_characters_and_between_escapes() {
         let almost = "x".repeat(TEXT_BYTES_MAX - 1);
         assert_eq!(text(&format!("{almost}ö")), format!("{almost}... (2 bytes left out)"));
         assert_eq!(text(&format!("{almost}\na")), format!("{almost}... (2 bytes left out)"));

@@ -63,7 +63,7 @@ pub fn init(debug: u8) {
 ///
 /// # Errors
 /// Fails if no descriptor is free. Lines are then still written directly.
-pub fn to_place_of_loop(foreground: bool) -> io::Result<()> {
+pub fn use_nonblocking_sink(foreground: bool) -> io::Result<()> {
     if foreground && !*TO_JOURNAL {
         // A thread does the writing, so that a stuck reader never blocks the caller. It has its own descriptor, because
         // it must not hold std's lock on stderr while it is blocked.
@@ -84,7 +84,7 @@ static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
 });
 
 /// Whether stderr is `/dev/null`.
-pub fn is_stderr_nowhere() -> bool {
+pub fn is_stderr_null() -> bool {
     let file = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
     rustix::fs::fstat(io::stderr()).map(file).is_ok_and(|ours| rustix::fs::stat("/dev/null").map(file) == Ok(ours))
 }
@@ -100,7 +100,7 @@ pub fn report(text: &str) {
 /// the priority.
 pub fn keep_thread() {
     if let Sink::Queue(queue) = &*LOGGER.lock() {
-        queue.begin(true);
+        queue.start_thread(true);
     }
 }
 
@@ -122,7 +122,7 @@ pub fn to_syslog() {
 pub fn retry() {
     match &mut *LOGGER.lock() {
         Sink::Stderr => {}
-        Sink::Queue(queue) => queue.tidy(),
+        Sink::Queue(queue) => queue.reap_thread(),
         Sink::Syslog(syslog) => syslog.drain(),
     }
 }
@@ -140,11 +140,11 @@ pub fn flush() {
 /// or daemon is replaced.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map_or_else(String::new, |place| format!(" at {place}"));
+        let location = panic.location().map_or_else(String::new, |location| format!(" at {location}"));
         let payload = panic.payload();
         let text =
             payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-        log::error!("This is a fault of hastmon, please report it: panic{place}: {}", text.unwrap_or("no text"));
+        log::error!("This is a fault of hastmon, please report it: panic{location}: {}", text.unwrap_or("no text"));
         flush();
         if !cfg!(test) {
             std::process::abort();
@@ -192,14 +192,14 @@ fn resource_of<'a>(record: &Record<'a>) -> Option<&'a str> {
 }
 
 fn stderr_line(level: Level, text: &str) -> String {
-    let word = match level {
+    let label = match level {
         Level::Error => "ERROR",
         Level::Warn => "WARNING",
         Level::Info => "INFO",
         Level::Debug => "DEBUG",
         Level::Trace => "TRACE",
     };
-    for_stderr(level, &format!("[{word}] {text}\n"))
+    for_stderr(level, &format!("[{label}] {text}\n"))
 }
 
 /// Prefixes the severity for the journal, which strips it from the line.
@@ -218,26 +218,26 @@ mod tests {
     #[test]
     #[ignore = "helper process of other tests"]
     fn helper_that_logs() {
-        let way = std::env::var("HASTMON_TEST_LOG").unwrap();
-        init(u8::from(way == "debug"));
-        if way == "queue" {
-            to_place_of_loop(true).unwrap();
+        let mode = std::env::var("HASTMON_TEST_LOG").unwrap();
+        init(u8::from(mode == "debug"));
+        if mode == "queue" {
+            use_nonblocking_sink(true).unwrap();
         }
         let name = String::from("no\nsuch");
         log::warn!(target: &name, "Received error {} from hastmon.", 1);
         log::info!("plain");
         log::debug!(target: "web", "detail");
         log::trace!("more detail");
-        if way == "panic" {
+        if mode == "panic" {
             panic!("two\nlines");
         }
         flush();
     }
 
-    fn run_helper(way: &str) -> Output {
+    fn run_helper(mode: &str) -> Output {
         let args = ["--ignored", "--exact", HELPER, "--nocapture", "--test-threads=1"];
         let program = std::env::current_exe().unwrap();
-        Command::new(program).args(args).env("HASTMON_TEST_LOG", way).output().unwrap()
+        Command::new(program).args(args).env("HASTMON_TEST_LOG", mode).output().unwrap()
     }
 
     fn stderr_of(output: &Output) -> &str {
@@ -247,8 +247,8 @@ mod tests {
     #[test]
     fn stderr_shows_level_resource_and_text() {
         let expected = "[WARNING] [no\\nsuch] Received error 1 from hastmon.\n[INFO] plain\n";
-        for way in ["direct", "queue"] {
-            assert_eq!(stderr_of(&run_helper(way)), expected, "{way}");
+        for mode in ["direct", "queue"] {
+            assert_eq!(stderr_of(&run_helper(mode)), expected, "{mode}");
         }
         assert_eq!(stderr_of(&run_helper("debug")), format!("{expected}[DEBUG] [web] detail\n"));
     }
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn libraries_are_heard_only_when_they_warn() {
+    fn libraries_log_only_warnings_and_errors() {
         let record = |level, module| Record::builder().level(level).module_path(Some(module)).build();
         assert!(is_wanted(&record(Level::Trace, "hastmon_core::tenure::primary")));
         assert!(is_wanted(&record(Level::Warn, "mio::poll")));

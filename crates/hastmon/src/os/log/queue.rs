@@ -66,7 +66,7 @@ impl Queue {
     }
 
     /// Starts the thread unless it is running. If that fails, the lines stay queued and the next line tries again.
-    pub(super) fn begin(&self, stays: bool) {
+    pub(super) fn start_thread(&self, stays: bool) {
         let mut state = self.shared.lock();
         if state.has_thread {
             return;
@@ -81,7 +81,7 @@ impl Queue {
     }
 
     /// Frees the memory of a thread that has exited.
-    pub(super) fn tidy(&self) {
+    pub(super) fn reap_thread(&self) {
         self.shared.lock().join_ended();
     }
 
@@ -95,7 +95,7 @@ impl Queue {
         }
         drop(state);
         // Do this after adding the line: a thread that was about to exit has now either seen it or exited.
-        self.begin(false);
+        self.start_thread(false);
         self.shared.changed.notify_all();
     }
 
@@ -104,7 +104,7 @@ impl Queue {
         let waiting = |state: &mut State| state.writing || !state.is_empty();
         if waiting(&mut self.shared.lock()) {
             // Starting a thread for the last line may have failed.
-            self.begin(false);
+            self.start_thread(false);
         }
         let _ = self.shared.changed.wait_timeout_while(self.shared.lock(), limit, waiting);
     }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_does_not_read_costs_lines_and_never_the_caller() {
+    fn stuck_reader_loses_lines_but_never_blocks_the_caller() {
         let (reader, writer) = io::pipe().unwrap();
         let queue = Queue::new(writer.into());
         let line = [b"x".repeat(1023), b"\n".to_vec()].concat();
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_gone_ends_nothing() {
+    fn closed_reader_does_no_harm() {
         let (reader, writer) = io::pipe().unwrap();
         drop(reader);
         let queue = Queue::new(writer.into());

@@ -13,7 +13,7 @@ use log::Level;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::syslog_socket::Socket;
+use super::syslog_socket::SyslogSocket;
 use crate::os::clock;
 
 /// Where syslogd listens; the first that answers is used.
@@ -36,13 +36,13 @@ const FACILITY_DAEMON: u8 = 3 << 3;
 /// The connection to syslog, which may currently be down.
 pub(super) struct Syslog {
     paths: Vec<PathBuf>,
-    socket: Option<Socket>,
-    backlog: VecDeque<Waiting>,
+    socket: Option<SyslogSocket>,
+    backlog: VecDeque<PendingLine>,
     backlog_bytes: usize,
     lost: u64,
 }
 
-struct Waiting {
+struct PendingLine {
     level: Level,
     text: String,
     since: Instant,
@@ -67,13 +67,13 @@ impl Syslog {
             return;
         }
         self.backlog_bytes += text.len();
-        self.backlog.push_back(Waiting { level, text, since: clock::now() });
+        self.backlog.push_back(PendingLine { level, text, since: clock::now() });
         self.drain();
     }
 
     /// Sends as much of the backlog as syslogd accepts now.
     pub(super) fn drain(&mut self) {
-        if self.socket.as_mut().is_some_and(|socket| socket.has_rest().is_ok_and(|has_rest| has_rest)) {
+        if self.socket.as_mut().is_some_and(|socket| socket.flush_rest().is_ok_and(|has_rest| has_rest)) {
             return;
         }
         while let Some(line) = self.backlog.front() {
@@ -99,7 +99,7 @@ impl Syslog {
             self.drain();
             let left = deadline.since(clock::now());
             let Some(socket) = &mut self.socket else { return };
-            let is_done = self.backlog.is_empty() && !socket.has_rest().unwrap_or_default();
+            let is_done = self.backlog.is_empty() && !socket.flush_rest().unwrap_or_default();
             if is_done || left.is_zero() {
                 return;
             }
@@ -125,11 +125,11 @@ impl Syslog {
         }
     }
 
-    fn connect(&mut self) -> io::Result<&mut Socket> {
+    fn connect(&mut self) -> io::Result<&mut SyslogSocket> {
         self.socket = None;
         let mut outcome = Err(io::ErrorKind::NotFound.into());
         for path in &self.paths {
-            outcome = Socket::connect(path);
+            outcome = SyslogSocket::connect(path);
             if outcome.is_ok() {
                 break;
             }
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_syslogd_that_reads_nothing_costs_lines_which_are_counted() {
+    fn stuck_syslogd_loses_lines_which_are_counted() {
         let receiver = Receiver::new();
         let (mut syslog, _) = Syslog::open(&[&receiver.path()]);
         const COUNT: u64 = 2000;

@@ -10,13 +10,13 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 
 /// A connection to syslogd. Close-on-exec: no hook inherits it.
-pub(super) enum Socket {
+pub(super) enum SyslogSocket {
     Datagrams(UnixDatagram),
     /// A stream, with the unsent rest of a partly written message.
     Stream(UnixStream, Vec<u8>),
 }
 
-impl Socket {
+impl SyslogSocket {
     /// Connects with the socket type that the other side uses.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Socket {
     /// # Errors
     /// Fails if the socket is full or the other side is gone. The message was then not accepted.
     pub(super) fn send(&mut self, message: &str) -> io::Result<()> {
-        if self.has_rest()? {
+        if self.flush_rest()? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         match self {
@@ -49,7 +49,7 @@ impl Socket {
             Self::Stream(_, rest) => {
                 rest.extend_from_slice(message.as_bytes());
                 rest.push(0);
-                self.has_rest().map(drop)
+                self.flush_rest().map(drop)
             }
         }
     }
@@ -58,7 +58,7 @@ impl Socket {
     ///
     /// # Errors
     /// Fails if the other side is gone.
-    pub(super) fn has_rest(&mut self) -> io::Result<bool> {
+    pub(super) fn flush_rest(&mut self) -> io::Result<bool> {
         let Self::Stream(stream, rest) = self else { return Ok(false) };
         while !rest.is_empty() {
             match stream.write(rest) {
@@ -72,7 +72,7 @@ impl Socket {
     }
 }
 
-impl AsFd for Socket {
+impl AsFd for SyslogSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::Datagrams(socket) => socket.as_fd(),

@@ -12,7 +12,7 @@ use rustix::fs::inotify::{self, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 use rustix::process::Signal;
 
-use super::{assert_undisturbed, history, lines, wait_line};
+use super::{assert_undisturbed, history, log_lines, wait_line};
 use crate::support::command::{Output, run};
 use crate::support::lab::Lab;
 use crate::support::peer::{self, Key, PRIMARY, SECONDARY, Value, decode, get};
@@ -25,13 +25,13 @@ const TEMPORARY: i32 = 75;
 const UNAVAILABLE: i32 = 69;
 
 #[test]
-fn a_role_is_set_over_the_network_by_signature_alone_and_the_refusal_names_the_peer() {
+fn setting_a_role_over_the_network_needs_a_signature_and_refusals_are_logged() {
     const SECRET: &str = "correct horse battery";
     let lab =
         Plan::new(&["a", "b", "w"]).in_resource(&format!("key {{ algorithm SHA256 secret \"{SECRET}\" }}")).loopback();
     lab.run_standard();
     let before = history(&lab);
-    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listens("a"));
+    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listen_address("a"));
     let right = Key::new("SHA256", SECRET);
     let others = [Key::new("SHA256", "correct horse"), Key::new("SHA256", ""), Key::new("MD5", SECRET)];
     for key in others.iter().map(Some).chain([None]) {
@@ -45,7 +45,7 @@ fn a_role_is_set_over_the_network_by_signature_alone_and_the_refusal_names_the_p
         format!("refused {from}: set role secondary for res: not signed with a configured key")
     };
     wait_for("the refusal of each peer is told once, and counted from there", || {
-        [b, w].iter().all(|from| lines(&lab, "a", &refusal(*from)).len() == 1)
+        [b, w].iter().all(|from| log_lines(&lab, "a", &refusal(*from)).len() == 1)
     });
     wait_line(&lab, "a", &format!("refused {}: it is in no friends and no remote", lab.ip("x")));
     assert_undisturbed(&lab, &before);
@@ -53,7 +53,7 @@ fn a_role_is_set_over_the_network_by_signature_alone_and_the_refusal_names_the_p
 }
 
 /// The inotify events for a file since the watch began.
-fn seen(watch: &impl std::os::fd::AsFd, name: &str) -> Vec<ReadFlags> {
+fn file_events(watch: &impl std::os::fd::AsFd, name: &str) -> Vec<ReadFlags> {
     let mut space = [MaybeUninit::uninit(); 4096];
     let mut events = inotify::Reader::new(watch, &mut space);
     let mut seen = Vec::new();
@@ -70,7 +70,7 @@ fn seen(watch: &impl std::os::fd::AsFd, name: &str) -> Vec<ReadFlags> {
 }
 
 #[test]
-fn the_control_socket_is_for_its_owner_alone_from_the_moment_it_is_there() {
+fn control_socket_is_owner_only_from_its_creation() {
     let lab = Plan::new(&["a", "b"]).loopback();
     let watch = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
     inotify::add_watch(&watch, lab.node_dir("a"), WatchFlags::CREATE | WatchFlags::ATTRIB | WatchFlags::MOVED_TO)
@@ -84,14 +84,14 @@ fn the_control_socket_is_for_its_owner_alone_from_the_moment_it_is_there() {
     wait_for("it answers", || lab.res("a").role == "init");
     let socket = fs::metadata(lab.control_socket("a")).unwrap();
     assert_eq!(socket.permissions().mode() & 0o7777, 0o600);
-    assert_eq!(seen(&watch, "control"), [ReadFlags::CREATE], "created as it is, and never changed");
+    assert_eq!(file_events(&watch, "control"), [ReadFlags::CREATE], "created as it is, and never changed");
     process::signal(child.id().cast_signed(), Signal::TERM);
     child.wait().unwrap();
     assert!(!lab.control_socket("a").exists());
 }
 
 /// Runs a daemon for node a that is expected to exit at once.
-fn fails(lab: &Lab) -> Output {
+fn run_failing_daemon(lab: &Lab) -> Output {
     let start = now_ns();
     let own = |name: &str| lab.dir().join(name).display().to_string();
     let arguments = ["-F", "-P", &own("pid-2"), "-s", &own("state-2")];
@@ -101,7 +101,7 @@ fn fails(lab: &Lab) -> Output {
 }
 
 #[test]
-fn no_link_in_the_place_of_the_control_socket_is_followed() {
+fn symlink_at_the_control_socket_path_is_not_followed() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("b");
     let dir = lab.dir();
@@ -112,7 +112,7 @@ fn no_link_in_the_place_of_the_control_socket_is_followed() {
         let _ = fs::remove_file(lab.control_socket("a"));
         symlink(&target, lab.control_socket("a")).unwrap();
         let before = (inode(&target), inode(&lab.control_socket("a")));
-        let output = fails(&lab);
+        let output = run_failing_daemon(&lab);
         assert_eq!(output.code, UNAVAILABLE, "{output:?}");
         assert!(output.stderr.contains("exists and is not a socket"), "{output:?}");
         assert_eq!((inode(&target), inode(&lab.control_socket("a"))), before, "{}", target.display());
@@ -122,11 +122,11 @@ fn no_link_in_the_place_of_the_control_socket_is_followed() {
 }
 
 #[test]
-fn the_control_socket_is_taken_over_from_a_dead_owner_alone() {
+fn control_socket_is_taken_over_only_from_a_dead_daemon() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("a");
     let in_use = |what: &str| {
-        let output = fails(&lab);
+        let output = run_failing_daemon(&lab);
         assert_eq!(output.code, TEMPORARY, "{what}: {output:?}");
         assert!(output.stderr.contains("Another daemon answers on the control socket"), "{what}: {output:?}");
     };
@@ -143,7 +143,7 @@ fn the_control_socket_is_taken_over_from_a_dead_owner_alone() {
 }
 
 #[test]
-fn while_a_worker_is_stuck_status_says_what_is_known_and_that_it_is_stuck() {
+fn status_reports_a_stuck_worker_and_its_last_known_state() {
     // Use a high count, because a primary frozen for longer than its silence limit stops its resource when it wakes.
     let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "600").loopback();
     lab.run_standard();
@@ -165,7 +165,8 @@ fn while_a_worker_is_stuck_status_says_what_is_known_and_that_it_is_stuck() {
     assert!(slowest < 10_000_000_000, "status took {:.1} s", seconds(slowest));
     wait_line(&lab, "a", "[res] the worker has said nothing for");
     let start = now_ns();
-    let answer = decode(&peer::poll(lab.ip("w"), lab.listens("a"), "res", None).expect("polls are answered, too"));
+    let answer =
+        decode(&peer::poll(lab.ip("w"), lab.listen_address("a"), "res", None).expect("polls are answered, too"));
     assert!(now_ns() - start < 10_000_000_000);
     assert!(get(&answer, "stuck_ms0").is_some(), "{answer:?}");
     let reloaded = lab.ctl("a", &["reload"]);
@@ -181,7 +182,7 @@ fn while_a_worker_is_stuck_status_says_what_is_known_and_that_it_is_stuck() {
 }
 
 #[test]
-fn callers_on_the_control_socket_that_say_nothing_keep_nobody_else_out_for_long() {
+fn silent_control_clients_do_not_block_others_for_long() {
     let lab = Plan::new(&["a", "b"]).loopback();
     lab.start("a");
     let silent: Vec<_> =

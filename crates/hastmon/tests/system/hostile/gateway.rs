@@ -10,11 +10,11 @@ use std::thread;
 use hastmon_core::wire::frame::HEADER_SIZE;
 use hastmon_core::wire::nv::List;
 
-use super::try_knock;
+use super::try_connect_from;
 
 /// The first message of a connection, as it was sent.
 #[derive(Clone, Debug)]
-pub(super) struct First {
+pub(super) struct FirstMessage {
     pub(super) bytes: Vec<u8>,
     pub(super) list: List,
     pub(super) is_answered: bool,
@@ -23,7 +23,7 @@ pub(super) struct First {
 #[derive(Default)]
 struct Shared {
     is_off: AtomicBool,
-    firsts: Mutex<Vec<First>>,
+    first_messages: Mutex<Vec<FirstMessage>>,
     /// Both ends of each connection that got a reply.
     streams: Mutex<Vec<TcpStream>>,
 }
@@ -39,16 +39,16 @@ impl Gateway {
         let (listener, shared) = (TcpListener::bind(outside).unwrap(), Arc::<Shared>::default());
         let all = Arc::clone(&shared);
         thread::spawn(move || {
-            for caller in listener.incoming().take_while(|_| !all.is_off.load(Ordering::SeqCst)).flatten() {
+            for client in listener.incoming().take_while(|_| !all.is_off.load(Ordering::SeqCst)).flatten() {
                 let all = Arc::clone(&all);
-                thread::spawn(move || pass(caller, try_knock(own, inside).ok()?, &all).ok());
+                thread::spawn(move || forward(client, try_connect_from(own, inside).ok()?, &all).ok());
             }
         });
         Self { outside, shared }
     }
 
-    pub(super) fn firsts(&self) -> Vec<First> {
-        self.shared.firsts.lock().unwrap().clone()
+    pub(super) fn first_messages(&self) -> Vec<FirstMessage> {
+        self.shared.first_messages.lock().unwrap().clone()
     }
 }
 
@@ -62,7 +62,7 @@ impl Drop for Gateway {
 }
 
 /// Reads one message and returns both its framed bytes and its decoded content.
-pub(super) fn message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
+pub(super) fn read_message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
     let mut bytes = vec![0; HEADER_SIZE];
     stream.read_exact(&mut bytes)?;
     bytes.resize(HEADER_SIZE + u32::from_le_bytes(bytes[1..].try_into().unwrap()) as usize, 0);
@@ -71,22 +71,22 @@ pub(super) fn message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)
     Ok((bytes, list))
 }
 
-fn pass(caller: TcpStream, mut called: TcpStream, shared: &Shared) -> std::io::Result<()> {
-    caller.set_nodelay(true)?;
-    called.set_nodelay(true)?;
-    let (bytes, list) = message(&caller)?;
-    called.write_all(&bytes)?;
-    let is_answered = called.peek(&mut [0]).is_ok_and(|size| size > 0);
-    shared.firsts.lock().unwrap().push(First { bytes, list, is_answered });
+fn forward(client: TcpStream, mut server: TcpStream, shared: &Shared) -> std::io::Result<()> {
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (bytes, list) = read_message(&client)?;
+    server.write_all(&bytes)?;
+    let is_answered = server.peek(&mut [0]).is_ok_and(|size| size > 0);
+    shared.first_messages.lock().unwrap().push(FirstMessage { bytes, list, is_answered });
     if is_answered {
-        shared.streams.lock().unwrap().extend([caller.try_clone()?, called.try_clone()?]);
+        shared.streams.lock().unwrap().extend([client.try_clone()?, server.try_clone()?]);
         let copy = |mut from: &TcpStream, mut to: &TcpStream| {
             let _ = std::io::copy(&mut from, &mut to);
             let _ = to.shutdown(Shutdown::Both);
         };
         thread::scope(|scope| {
-            scope.spawn(|| copy(&caller, &called));
-            copy(&called, &caller);
+            scope.spawn(|| copy(&client, &server));
+            copy(&server, &client);
         });
     }
     Ok(())

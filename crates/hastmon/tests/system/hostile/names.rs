@@ -4,15 +4,15 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use super::{assert_undisturbed, history, lines, wait_line};
+use super::{assert_undisturbed, history, log_lines, wait_line};
 use crate::support::lab::Lab;
 use crate::support::peer;
 use crate::support::plan::Plan;
-use crate::support::time::{now_ns, seconds, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
 
 /// The standard lab, with an additional name in the `friends` of node a.
 fn lab_with_friend(name: &str) -> Option<Lab> {
-    let lab = Plan::new(&["a", "b", "w"]).own_names()?.loopback();
+    let lab = Plan::new(&["a", "b", "w"]).private_dns()?.loopback();
     let friends = format!("friends {}", lab.address("w"));
     let config = lab.standard_config().replacen(&friends, &format!("{friends} {name}"), 1);
     lab.write_config(&config);
@@ -20,13 +20,13 @@ fn lab_with_friend(name: &str) -> Option<Lab> {
 }
 
 fn is_known(lab: &Lab, node: &str) -> bool {
-    peer::poll(lab.ip(node), lab.listens("a"), "res", None).is_some()
+    peer::poll(lab.ip(node), lab.listen_address("a"), "res", None).is_some()
 }
 
 /// A DNS server that receives queries and never replies.
-pub(crate) struct Hanging(UdpSocket);
+pub(crate) struct HangingDns(UdpSocket);
 
-impl Hanging {
+impl HangingDns {
     pub(crate) fn start(lab: &Lab) -> Self {
         let socket = UdpSocket::bind((lab.ip("x"), 53)).unwrap();
         socket.set_nonblocking(true).unwrap();
@@ -38,20 +38,20 @@ impl Hanging {
         lab.write_names("", &format!("nameserver {}\noptions timeout:30 attempts:1\n", lab.ip("x")));
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn has_received_query(&self) -> bool {
         self.0.recv_from(&mut [0; 512]).is_ok()
     }
 }
 
 #[test]
-fn a_name_that_is_unknown_is_told_once_and_known_as_soon_as_it_stands_for_something() {
+fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     let Some(lab) = lab_with_friend("watcher.test") else { return };
     lab.run_standard();
     let before = history(&lab);
     wait_line(&lab, "a", "cannot find the address of watcher.test");
     // The name is resolved every 5 s.
-    stays(Duration::from_secs(6), "it is told once and not known", || {
-        lines(&lab, "a", "cannot find the address of watcher.test").len() == 1 && !is_known(&lab, "v")
+    assert_stays(Duration::from_secs(6), "it is told once and not known", || {
+        log_lines(&lab, "a", "cannot find the address of watcher.test").len() == 1 && !is_known(&lab, "v")
     });
 
     lab.write_names(&format!("{} watcher.test\n", lab.ip("v")), "");
@@ -64,25 +64,25 @@ fn a_name_that_is_unknown_is_told_once_and_known_as_soon_as_it_stands_for_someth
     // The last known address is kept when resolution fails. A reload resolves the name at once.
     lab.write_names("", "");
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is told that the name is lost", || lines(&lab, "a", "going on with what it was").len() == 1);
+    wait_for("it is told that the name is lost", || log_lines(&lab, "a", "going on with what it was").len() == 1);
     assert!(is_known(&lab, "d"));
 
-    let told = lines(&lab, "a", "cannot find the address of watcher.test");
-    assert_eq!(told.len(), 2, "once each time that it was lost, though it was tried again: {told:?}");
-    assert!(told.iter().all(|line| line.contains("(needed for: res; trying again")));
+    let logged = log_lines(&lab, "a", "cannot find the address of watcher.test");
+    assert_eq!(logged.len(), 2, "once each time that it was lost, though it was tried again: {logged:?}");
+    assert!(logged.iter().all(|line| line.contains("(needed for: res; trying again")));
     assert_undisturbed(&lab, &before);
 }
 
 #[test]
-fn a_name_service_that_hangs_holds_up_nothing() {
+fn hanging_dns_server_blocks_nothing() {
     let Some(lab) = lab_with_friend("one.test two.test three.test four.test five.test") else { return };
-    let name_service = Hanging::start(&lab);
+    let name_service = HangingDns::start(&lab);
     name_service.serve(&lab);
     lab.run_standard();
     let before = history(&lab);
-    wait_for("names are looked up", || name_service.is_asked());
+    wait_for("names are looked up", || name_service.has_received_query());
     let mut worst = 0;
-    stays(Duration::from_secs(4), "it answers and is known to its peers", || {
+    assert_stays(Duration::from_secs(4), "it answers and is known to its peers", || {
         let start = now_ns();
         let role = lab.res("a").role;
         worst = worst.max(now_ns() - start);
@@ -102,10 +102,10 @@ fn a_name_service_that_hangs_holds_up_nothing() {
 }
 
 #[test]
-fn peers_that_were_known_by_name_are_reached_while_the_name_service_hangs() {
-    let Some(plan) = Plan::new(&["a", "b", "w"]).own_names() else { return };
+fn peers_resolved_earlier_stay_reachable_while_dns_hangs() {
+    let Some(plan) = Plan::new(&["a", "b", "w"]).private_dns() else { return };
     let lab = plan.loopback();
-    let name_service = Hanging::start(&lab);
+    let name_service = HangingDns::start(&lab);
     let mut config = lab.standard_config();
     let mut names = String::new();
     for node in ["a", "b", "w"] {
@@ -118,9 +118,9 @@ fn peers_that_were_known_by_name_are_reached_while_the_name_service_hangs() {
     lab.run_standard();
     let (before, complaints) = (history(&lab), lab.count("w", "complain res"));
     name_service.serve(&lab);
-    wait_for("names are looked up", || name_service.is_asked());
+    wait_for("names are looked up", || name_service.has_received_query());
     let sees = || lab.res("w").remotes.iter().filter_map(|(_, state)| state.clone()).collect::<Vec<_>>();
-    stays(Duration::from_secs(5), "w sees both", || sees() == ["primary/run", "secondary/stopped"]);
+    assert_stays(Duration::from_secs(5), "w sees both", || sees() == ["primary/run", "secondary/stopped"]);
     assert_eq!(lab.count("w", "complain res"), complaints);
     assert_undisturbed(&lab, &before);
 }

@@ -6,12 +6,12 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use super::{lines, wait_line};
+use super::{log_lines, wait_line};
 use crate::support::lab::Lab;
 use crate::support::peer::{self, Key, Session};
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{stays, wait_for};
+use crate::support::time::{assert_stays, wait_for};
 
 /// Long enough not to occur anywhere by chance.
 const SECRET: &str = "Xq7-hunter2-Zm4wPb9sKd";
@@ -44,7 +44,7 @@ fn daemon_and_worker(lab: &Lab, node: &str) -> [i32; 2] {
 }
 
 #[test]
-fn a_secret_is_in_the_memory_of_the_daemon_once_and_when_it_is_replaced_nowhere() {
+fn daemon_memory_holds_one_copy_of_the_secret_and_none_after_replacement() {
     let lab = Plan::new(&["a", "b", "w"]).in_resource(&key_line(SECRET)).loopback();
     lab.run_standard();
     for node in ["a", "b", "w"] {
@@ -92,7 +92,7 @@ const FAULTY: [&str; 20] = [
 ];
 
 /// All output of the lab's processes so far, and the information about them in `/proc`.
-fn shown(lab: &Lab) -> Vec<(String, Vec<u8>)> {
+fn visible_output(lab: &Lab) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     for node in lab.nodes() {
         all.push((format!("log of {node}"), lab.log_text(node).into_bytes()));
@@ -118,11 +118,12 @@ fn assert_hidden(what: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn a_secret_is_in_no_log_and_in_nothing_that_is_shown_whatever_is_wrong() {
+fn secret_appears_in_no_log_or_output_even_on_errors() {
     let lab = Plan::new(&["a", "b", "w"]).in_resource(&key_line(SECRET)).loopback();
-    let look = "for process in $$ $PPID; do cat /proc/$process/cmdline /proc/$process/environ; done >>@LAB@/seen";
+    let dump_script =
+        "for process in $$ $PPID; do cat /proc/$process/cmdline /proc/$process/environ; done >>@LAB@/seen";
     for (node, event) in [("a", "status"), ("b", "connect"), ("w", "complain")] {
-        lab.before(node, event, &look.replace("@LAB@", &lab.dir().display().to_string()));
+        lab.before_hook(node, event, &dump_script.replace("@LAB@", &lab.dir().display().to_string()));
     }
     for node in ["a", "b", "w"] {
         lab.spawn_with(node, &["-d", "-d"]);
@@ -131,14 +132,14 @@ fn a_secret_is_in_no_log_and_in_nothing_that_is_shown_whatever_is_wrong() {
     lab.standard_roles();
     lab.wait_status("w", "watchdog", "run");
 
-    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listens("a"));
+    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listen_address("a"));
     for key in
         [None, Some(Key::new("SHA256", NEW_SECRET)), Some(Key::new("MD5", SECRET)), Some(Key::new("SHA256", SECRET))]
     {
         assert!(Session::open(b, a, "res", 7, key.as_ref()).is_err());
         peer::poll(w, a, "res", key.as_ref());
         peer::set_role(w, a, 9, key.as_ref());
-        peer::complain(w, lab.listens("b"), "res", key.as_ref());
+        peer::complain(w, lab.listen_address("b"), "res", key.as_ref());
     }
     for arguments in
         [["dump"].as_slice(), &["status"], &["dump", "-d", "-d"], &["role", "-d", "-d", "secondary", "none"]]
@@ -148,9 +149,9 @@ fn a_secret_is_in_no_log_and_in_nothing_that_is_shown_whatever_is_wrong() {
     }
     assert!(lab.ctl("a", &["dump"]).stdout.contains("secret \"********\""));
 
-    let sound = lab.standard_config();
+    let valid = lab.standard_config();
     for faulty in FAULTY {
-        lab.write_config(&sound.replace(&key_line(SECRET), &faulty.replace("SECRET", SECRET)));
+        lab.write_config(&valid.replace(&key_line(SECRET), &faulty.replace("SECRET", SECRET)));
         let control = lab.control_socket("a").display().to_string();
         for arguments in [["dump"].as_slice(), &["reload", "--control", &control]] {
             let output = lab.ctl("a", arguments);
@@ -159,43 +160,43 @@ fn a_secret_is_in_no_log_and_in_nothing_that_is_shown_whatever_is_wrong() {
         }
     }
     // Give b a different secret than its peers, so that signatures fail on both sides.
-    lab.write_config(&sound.replace(SECRET, NEW_SECRET));
+    lab.write_config(&valid.replace(SECRET, NEW_SECRET));
     let control = lab.control_socket("b").display().to_string();
     assert_eq!(lab.ctl("b", &["reload", "--control", &control]).code, 0);
     process::signal(lab.res("b").worker.unwrap(), rustix::process::Signal::KILL);
     wait_line(&lab, "a", "Wrong signature");
     wait_line(&lab, "b", "Wrong signature");
 
-    let all = shown(&lab);
+    let all = visible_output(&lab);
     assert!(all.iter().any(|(what, bytes)| what == "what hooks have seen" && bytes.len() > 500));
     all.iter().for_each(|(what, bytes)| assert_hidden(what, bytes));
-    assert!(lines(&lab, "a", "the configuration stays as it was").len() >= FAULTY.len());
+    assert!(log_lines(&lab, "a", "the configuration stays as it was").len() >= FAULTY.len());
 }
 
 #[test]
-fn what_helps_an_attacker_is_told_at_the_start() {
+fn security_weaknesses_are_logged_at_startup() {
     const READABLE: &str = "may be read by everybody on this machine: chmod 600";
     const SHORT: &str = "[res] the secret of its key has 7 bytes";
     const NO_KEY: &str = "no key for res";
     let lab = Plan::new(&["a", "b"]).loopback();
-    let told = |key: &str, mode: u32| {
+    let warnings = |key: &str, mode: u32| {
         lab.write_config(&lab.standard_config().replace("resource res {", &format!("resource res {{\n{key}")));
         fs::set_permissions(lab.config(), fs::Permissions::from_mode(mode)).unwrap();
         let _ = fs::remove_file(lab.log_path("a"));
         lab.start("a");
         wait_line(&lab, "a", "started on node a");
         assert_eq!(lab.stop("a"), 0);
-        [READABLE, SHORT, NO_KEY].map(|text| lines(&lab, "a", text).len())
+        [READABLE, SHORT, NO_KEY].map(|text| log_lines(&lab, "a", text).len())
     };
-    assert_eq!(told(&key_line(SECRET), 0o644), [1, 0, 0]);
-    assert_eq!(told(&key_line("hunter2"), 0o600), [0, 1, 0]);
-    assert_eq!(told("", 0o644), [0, 0, 1], "there is no secret in it");
-    assert_eq!(told(&key_line(SECRET), 0o600), [0, 0, 0]);
-    assert_eq!(told(&key_line(SECRET), 0o640), [0, 0, 0], "a group is chosen on purpose");
+    assert_eq!(warnings(&key_line(SECRET), 0o644), [1, 0, 0]);
+    assert_eq!(warnings(&key_line("hunter2"), 0o600), [0, 1, 0]);
+    assert_eq!(warnings("", 0o644), [0, 0, 1], "there is no secret in it");
+    assert_eq!(warnings(&key_line(SECRET), 0o600), [0, 0, 0]);
+    assert_eq!(warnings(&key_line(SECRET), 0o640), [0, 0, 0], "a group is chosen on purpose");
 }
 
 #[test]
-fn no_worker_knows_a_key() {
+fn no_worker_has_the_key_in_memory() {
     let lab = Plan::new(&["a", "b"]).resources(["one", "two"].map(str::to_owned)).loopback();
     let config = lab.standard_config().replace("resource two {", &format!("resource two {{\n{}", key_line(SECRET)));
     lab.write_config(&config);
@@ -204,7 +205,7 @@ fn no_worker_knows_a_key() {
     let worker = |name: &str| lab.worker("a", &format!("hastmon: {name} (secondary)"));
     wait_for("both have a worker", || worker("one").is_some() && worker("two").is_some());
     wait_for("the daemon has the secret", || copies(lab.pid("a"), SECRET) == 1);
-    stays(Duration::from_secs(1), "its workers have not", || {
+    assert_stays(Duration::from_secs(1), "its workers have not", || {
         ["one", "two"].map(|name| copies(worker(name).unwrap(), SECRET)) == [0, 0]
     });
 }

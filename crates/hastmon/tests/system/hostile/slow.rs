@@ -15,16 +15,16 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use rustix::process::Signal;
 
-use super::{AT_ONCE, assert_undisturbed, closes_within, history, knock, lines, wait_line};
+use super::{AT_ONCE, assert_undisturbed, closes_within, connect_from, history, log_lines, wait_line};
 use crate::support::lab::Lab;
-use crate::support::peer::{Original, Received, SECONDARY, STOPPED, encode, poll_of};
+use crate::support::peer::{LegacyNode, Received, SECONDARY, STOPPED, encode, poll_of};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 
 /// The environment variable that overrides the duration of a flood, in seconds.
-const SECONDS: &str = "HASTMON_SIEGE_SECONDS";
-const STANDARD_SECONDS: u64 = 8;
+const SECONDS_VAR: &str = "HASTMON_SIEGE_SECONDS";
+const DEFAULT_SECONDS: u64 = 8;
 
 /// The total number of connections to each daemon, from one unknown and two known addresses.
 const CONNECTIONS: usize = 200;
@@ -34,7 +34,7 @@ const STEP: Duration = Duration::from_millis(100);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// The action of one connection at each step. If it returns `None`, the connection is replaced by a new one.
-type Manner = fn(TcpStream, usize) -> Option<TcpStream>;
+type ClientBehaviour = fn(TcpStream, usize) -> Option<TcpStream>;
 
 fn is_open(stream: &mut TcpStream) -> bool {
     !matches!(stream.read(&mut [0; 1]), Ok(0)) && stream.take_error().is_ok_and(|error| error.is_none())
@@ -50,7 +50,7 @@ fn a_byte_a_second(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
     (sent && is_open(&mut stream)).then_some(stream)
 }
 
-fn deaf(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
+fn never_reading(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
     if step == 0 {
         let _ = sockopt::set_socket_recv_buffer_size(&stream, 1);
         stream.write_all(&encode(&poll_of("res"))).ok()?;
@@ -68,35 +68,35 @@ fn resetting(mut stream: TcpStream, step: usize) -> Option<TcpStream> {
 }
 
 /// Many connections that are kept open until this value is dropped.
-struct Siege {
+struct Flood {
     over: Arc<AtomicBool>,
     made: Arc<AtomicUsize>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Siege {
-    fn start(lab: &Lab, manner: Manner) -> Self {
+impl Flood {
+    fn start(lab: &Lab, behaviour: ClientBehaviour) -> Self {
         let (over, made) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let mut threads = Vec::new();
         for (to, known) in [("a", ["b", "w"]), ("b", ["a", "w"]), ("w", ["a", "b"])] {
             // Of these addresses, w knows only its remotes.
             for from in [lab.ip("x"), lab.ip(known[0]), lab.ip(known[1])] {
-                let (over, made, to) = (Arc::clone(&over), Arc::clone(&made), lab.listens(to));
-                threads.push(std::thread::spawn(move || besiege(from, to, manner, &over, &made)));
+                let (over, made, to) = (Arc::clone(&over), Arc::clone(&made), lab.listen_address(to));
+                threads.push(std::thread::spawn(move || run_flood(from, to, behaviour, &over, &made)));
             }
         }
         Self { over, made, threads }
     }
 }
 
-impl Drop for Siege {
+impl Drop for Flood {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
 
-fn besiege(from: Ipv4Addr, to: SocketAddrV4, manner: Manner, over: &AtomicBool, made: &AtomicUsize) {
+fn run_flood(from: Ipv4Addr, to: SocketAddrV4, behaviour: ClientBehaviour, over: &AtomicBool, made: &AtomicUsize) {
     let mut open: Vec<(Option<TcpStream>, usize)> = Vec::new();
     open.resize_with(CONNECTIONS / 3 + 1, || (None, 0));
     while !over.load(Ordering::Relaxed) {
@@ -104,11 +104,11 @@ fn besiege(from: Ipv4Addr, to: SocketAddrV4, manner: Manner, over: &AtomicBool, 
             let current = stream.take().unwrap_or_else(|| {
                 *step = 0;
                 made.fetch_add(1, Ordering::Relaxed);
-                let stream = knock(from, to);
+                let stream = connect_from(from, to);
                 stream.set_nonblocking(true).unwrap();
                 stream
             });
-            *stream = manner(current, *step);
+            *stream = behaviour(current, *step);
             *step += 1;
         }
         pause(STEP);
@@ -117,10 +117,10 @@ fn besiege(from: Ipv4Addr, to: SocketAddrV4, manner: Manner, over: &AtomicBool, 
 
 /// A cluster with primary a, secondary b and witness w. c is a fake legacy secondary that records when it receives from
 /// a.
-fn watched_cluster() -> (Lab, Original) {
+fn watched_cluster() -> (Lab, LegacyNode) {
     let plan = Plan::new(&["a", "b", "w", "c"]).set("heartbeat_interval", "2").set("timeout", "5");
     let lab = plan.loopback();
-    let c = Original::listen(lab.ip("c"), SECONDARY, STOPPED, 2, None);
+    let c = LegacyNode::listen(lab.ip("c"), SECONDARY, STOPPED, 2, None);
     for node in ["a", "b", "w"] {
         lab.start(node);
     }
@@ -138,18 +138,18 @@ fn watched_cluster() -> (Lab, Original) {
 }
 
 /// By how many seconds the longest gap between consecutive times exceeds the heartbeat interval.
-fn latest(times: &[u64]) -> f64 {
+fn max_lateness(times: &[u64]) -> f64 {
     let distances = times.windows(2).map(|two| two[1] - two[0]);
     seconds(distances.max().unwrap_or(0)) - HEARTBEAT.as_secs_f64()
 }
 
-fn withstands(what: &str, manner: Manner) {
+fn assert_withstands(what: &str, behaviour: ClientBehaviour) {
     let (lab, c) = watched_cluster();
     let before = history(&lab);
     let descriptors = process::descriptors(lab.pid("a")).len();
-    let length = std::env::var(SECONDS).ok().and_then(|text| text.parse().ok()).unwrap_or(STANDARD_SECONDS);
+    let length = std::env::var(SECONDS_VAR).ok().and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_SECONDS);
     let start = now_ns();
-    let siege = Siege::start(&lab, manner);
+    let flood = Flood::start(&lab, behaviour);
     let mut slowest = 0;
     while now_ns() - start < length * 1_000_000_000 {
         for node in ["a", "b"] {
@@ -159,13 +159,15 @@ fn withstands(what: &str, manner: Manner) {
         }
         pause(Duration::from_millis(200));
     }
-    let made = siege.made.load(Ordering::Relaxed);
-    drop(siege);
+    let made = flood.made.load(Ordering::Relaxed);
+    drop(flood);
     let end = now_ns();
     // Wait for one more heartbeat, so that a late one at the end is counted too.
-    let heard = |from: u64| c.those(Received::is_heartbeat).into_iter().map(|m| m.at_ns).filter(move |at| *at >= from);
-    wait_for("a heartbeat after the siege", || heard(end).next().is_some());
-    let heartbeats: Vec<u64> = heard(start - 2_500_000_000).collect();
+    let received_since = |from: u64| {
+        c.received_matching(Received::is_heartbeat).into_iter().map(|m| m.at_ns).filter(move |at| *at >= from)
+    };
+    wait_for("a heartbeat after the siege", || received_since(end).next().is_some());
+    let heartbeats: Vec<u64> = received_since(start - 2_500_000_000).collect();
     let is_status = |event: &crate::support::events::Event| event.node == "a" && event.what == "status";
     let checks: Vec<u64> = lab.events().iter().filter(|event| is_status(event)).map(|event| event.at_ns).collect();
     let checks: Vec<u64> = checks.into_iter().filter(|at| *at >= start).collect();
@@ -174,12 +176,12 @@ fn withstands(what: &str, manner: Manner) {
          of {} calls of the script {:.2} s; the slowest status took {:.3} s",
         seconds(end - start),
         heartbeats.len(),
-        latest(&heartbeats),
+        max_lateness(&heartbeats),
         checks.len(),
-        latest(&checks),
+        max_lateness(&checks),
         seconds(slowest)
     );
-    assert!(latest(&heartbeats) < 1.5, "a heartbeat was {:.3} s late", latest(&heartbeats));
+    assert!(max_lateness(&heartbeats) < 1.5, "a heartbeat was {:.3} s late", max_lateness(&heartbeats));
     assert!(slowest < 5_000_000_000, "status took {:.1} s", seconds(slowest));
     let roles: Vec<String> = ["a", "b", "w"].map(|node| lab.res(node).role).into();
     assert_eq!(roles, ["primary", "secondary", "watchdog"]);
@@ -188,27 +190,27 @@ fn withstands(what: &str, manner: Manner) {
 }
 
 #[test]
-fn two_hundred_connections_that_say_nothing_cost_nothing() {
-    withstands("silent", silent);
+fn two_hundred_silent_connections_cause_no_disruption() {
+    assert_withstands("silent", silent);
 }
 
 #[test]
-fn two_hundred_peers_that_send_a_byte_a_second_cost_nothing() {
-    withstands("a byte a second", a_byte_a_second);
+fn two_hundred_peers_sending_a_byte_a_second_cause_no_disruption() {
+    assert_withstands("a byte a second", a_byte_a_second);
 }
 
 #[test]
-fn two_hundred_peers_that_never_read_their_answers_cost_nothing() {
-    withstands("deaf", deaf);
+fn two_hundred_peers_that_never_read_cause_no_disruption() {
+    assert_withstands("deaf", never_reading);
 }
 
 #[test]
-fn two_hundred_peers_that_reset_their_connections_cost_nothing() {
-    withstands("resetting", resetting);
+fn two_hundred_peers_that_reset_connections_cause_no_disruption() {
+    assert_withstands("resetting", resetting);
 }
 
 #[test]
-fn a_frozen_secondary_is_noticed_by_time_while_its_kernel_is_kind() {
+fn frozen_secondary_is_detected_by_timeout_although_its_kernel_responds() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let start = now_ns();
@@ -216,7 +218,7 @@ fn a_frozen_secondary_is_noticed_by_time_while_its_kernel_is_kind() {
         process::signal(pid, Signal::STOP);
     }
     // The kernel of the frozen node still accepts connections and keeps them open.
-    let kept = knock(lab.ip("a"), lab.listens("b"));
+    let kept = connect_from(lab.ip("a"), lab.listen_address("b"));
     wait_line(&lab, "a", &format!("connection to {} lost: no answer for 2s", lab.address("b")));
     assert!(seconds(now_ns() - start) < 10.0, "after {:.1} s", seconds(now_ns() - start));
     wait_for("w sees it, too", || {
@@ -233,16 +235,16 @@ fn a_frozen_secondary_is_noticed_by_time_while_its_kernel_is_kind() {
 }
 
 #[test]
-fn a_primary_that_stops_in_the_middle_of_a_heartbeat_is_lost_by_time() {
+fn primary_that_stalls_in_the_middle_of_a_heartbeat_times_out() {
     use crate::support::peer::{RUN, Session};
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.start("b");
     lab.role("b", "secondary");
-    let mut session = Session::open(lab.ip("a"), lab.listens("b"), "res", 0, None).unwrap();
+    let mut session = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
     assert!(session.heartbeat(RUN).is_some());
     session.send_part(RUN, 20);
-    assert!(session.ends());
+    assert!(session.is_closed_by_peer());
     wait_line(&lab, "b", "lost: no heartbeat for 2s");
-    assert_eq!(lines(&lab, "b", "taking over"), Vec::<String>::new());
-    assert!(closes_within(&knock(lab.ip("x"), lab.listens("b")), AT_ONCE));
+    assert_eq!(log_lines(&lab, "b", "taking over"), Vec::<String>::new());
+    assert!(closes_within(&connect_from(lab.ip("x"), lab.listen_address("b")), AT_ONCE));
 }

@@ -15,8 +15,8 @@ use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds};
 
 /// The environment variable for the duration of the load, and its default in seconds.
-const SECONDS: &str = "HASTMON_BUSY_SECONDS";
-const DEFAULT: u64 = 60;
+const SECONDS_VAR: &str = "HASTMON_BUSY_SECONDS";
+const DEFAULT_SECONDS: u64 = 60;
 
 /// A stress-ng process that loads every core and the disk that holds the vote records.
 struct Stress(Child);
@@ -39,16 +39,16 @@ impl Drop for Stress {
 
 /// The worst lateness reported by a node's `status`, in ms.
 fn lateness_ms(lab: &Lab, node: &str) -> u64 {
-    let line = lab.res(node).says("lateness").to_owned();
+    let line = lab.res(node).field("lateness").to_owned();
     line.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
 /// Runs a cluster under load and returns how often the resource was stopped or started.
 fn false_failovers(realtime: &str) -> usize {
-    let span = std::env::var(SECONDS).map_or(DEFAULT, |text| text.parse().expect("a number of seconds"));
+    let span = std::env::var(SECONDS_VAR).map_or(DEFAULT_SECONDS, |text| text.parse().expect("a number of seconds"));
     let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "100ms").set("timeout", "300ms");
     let Some(lab) = plan.set("realtime", realtime).hosts() else { return 0 };
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.run_standard();
     pause(Duration::from_secs(2));
     assert!(realtime == "off" || !lab.log_text("a").contains("no realtime scheduling"), "{}", lab.log_text("a"));
@@ -73,7 +73,7 @@ fn false_failovers(realtime: &str) -> usize {
         seconds(now_ns() - start),
         load.split(' ').next().unwrap_or(""),
         ["a", "b", "w"].iter().map(|node| count(node, "role")).sum::<usize>(),
-        lab.res("b").says("epoch").parse::<u64>().unwrap_or(0).saturating_sub(epoch),
+        lab.res("b").field("epoch").parse::<u64>().unwrap_or(0).saturating_sub(epoch),
         count("w", "complain"),
         count("a", "status"),
         late[0],
@@ -91,12 +91,12 @@ fn false_failovers(realtime: &str) -> usize {
 
 #[test]
 #[ignore = "keeps the whole machine busy, see above"]
-fn with_realtime_nothing_stops_or_moves_on_a_busy_machine() {
+fn realtime_prevents_false_failovers_on_a_busy_machine() {
     assert_eq!(false_failovers("on"), 0);
 }
 
 #[test]
 #[ignore = "keeps the whole machine busy, see above"]
-fn without_realtime_for_comparison() {
+fn false_failovers_without_realtime_for_comparison() {
     false_failovers("off");
 }

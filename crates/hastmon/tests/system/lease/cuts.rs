@@ -16,7 +16,7 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::{pause, wait_for};
 
-const ALL: &str = "HASTMON_ALL_CUTS";
+const ALL_CUTS_VAR: &str = "HASTMON_ALL_CUTS";
 
 /// (lease 2 s + stop_timeout 2 s) x 1.01, plus the time for an election.
 const HOLD: std::time::Duration = std::time::Duration::from_millis(4_600);
@@ -44,13 +44,13 @@ fn chosen(links: &[OneWay], bits: usize) -> Cut {
 }
 
 /// Whether two nodes reach each other in both directions.
-fn talk(cut: &Cut, one: &str, other: &str) -> bool {
+fn are_connected(cut: &Cut, one: &str, other: &str) -> bool {
     !cut.iter().any(|(from, to)| (*from, *to) == (one, other) || (*from, *to) == (other, one))
 }
 
 /// The number of voters that a node reaches, including itself.
-fn reach(nodes: &[&str], cut: &Cut, node: &str) -> usize {
-    nodes.iter().filter(|other| **other == node || talk(cut, node, other)).count()
+fn reachable_votes(nodes: &[&str], cut: &Cut, node: &str) -> usize {
+    nodes.iter().filter(|other| **other == node || are_connected(cut, node, other)).count()
 }
 
 fn running(lab: &Lab) -> Vec<String> {
@@ -58,16 +58,17 @@ fn running(lab: &Lab) -> Vec<String> {
 }
 
 /// Applies one cut, checks the result, heals the network and waits for recovery.
-fn go_through(lab: &Lab, nodes: &[&str], cut: &Cut) {
-    let majority = nodes.len() / 2 + 1;
+fn check_cut(lab: &Lab, nodes: &[&str], cut: &Cut) {
+    let quorum = nodes.len() / 2 + 1;
     let primary = running(lab).first().cloned().expect("it runs");
     lab.hosts().cut_all(cut.iter().copied());
     pause(HOLD);
-    let keeps = reach(nodes, cut, &primary) >= majority;
+    let keeps = reachable_votes(nodes, cut, &primary) >= quorum;
     // A secondary needs a quorum, and a witness that reports the missing primary.
     let could_take_over = |node: &&&str| {
-        let told = ["w", "v"].iter().any(|watchdog| nodes.contains(watchdog) && talk(cut, node, watchdog));
-        runs_resource(node) && reach(nodes, cut, node) >= majority && told
+        let reaches_witness =
+            ["w", "v"].iter().any(|witness| nodes.contains(witness) && are_connected(cut, node, witness));
+        runs_resource(node) && reachable_votes(nodes, cut, node) >= quorum && reaches_witness
     };
     let may_move = nodes.iter().filter(could_take_over).count() > 0;
     if keeps || may_move {
@@ -78,26 +79,28 @@ fn go_through(lab: &Lab, nodes: &[&str], cut: &Cut) {
     if !keeps {
         lab.wait_stopped(&primary);
     }
-    lab.assert_never_two();
+    lab.assert_no_overlap();
     lab.hosts().heal();
     wait_for(&format!("all is well after {cut:?}"), || {
         let Some(primary) = running(lab).first().cloned() else { return false };
         let all = format!("{0} of {0} votes", nodes.len());
-        lab.res(&primary).says("lease").contains(&all)
+        lab.res(&primary).field("lease").contains(&all)
             && nodes.iter().all(|node| {
                 let block = lab.res(node);
                 match block.role.as_str() {
                     "primary" => *node == primary && block.state.as_deref() == Some("run"),
-                    "secondary" => block.says("standby").starts_with("would") && block.says("lease").contains(&primary),
+                    "secondary" => {
+                        block.field("standby").starts_with("would") && block.field("lease").contains(&primary)
+                    }
                     role => role == "watchdog" && block.state.as_deref() == Some("run"),
                 }
             })
     });
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 /// Runs one part of a list of cuts in its own lab, so that the parts can run in parallel.
-fn part(nodes: &[&'static str], cuts: &[Cut], part: usize, of: usize) {
+fn run_part(nodes: &[&'static str], cuts: &[Cut], part: usize, of: usize) {
     let plan = plan(nodes)
         .set("heartbeat_interval", "250ms")
         .set("timeout", "1")
@@ -108,7 +111,7 @@ fn part(nodes: &[&'static str], cuts: &[Cut], part: usize, of: usize) {
     lab.run_standard();
     let mine: Vec<&Cut> = cuts.iter().skip(part).step_by(of).collect();
     for cut in &mine {
-        go_through(&lab, nodes, cut);
+        check_cut(&lab, nodes, cut);
     }
     println!("{} cuts of {} nodes, never two at once", mine.len(), nodes.len());
 }
@@ -155,22 +158,22 @@ fn all_cuts_of_five() -> Vec<Cut> {
 }
 
 /// A sample of at most `most` cuts that differs from run to run, or all cuts if the environment variable asks for that.
-fn share(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
-    if std::env::var_os(ALL).is_some_and(|value| value == "1") || cuts.len() <= most {
+fn sample(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
+    if std::env::var_os(ALL_CUTS_VAR).is_some_and(|value| value == "1") || cuts.len() <= most {
         return cuts;
     }
     let step = cuts.len().div_ceil(most);
     let first = usize::try_from(std::process::id()).unwrap() % step;
-    println!("every {step}th of {} cuts, from number {first} on; {ALL}=1 takes all", cuts.len());
+    println!("every {step}th of {} cuts, from number {first} on; {ALL_CUTS_VAR}=1 takes all", cuts.len());
     cuts.into_iter().skip(first).step_by(step).collect()
 }
 
 /// Control test: without the lease, a primary that still reaches one of two secondaries causes an overlap, and the
 /// event log must show it.
 #[test]
-fn without_the_lease_such_a_cut_is_found_to_run_the_resource_twice() {
+fn partition_without_the_lease_causes_a_detected_overlap() {
     let Some(lab) = Plan::new(&["a", "b", "c", "w"]).hosts() else { return };
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.run_standard();
     lab.hosts().cut_all([("a", "c"), ("a", "w"), ("c", "a"), ("w", "a")]);
     wait_for("it runs twice", || running(&lab).len() == 2);
@@ -179,42 +182,42 @@ fn without_the_lease_such_a_cut_is_found_to_run_the_resource_twice() {
 
 #[test]
 fn every_cut_of_three_nodes_part_1() {
-    part(&THREE, &share(cuts_of_three(), 32), 0, 4);
+    run_part(&THREE, &sample(cuts_of_three(), 32), 0, 4);
 }
 
 #[test]
 fn every_cut_of_three_nodes_part_2() {
-    part(&THREE, &share(cuts_of_three(), 32), 1, 4);
+    run_part(&THREE, &sample(cuts_of_three(), 32), 1, 4);
 }
 
 #[test]
 fn every_cut_of_three_nodes_part_3() {
-    part(&THREE, &share(cuts_of_three(), 32), 2, 4);
+    run_part(&THREE, &sample(cuts_of_three(), 32), 2, 4);
 }
 
 #[test]
 fn every_cut_of_three_nodes_part_4() {
-    part(&THREE, &share(cuts_of_three(), 32), 3, 4);
+    run_part(&THREE, &sample(cuts_of_three(), 32), 3, 4);
 }
 
 #[test]
 fn cuts_of_five_nodes_part_1() {
-    part(&FIVE, &share(main_cuts_of_five(), 24), 0, 4);
+    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 0, 4);
 }
 
 #[test]
 fn cuts_of_five_nodes_part_2() {
-    part(&FIVE, &share(main_cuts_of_five(), 24), 1, 4);
+    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 1, 4);
 }
 
 #[test]
 fn cuts_of_five_nodes_part_3() {
-    part(&FIVE, &share(main_cuts_of_five(), 24), 2, 4);
+    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 2, 4);
 }
 
 #[test]
 fn cuts_of_five_nodes_part_4() {
-    part(&FIVE, &share(main_cuts_of_five(), 24), 3, 4);
+    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 3, 4);
 }
 
 #[test]
@@ -224,13 +227,13 @@ fn all_cuts_of_five_nodes() {
     std::thread::scope(|scope| {
         for at in 0..8 {
             let cuts = &cuts;
-            scope.spawn(move || part(&FIVE, cuts, at, 8));
+            scope.spawn(move || run_part(&FIVE, cuts, at, 8));
         }
     });
 }
 
 #[test]
-fn a_reload_that_would_listen_where_no_other_host_reaches_changes_nothing() {
+fn reload_to_an_unreachable_listen_address_is_refused() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
     let config = std::fs::read_to_string(lab.config()).unwrap();
@@ -239,5 +242,5 @@ fn a_reload_that_would_listen_where_no_other_host_reaches_changes_nothing() {
     lab.write_config(&config.replace(&listen, "listen 127.0.0.1"));
     let refused = lab.ctl("a", &["reload"]);
     assert!(refused.code != 0 && refused.stderr.contains("a loopback address"), "{refused:?}");
-    super::wait_says(&lab, "a", "lease", "3 of 3 votes");
+    super::wait_field(&lab, "a", "lease", "3 of 3 votes");
 }

@@ -5,36 +5,36 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{cluster, epoch, plan, wait_line, wait_says};
+use super::{cluster, epoch, plan, wait_field, wait_line};
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for};
 
 /// More than the 10 s after which a dead primary is replaced.
 const LONG_ENOUGH: Duration = Duration::from_secs(12);
 
 #[test]
-fn status_tells_of_the_lease_on_every_node() {
+fn status_shows_the_lease_on_every_node() {
     let lab = cluster();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     let block = lab.res("a");
-    assert!(block.says("lease").starts_with("held here until +"), "{block:?}");
+    assert!(block.field("lease").starts_with("held here until +"), "{block:?}");
     for node in ["b", "w"] {
-        wait_says(&lab, node, "lease", "held by node a");
+        wait_field(&lab, node, "lease", "held by node a");
         assert_eq!(epoch(&lab, node), epoch(&lab, "a"));
     }
-    wait_says(&lab, "b", "standby", "would take over in about 10.1 s");
-    assert!(["a", "b", "w"].iter().all(|node| lab.res(node).says("protection") == "lease"));
-    assert_eq!((block.says("waits"), lab.res("b").says("waits")), ("", ""));
+    wait_field(&lab, "b", "standby", "would take over in about 10.1 s");
+    assert!(["a", "b", "w"].iter().all(|node| lab.res(node).field("protection") == "lease"));
+    assert_eq!((block.field("waits"), lab.res("b").field("waits")), ("", ""));
 }
 
 #[test]
-fn with_auto_takeover_off_it_is_left_to_an_operator_until_a_reload_says_otherwise() {
+fn auto_takeover_off_prevents_failover_until_a_reload_enables_it() {
     let lab = plan(&["a", "b", "w"]).set("auto_takeover", "off").loopback();
     lab.run_standard();
     lab.power_off("a");
     // The lease and the stop budget expire after 10.1 s.
-    stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
+    assert_stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
     let text = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&text.replace("auto_takeover off", "auto_takeover on"));
     assert_eq!(lab.ctl("b", &["reload"]).code, 0);
@@ -42,7 +42,7 @@ fn with_auto_takeover_off_it_is_left_to_an_operator_until_a_reload_says_otherwis
 }
 
 #[test]
-fn a_killed_daemon_has_its_worker_stop_before_another_node_starts() {
+fn worker_of_a_killed_daemon_stops_before_another_node_starts() {
     let lab = cluster();
     let before = epoch(&lab, "a");
     let start = now_ns();
@@ -51,30 +51,30 @@ fn a_killed_daemon_has_its_worker_stop_before_another_node_starts() {
     let up = lab.wait_after(start, "b", "up res");
     assert!(up >= down, "started {:.2} s before it was stopped", seconds(down - up));
     lab.wait_status("b", "primary", "run");
-    wait_for("nothing is left on a", || lab.everything("a").is_empty());
+    wait_for("nothing is left on a", || lab.all_processes("a").is_empty());
     assert!(epoch(&lab, "b") > before);
 }
 
 #[test]
-fn a_primary_whose_script_is_gone_leaves_the_resource_to_another_node_and_runs_it_no_more() {
-    loses_its_script(|_| {});
+fn primary_whose_script_is_gone_kills_the_resource_and_hands_over() {
+    check_lost_script(|_| {});
 }
 
 #[test]
-fn and_so_it_does_when_its_daemon_is_restarted_meanwhile() {
-    loses_its_script(|lab| {
+fn primary_whose_script_is_gone_hands_over_even_after_a_daemon_restart() {
+    check_lost_script(|lab| {
         lab.kill("a");
         lab.start("a");
     });
 }
 
-fn loses_its_script(then: impl FnOnce(&Lab)) {
+fn check_lost_script(then: impl FnOnce(&Lab)) {
     let lab = plan(&["a", "b", "w"]).set("attempts", "5").loopback();
     lab.run_standard();
     let service = lab.services("a")[0].1;
     // The service is killed without the script, so the event log does not record its end.
-    lab.may_overlap();
-    lab.before("b", "start", &format!("! [ -e /proc/{service}/cwd ] || log beside"));
+    lab.allow_overlap();
+    lab.before_hook("b", "start", &format!("! [ -e /proc/{service}/cwd ] || log beside"));
     std::fs::remove_file(lab.script("a")).unwrap();
     then(&lab);
     lab.wait_status("b", "primary", "run");
@@ -84,7 +84,7 @@ fn loses_its_script(then: impl FnOnce(&Lab)) {
 }
 
 #[test]
-fn a_killed_worker_is_replaced_and_the_resource_runs_on() {
+fn killed_worker_is_replaced_and_the_resource_keeps_running() {
     let lab = cluster();
     let (services, before) = (lab.services("a"), epoch(&lab, "a"));
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
@@ -93,24 +93,24 @@ fn a_killed_worker_is_replaced_and_the_resource_runs_on() {
         lab.worker("a", "hastmon: res (primary)").is_some_and(|new| new != worker) && epoch(&lab, "a") > before
     });
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "held here until +");
+    wait_field(&lab, "a", "lease", "held here until +");
     assert_eq!((lab.services("a"), lab.count("a", "stop res"), lab.count("b", "up res")), (services, 0, 0));
 }
 
 #[test]
-fn daemon_worker_and_service_killed_at_once_are_a_dead_host() {
+fn killing_daemon_worker_and_service_causes_failover() {
     let lab = cluster();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
     lab.start("a");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
-    wait_says(&lab, "a", "lease", "held by node b");
+    wait_field(&lab, "a", "lease", "held by node b");
     assert_eq!((lab.running("a"), lab.running("b")), (0, 1));
 }
 
 #[test]
-fn the_votes_of_a_dead_host_bind_for_their_whole_time() {
+fn votes_for_a_dead_host_stay_bound_for_the_full_hold() {
     let lab = plan(&["a", "b", "w"]).set("lease", "3").set("stop_timeout", "3").loopback();
     lab.run_standard();
     // Take the time first: finding all processes takes a while on a busy machine, and the node is dead after the first
@@ -124,7 +124,7 @@ fn the_votes_of_a_dead_host_bind_for_their_whole_time() {
 }
 
 #[test]
-fn a_daemon_that_is_told_to_end_gives_the_lease_back() {
+fn terminated_daemon_releases_the_lease() {
     let lab = plan(&["a", "b", "w"]).set("lease", "40").set("stop_timeout", "40").loopback();
     lab.run_standard();
     assert_eq!(lab.stop("a"), 0);
@@ -134,23 +134,23 @@ fn a_daemon_that_is_told_to_end_gives_the_lease_back() {
 }
 
 #[test]
-fn under_a_frozen_daemon_that_nobody_replaces_the_worker_stops_before_another_node_starts() {
+fn worker_of_a_frozen_daemon_stops_before_another_node_starts() {
     let lab = cluster();
     process::freeze(lab.pid("a"));
     lab.wait_status("b", "primary", "run");
     process::signal(lab.pid("a"), Signal::CONT);
     lab.wait_status("a", "secondary", "stopped");
     assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (1, 1));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 #[test]
-fn a_frozen_worker_is_replaced_before_its_lease_ends() {
+fn frozen_worker_is_replaced_before_its_lease_expires() {
     let lab = cluster();
     let services = lab.services("a");
     process::freeze(lab.worker("a", "hastmon: res (primary)").unwrap());
     pause(LONG_ENOUGH);
-    lab.assert_never_two();
+    lab.assert_no_overlap();
     wait_for("it runs", || lab.running("a") + lab.running("b") == 1);
     // Unless the machine is very busy, the resource has not moved.
     if lab.running("a") == 1 && lab.count("a", "stop res") == 0 {
@@ -159,31 +159,31 @@ fn a_frozen_worker_is_replaced_before_its_lease_ends() {
 }
 
 #[test]
-fn a_primary_goes_on_while_it_has_a_majority() {
+fn primary_keeps_running_while_it_has_a_quorum() {
     let lab = plan(&["a", "b", "c", "w"]).loopback();
     lab.run_standard();
     lab.power_off("b");
-    wait_says(&lab, "a", "lease", "3 of 4 votes");
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
+    wait_field(&lab, "a", "lease", "3 of 4 votes");
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
     assert_eq!(lab.count("a", "stop res"), 0);
 }
 
 #[test]
-fn a_primary_without_a_majority_stops_and_one_that_has_it_again_starts() {
+fn primary_stops_without_a_quorum_and_starts_when_it_returns() {
     let lab = cluster();
     lab.power_off("b");
     lab.power_off("w");
     lab.wait_stopped("a");
     lab.wait_status("a", "secondary", "stopped");
     wait_line(&lab, "a", &["no majority has renewed the lease"]);
-    wait_says(&lab, "a", "standby", "cannot take over: 1 of 3 votes in reach, needs 2");
+    wait_field(&lab, "a", "standby", "cannot take over: 1 of 3 votes in reach, needs 2");
     lab.start("w");
     lab.role("w", "watchdog");
     lab.wait_status("a", "primary", "run");
 }
 
 #[test]
-fn a_resource_that_dies_is_started_again_in_its_place() {
+fn dead_resource_is_restarted_on_the_same_node() {
     let lab = cluster();
     let before = epoch(&lab, "a");
     lab.kill_service("a", "res");
@@ -193,7 +193,7 @@ fn a_resource_that_dies_is_started_again_in_its_place() {
 }
 
 #[test]
-fn two_watchdogs_make_no_two_primaries() {
+fn two_witnesses_cause_no_second_primary() {
     let lab = plan(&["a", "b", "w", "v"]).loopback();
     lab.run_standard();
     lab.kill("a");
@@ -206,16 +206,16 @@ fn two_watchdogs_make_no_two_primaries() {
 }
 
 #[test]
-fn of_two_secondaries_one_takes_over() {
+fn exactly_one_of_two_secondaries_takes_over() {
     let lab = plan(&["a", "b", "c", "w", "v"]).loopback();
     lab.run_standard();
     lab.power_off("a");
     wait_for("one of them runs it", || lab.running("b") + lab.running("c") == 1);
-    stays(LONG_ENOUGH, "one runs it", || lab.running("b") + lab.running("c") == 1);
+    assert_stays(LONG_ENOUGH, "one runs it", || lab.running("b") + lab.running("c") == 1);
 }
 
 #[test]
-fn heartbeats_of_less_than_a_second_are_kept() {
+fn failover_works_with_subsecond_heartbeats() {
     for heartbeat in ["100ms", "25ms"] {
         // The lease and the stop budget are long enough for a busy machine.
         let lab = plan(&["a", "b", "w"])
@@ -226,7 +226,7 @@ fn heartbeats_of_less_than_a_second_are_kept() {
             .set("stop_timeout", "2")
             .loopback();
         lab.run_standard();
-        wait_says(&lab, "b", "standby", "would take over in about 4.0 s");
+        wait_field(&lab, "b", "standby", "would take over in about 4.0 s");
         lab.power_off("a");
         lab.wait_status("b", "primary", "run");
         lab.start("a");

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::{plan, wait_line, wait_says};
+use super::{plan, wait_field, wait_line};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
-use crate::support::time::{now_ns, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 10 s after which a dead primary is replaced.
 const LONG_ENOUGH: Duration = Duration::from_secs(12);
@@ -18,7 +18,7 @@ fn cluster() -> Option<Lab> {
 }
 
 #[test]
-fn a_host_without_power_is_replaced_when_its_votes_are_free() {
+fn host_without_power_is_replaced_when_its_votes_expire() {
     let Some(lab) = cluster() else { return };
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -26,7 +26,7 @@ fn a_host_without_power_is_replaced_when_its_votes_are_free() {
 }
 
 #[test]
-fn a_host_whose_link_is_cut_for_good_stops_before_the_other_starts() {
+fn isolated_host_stops_before_the_other_starts() {
     let Some(lab) = cluster() else { return };
     let start = now_ns();
     lab.hosts().isolate("a");
@@ -35,14 +35,14 @@ fn a_host_whose_link_is_cut_for_good_stops_before_the_other_starts() {
     assert!(down <= up);
     lab.wait_status("a", "secondary", "stopped");
     lab.wait_status("b", "primary", "run");
-    stays(LONG_ENOUGH, "it runs on b alone", || lab.running("a") == 0 && lab.running("b") == 1);
+    assert_stays(LONG_ENOUGH, "it runs on b alone", || lab.running("a") == 0 && lab.running("b") == 1);
     lab.hosts().heal();
-    wait_says(&lab, "b", "lease", "3 of 3 votes");
+    wait_field(&lab, "b", "lease", "3 of 3 votes");
     assert_eq!((lab.running("a"), lab.running("b"), lab.count("b", "stop res")), (0, 1, 0));
 }
 
 #[test]
-fn a_primary_that_keeps_one_of_two_secondaries_stops_when_that_is_no_majority() {
+fn primary_reaching_one_of_two_secondaries_stops_without_a_quorum() {
     let Some(lab) = plan(&["a", "b", "c", "w", "v"]).hosts() else { return };
     lab.run_standard();
     for node in ["c", "w", "v"] {
@@ -56,20 +56,20 @@ fn a_primary_that_keeps_one_of_two_secondaries_stops_when_that_is_no_majority() 
 }
 
 #[test]
-fn a_primary_that_keeps_one_of_two_secondaries_goes_on_when_that_is_a_majority() {
+fn primary_reaching_one_of_two_secondaries_continues_with_a_quorum() {
     let Some(lab) = plan(&["a", "b", "c"]).hosts() else { return };
     lab.run_standard();
     lab.hosts().cut("a", "c");
-    stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
+    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
     assert_eq!(lab.count("a", "stop res"), 0);
-    wait_says(&lab, "a", "lease", "2 of 3 votes");
+    wait_field(&lab, "a", "lease", "2 of 3 votes");
 }
 
 #[test]
-fn with_two_watchdogs_a_stop_that_takes_most_of_its_budget_is_over_before_the_other_starts() {
+fn slow_stop_within_budget_ends_before_takeover_with_two_witnesses() {
     // `stop` takes nine tenths of its budget. The remaining second is a margin for a busy machine.
     let Some(lab) = plan(&["a", "b", "w", "v"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
-    lab.before("a", "stop", "sleep 9");
+    lab.before_hook("a", "stop", "sleep 9");
     lab.run_standard();
     let start = now_ns();
     lab.hosts().isolate("a");
@@ -81,11 +81,11 @@ fn with_two_watchdogs_a_stop_that_takes_most_of_its_budget_is_over_before_the_ot
 }
 
 #[test]
-fn a_stop_that_exceeds_its_budget_is_said_on_the_spot() {
+fn stop_that_exceeds_its_budget_is_reported_at_once() {
     let Some(lab) = plan(&["a", "b", "w", "v"]).set("stop_timeout", "2").hosts() else { return };
     // The lease cannot prevent this overlap without fencing; see docs/lease.md.
-    lab.may_overlap();
-    lab.before("a", "stop", "exec sleep 1000");
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", "exec sleep 1000");
     lab.run_standard();
     lab.hosts().isolate("a");
     wait_line(&lab, "a", &["[ERROR]", "stop did not work: the resource MAY STILL RUN on this node"]);
@@ -95,19 +95,19 @@ fn a_stop_that_exceeds_its_budget_is_said_on_the_spot() {
     // The worker keeps retrying `stop`.
     let times = lab.count("a", "stop res");
     lab.wait_call("a", "stop res", times + 1);
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
     lab.wait_status("a", "secondary", "stopped");
 }
 
 #[test]
-fn a_host_that_freezes_is_replaced_and_stops_at_once_when_it_wakes() {
+fn frozen_host_is_replaced_and_stops_at_once_when_it_wakes() {
     let Some(lab) = cluster() else { return };
-    lab.may_overlap();
+    lab.allow_overlap();
     lab.freeze("a");
     lab.wait_status("b", "primary", "run");
     // There has been no overlap so far, because a frozen resource does not run.
-    lab.assert_never_two();
+    lab.assert_no_overlap();
     let thawed = now_ns();
     lab.thaw("a");
     lab.wait_after(thawed, "a", "down res");
@@ -125,26 +125,26 @@ fn a_host_that_freezes_is_replaced_and_stops_at_once_when_it_wakes() {
 }
 
 #[test]
-fn a_host_that_freezes_for_less_than_its_lease_goes_on() {
+fn host_frozen_for_less_than_its_lease_keeps_running() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "20").hosts() else { return };
     lab.run_standard();
     lab.freeze("a");
     crate::support::time::pause(Duration::from_secs(3));
     lab.thaw("a");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
 }
 
 #[test]
-fn a_voter_that_freezes_and_wakes_disturbs_nobody() {
+fn freezing_and_waking_a_voter_causes_no_disruption() {
     let Some(lab) = cluster() else { return };
     for node in ["w", "b"] {
         lab.freeze(node);
-        stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+        assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
         lab.thaw(node);
-        wait_says(&lab, "a", "lease", "3 of 3 votes");
+        wait_field(&lab, "a", "lease", "3 of 3 votes");
     }
-    stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
+    assert_stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
     assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
 }

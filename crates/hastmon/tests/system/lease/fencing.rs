@@ -4,17 +4,17 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{plan, wait_line, wait_says};
+use super::{plan, wait_field, wait_line};
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::time::{now_ns, seconds, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
 use rustix::process::Signal;
 
 /// Tolerance in seconds for the event log's truncated times and for clock drift.
-const BLUR: f64 = 0.05;
+const TOLERANCE_S: f64 = 0.05;
 
 /// The index in the event log of the `time`th occurrence of an event, counted from 1.
-fn place(lab: &Lab, node: &str, call: &str, time: usize) -> Option<usize> {
+fn event_index(lab: &Lab, node: &str, call: &str, time: usize) -> Option<usize> {
     let events = lab.events();
     let mut found = events.iter().enumerate().filter(|(_, event)| event.node == node && event.call() == call);
     found.nth(time - 1).map(|(at, _)| at)
@@ -22,20 +22,20 @@ fn place(lab: &Lab, node: &str, call: &str, time: usize) -> Option<usize> {
 
 /// The votes for the dead primary are bound for 20 s, but it is fenced after 10 s of silence.
 #[test]
-fn a_holder_that_is_fenced_is_replaced_at_once() {
+fn fenced_holder_is_replaced_at_once() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
-    wait_says(&lab, "b", "protection", "lease+fencing");
+    wait_field(&lab, "b", "protection", "lease+fencing");
     lab.power_off("a");
     lab.wait_after(now_ns(), "b", "up res");
     // The script is run as `PATH fence RESOURCE NODE`.
-    let fenced = place(&lab, "b", "fence res a", 1).expect("the script is called");
-    assert!(Some(fenced) < place(&lab, "b", "up res", 1));
+    let fenced = event_index(&lab, "b", "fence res a", 1).expect("the script is called");
+    assert!(Some(fenced) < event_index(&lab, "b", "up res", 1));
     wait_line(&lab, "b", &["a is off, says the fence script: its lease is over"]);
     wait_line(&lab, "b", &["from secondary to primary", "taking over: a is off"]);
     lab.wait_status("b", "primary", "run");
-    wait_says(&lab, "b", "lease", "2 of 3 votes");
+    wait_field(&lab, "b", "lease", "2 of 3 votes");
     assert_eq!(
         (lab.count("b", "fence res a"), lab.count("a", "fence res a"), lab.count("w", "fence res a")),
         (1, 0, 0)
@@ -43,35 +43,39 @@ fn a_holder_that_is_fenced_is_replaced_at_once() {
 }
 
 /// Powers off the primary's host while the fence script fails, and checks that its votes stay bound for 10.1 s.
-fn in_vain(shell: &str, lines: &str, says: &str) {
+fn check_failed_fencing(shell: &str, lines: &str, expected: &str) {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.fence_by(shell, lines);
+    lab.set_fence_script(shell, lines);
     lab.run_standard();
     lab.power_off("a");
     let dead = now_ns();
-    wait_line(&lab, "b", &["[ERROR]", "the fence script did not turn a off", says]);
+    wait_line(&lab, "b", &["[ERROR]", "the fence script did not turn a off", expected]);
     let up = lab.wait_after(dead, "b", "up res");
     // The last renewal was at most one heartbeat before the power loss.
     let waited = seconds(up - dead);
-    assert!(waited >= 10.1 - 1.0 - BLUR, "started after {waited:.2} s");
+    assert!(waited >= 10.1 - 1.0 - TOLERANCE_S, "started after {waited:.2} s");
     assert!(lab.count("b", "fence res a") >= 1);
 }
 
 #[test]
-fn a_fence_script_that_fails_frees_no_votes() {
-    in_vain("echo no route to the switch >&2; exit 1", "", "exit code 1: no route to the switch");
+fn failing_fence_script_frees_no_votes() {
+    check_failed_fencing("echo no route to the switch >&2; exit 1", "", "exit code 1: no route to the switch");
 }
 
 #[test]
-fn a_fence_script_that_hangs_is_ended_and_frees_no_votes() {
-    in_vain("sleep 1000", "\tfence_timeout 2\n", "did not turn a off: it took longer than 2s and was killed");
+fn hanging_fence_script_is_killed_and_frees_no_votes() {
+    check_failed_fencing(
+        "sleep 1000",
+        "\tfence_timeout 2\n",
+        "did not turn a off: it took longer than 2s and was killed",
+    );
 }
 
 #[test]
-fn fencing_ends_what_daemon_and_worker_have_left_when_both_were_killed() {
+fn fencing_stops_a_resource_left_by_a_killed_daemon_and_worker() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
     // The script acts as the power switch of a.
-    lab.fence_by("kill -9 $(cat $lab/$3/run/$2) && log $3 died", "");
+    lab.set_fence_script("kill -9 $(cat $lab/$3/run/$2) && log $3 died", "");
     lab.run_standard();
     let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
     // Neither process may notice the other's death.
@@ -84,9 +88,9 @@ fn fencing_ends_what_daemon_and_worker_have_left_when_both_were_killed() {
 }
 
 #[test]
-fn a_call_outlives_the_worker_of_the_role_in_which_it_began() {
+fn fence_script_keeps_running_across_a_role_change() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.fence_by("sleep 12", "");
+    lab.set_fence_script("sleep 12", "");
     lab.run_standard();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -96,9 +100,9 @@ fn a_call_outlives_the_worker_of_the_role_in_which_it_began() {
 }
 
 #[test]
-fn healthy_nodes_are_not_fenced_when_an_operator_wants_another_primary() {
+fn changing_the_primary_fences_no_healthy_node() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
     lab.role("b", "primary");
     lab.role("a", "secondary");
@@ -110,40 +114,40 @@ fn healthy_nodes_are_not_fenced_when_an_operator_wants_another_primary() {
 
 /// The survivor assumes its peer's vote, which the fenced peer cannot give to any other node.
 #[test]
-fn of_two_hosts_the_one_that_is_left_has_the_other_one_fenced_and_takes_over() {
+fn two_nodes_survivor_fences_its_peer_and_takes_over() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    wait_says(&lab, "b", "lease", "2 of 2 votes");
+    wait_field(&lab, "b", "lease", "2 of 2 votes");
     assert!(lab.ctl("b", &["explain", "res"]).stdout.contains("a was turned off by the fence script"));
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
 }
 
 #[test]
-fn of_two_hosts_neither_is_fenced_while_a_resource_has_left_one_file_alone() {
+fn two_nodes_removing_a_resource_on_one_host_causes_no_fencing() {
     for first in ["a", "b"] {
         let Some(lab) = plan(&["a", "b"]).resources(["res", "other"].map(String::from)).hosts() else { return };
-        lab.fence_by("exit 0", "\tfence_delay 1\n");
+        lab.set_fence_script("exit 0", "\tfence_delay 1\n");
         lab.start_all();
         lab.role("a", "primary");
         lab.role("b", "secondary");
-        wait_says(&lab, "b", "standby", "would take over");
+        wait_field(&lab, "b", "standby", "would take over");
         let config = fs::read_to_string(lab.config()).unwrap();
         let (from, to) = (config.find("resource res {").unwrap(), config.find("resource other {").unwrap());
         lab.write_config(&[&config[..from], &config[to..]].concat());
         assert_eq!(lab.ctl(first, &["reload"]).code, 0);
         let is_fenced = || lab.events().iter().any(|event| event.what == "fence");
-        stays(Duration::from_secs(10), "both hosts are left on", || !is_fenced());
-        lab.assert_never_two();
+        assert_stays(Duration::from_secs(10), "both hosts are left on", || !is_fenced());
+        lab.assert_no_overlap();
     }
 }
 
 /// Resumes the resource while the peer is off, as it may be when it is still booting after maintenance.
-fn resume_without_the_other(script: &str, says: &str) {
+fn resume_without_peer(script: &str, expected: &str) {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by(script, "");
+    lab.set_fence_script(script, "");
     lab.run_standard();
     let pause = || wait_for("it is paused", || lab.ctl("a", &["pause", "res"]).code == 0);
     pause();
@@ -152,42 +156,42 @@ fn resume_without_the_other(script: &str, says: &str) {
     pause();
     lab.power_off("b");
     let output = lab.ctl("a", &["resume", "res"]);
-    assert!(output.stdout.contains(says), "{output:?}");
+    assert!(output.stdout.contains(expected), "{output:?}");
     lab.wait_call("a", "fence res b", 1);
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }
 
 #[test]
-fn of_two_hosts_resume_says_that_the_one_that_is_away_is_being_turned_off() {
-    resume_without_the_other("sleep 20", "turns b OFF now");
+fn two_nodes_resume_reports_that_the_missing_peer_is_being_fenced() {
+    resume_without_peer("sleep 20", "turns b OFF now");
 }
 
 /// The script may or may not finish before the reply, so both wordings are accepted.
 #[test]
-fn of_two_hosts_resume_tells_of_a_fence_script_that_is_quick() {
-    resume_without_the_other("exit 0", " b OFF");
+fn two_nodes_resume_reports_fencing_by_a_fast_script() {
+    resume_without_peer("exit 0", " b OFF");
 }
 
 /// The new daemon has never received a message from the peer.
 #[test]
-fn of_two_hosts_the_one_that_is_left_has_both_votes_under_its_next_daemon() {
+fn two_nodes_survivor_keeps_both_votes_after_a_daemon_restart() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
     lab.power_off("b");
     lab.wait_call("a", "fence res b", 1);
     assert_eq!(lab.ctl("a", &["leave"]).code, 0);
-    assert_eq!(lab.ended("a"), 0);
+    assert_eq!(lab.wait_exit("a"), 0);
     lab.start("a");
-    wait_says(&lab, "a", "lease", "2 of 2 votes");
+    wait_field(&lab, "a", "lease", "2 of 2 votes");
     assert_eq!(lab.count("a", "stop res"), 0);
 }
 
 /// The host with the unplugged cable must not fence. Its healthy peer fences it.
 #[test]
-fn of_two_hosts_the_one_without_a_link_has_nobody_fenced() {
+fn two_nodes_host_without_a_link_does_not_fence() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by("exit 1", "");
+    lab.set_fence_script("exit 1", "");
     lab.run_standard();
     lab.hosts().unplug("a");
     wait_line(
@@ -200,9 +204,9 @@ fn of_two_hosts_the_one_without_a_link_has_nobody_fenced() {
 }
 
 #[test]
-fn of_two_hosts_the_one_without_an_address_has_nobody_fenced() {
+fn two_nodes_host_without_an_address_does_not_fence() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by("exit 1", "");
+    lab.set_fence_script("exit 1", "");
     lab.run_standard();
     assert_eq!(
         crate::support::command::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code,
@@ -215,9 +219,9 @@ fn of_two_hosts_the_one_without_an_address_has_nobody_fenced() {
 
 /// The dead host will not return, and a new host replaces it.
 #[test]
-fn of_two_hosts_the_dead_one_is_replaced_by_a_new_one_of_the_same_name() {
+fn two_nodes_dead_host_can_be_replaced_under_the_same_name() {
     let Some(lab) = plan(&["a", "b"]).hosts() else { return };
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
     let before = lab.services("a");
     lab.power_off("b");
@@ -238,9 +242,9 @@ fn of_two_hosts_the_dead_one_is_replaced_by_a_new_one_of_the_same_name() {
 
 /// This happens in maintenance of both hosts. The hold is longer than the test's wait timeout.
 #[test]
-fn two_hosts_that_were_stopped_one_after_the_other_go_on_when_both_are_back() {
+fn two_nodes_stopped_in_turn_start_the_resource_when_both_return() {
     let lab = plan(&["a", "b"]).set("lease", "300").loopback();
-    lab.fence_by("exit 0", "");
+    lab.set_fence_script("exit 0", "");
     lab.run_standard();
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
@@ -249,40 +253,40 @@ fn two_hosts_that_were_stopped_one_after_the_other_go_on_when_both_are_back() {
     lab.role("b", "secondary");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "2 of 2 votes");
+    wait_field(&lab, "a", "lease", "2 of 2 votes");
 }
 
 /// Makes the primary lose its quorum while its `stop` hangs.
-fn cannot_stop(lab: &Lab) {
+fn make_stop_fail(lab: &Lab) {
     // The overlap is expected, because the test does not really power the host off.
-    lab.may_overlap();
-    lab.before("a", "stop", "exec sleep 1000");
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", "exec sleep 1000");
     lab.hosts().isolate("a");
     wait_line(lab, "a", &["[ERROR]", "stop did not work: the resource MAY STILL RUN on this node"]);
     wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
 }
 
 #[test]
-fn a_node_that_cannot_stop_in_time_has_itself_fenced_before_it_tries_again() {
+fn node_that_cannot_stop_in_time_fences_itself_before_retrying() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.fence_by("[ $3 = $node ]", "\ton_stop_failure fence\n");
+    lab.set_fence_script("[ $3 = $node ]", "\ton_stop_failure fence\n");
     lab.run_standard();
-    cannot_stop(&lab);
+    make_stop_fail(&lab);
     lab.wait_call("a", "fence res a", 1);
     lab.wait_call("a", "stop res", 2);
-    assert!(place(&lab, "a", "fence res a", 1) < place(&lab, "a", "stop res", 2));
+    assert!(event_index(&lab, "a", "fence res a", 1) < event_index(&lab, "a", "stop res", 2));
     wait_line(&lab, "a", &["a is off, says the fence script"]);
     lab.wait_call("a", "stop res", 4);
     assert_eq!(lab.count("a", "fence res a"), 1, "it is called once");
 }
 
 #[test]
-fn a_worker_whose_stop_fails_at_once_waits_for_the_script_that_turns_its_host_off() {
+fn worker_whose_stop_fails_at_once_waits_for_self_fencing() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.fence_by("[ $3 = $node ] || exit 1; sleep 3; echo switching >&2", "\ton_stop_failure fence\n");
+    lab.set_fence_script("[ $3 = $node ] || exit 1; sleep 3; echo switching >&2", "\ton_stop_failure fence\n");
     lab.run_standard();
-    lab.may_overlap();
-    lab.before("a", "stop", "exit 1");
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", "exit 1");
     ["b", "w"].iter().for_each(|node| _ = lab.stop(node));
     wait_line(&lab, "a", &["a is off, says the fence script"]);
 }
@@ -290,15 +294,16 @@ fn a_worker_whose_stop_fails_at_once_waits_for_the_script_that_turns_its_host_of
 /// The daemon and its children run without the capability to reboot, and a test file replaces the sysrq trigger if
 /// there is one.
 #[test]
-fn a_node_that_cannot_stop_in_time_reboots_by_the_kernel_itself_before_it_tries_again() {
+fn node_that_cannot_stop_in_time_reboots_before_retrying() {
     let Some(lab) = plan(&["a", "b", "w"]).in_resource("\ton_stop_failure reboot").hosts() else { return };
     let trigger = lab.dir().join("trigger");
     fs::write(&trigger, "").unwrap();
     let has_trigger = Path::new("/proc/sysrq-trigger").exists();
     let hide = if has_trigger { "mount --bind \"$1\" /proc/sysrq-trigger && " } else { "" };
     let hide = format!("{hide}shift && exec setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot \"$@\"");
-    let words = ["unshare", "--mount", "--propagation", "private", "sh", "-c", &hide, "sh", trigger.to_str().unwrap()];
-    lab.start_under("a", &words);
+    let wrapper =
+        ["unshare", "--mount", "--propagation", "private", "sh", "-c", &hide, "sh", trigger.to_str().unwrap()];
+    lab.start_under("a", &wrapper);
     for node in ["b", "w"] {
         lab.start(node);
     }
@@ -306,22 +311,22 @@ fn a_node_that_cannot_stop_in_time_reboots_by_the_kernel_itself_before_it_tries_
     lab.role("a", "primary");
     lab.role("w", "watchdog");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
-    cannot_stop(&lab);
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
+    make_stop_fail(&lab);
     wait_line(&lab, "a", &["[ERROR]", "rebooting this host", "on_stop_failure reboot"]);
     wait_line(&lab, "a", &["[ERROR]", "cannot reboot this host", "reboot: Operation not permitted"]);
     assert_eq!(fs::read_to_string(&trigger).unwrap(), if has_trigger { "b" } else { "" });
     lab.wait_call("a", "stop res", 4);
-    let told = lab.log_text("a").matches("rebooting this host").count();
-    assert_eq!(told, 1, "it is done once");
+    let logged = lab.log_text("a").matches("rebooting this host").count();
+    assert_eq!(logged, 1, "it is done once");
 }
 
 #[test]
-fn without_on_stop_failure_it_is_told_and_nobody_is_fenced() {
+fn on_stop_failure_log_only_logs_and_does_not_self_fence() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.fence_by("exit 1", "\ton_stop_failure log\n");
+    lab.set_fence_script("exit 1", "\ton_stop_failure log\n");
     lab.run_standard();
-    cannot_stop(&lab);
+    make_stop_fail(&lab);
     lab.wait_status("b", "primary", "run");
     lab.wait_call("a", "stop res", 4);
     assert_eq!(lab.count("a", "fence res a"), 0);

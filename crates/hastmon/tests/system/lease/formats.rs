@@ -91,7 +91,7 @@ fn recording_cluster() -> Lab {
     fs::set_permissions(&notify, fs::Permissions::from_mode(0o755)).unwrap();
     for hook in ["start", "stop", "status", "role", "connect", "disconnect"] {
         let call = format!("echo \"call $*\" >>{directory}/calls");
-        lab.before("a", hook, &format!("{call}; {}", log("variable $1")));
+        lab.before_hook("a", hook, &format!("{call}; {}", log("variable $1")));
     }
     let settings = format!("\non a {{\n\tmetrics {}:{METRICS_PORT}\n\tnotify {}\n", lab.ip("a"), notify.display());
     lab.write_config(&lab.standard_config().replacen("\non a {\n", &settings, 1));

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::{cluster, plan, wait_line, wait_says};
+use super::{cluster, plan, wait_field, wait_line};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
 use crate::support::process;
@@ -13,32 +13,32 @@ fn worker(lab: &Lab, node: &str) -> i32 {
 }
 
 /// How many `stop` hooks had begun on a node when the resource first went down.
-fn stops_before_the_first_end(lab: &Lab, node: &str) -> usize {
+fn stops_before_first_down(lab: &Lab, node: &str) -> usize {
     let calls = lab.calls(node);
     calls.iter().take_while(|call| *call != "down res").filter(|call| *call == "stop res").count()
 }
 
 #[test]
-fn a_stop_that_a_killed_worker_has_left_is_let_end_and_none_is_called_beside_it() {
+fn stop_left_by_a_killed_worker_finishes_without_a_second_stop() {
     let lab = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").loopback();
     lab.run_standard();
-    lab.before("a", "stop", "sleep 5");
+    lab.before_hook("a", "stop", "sleep 5");
     let old = worker(&lab, "a");
     lab.role("a", "secondary");
     lab.wait_call("a", "stop res", 1);
     process::signal(old, Signal::KILL);
     wait_line(&lab, "a", &["[WARNING]", "was killed while it called stop, which still runs: waiting for it"]);
     lab.wait_call("a", "down res", 1);
-    assert_eq!(stops_before_the_first_end(&lab, "a"), 1, "{:?}", lab.calls("a"));
+    assert_eq!(stops_before_first_down(&lab, "a"), 1, "{:?}", lab.calls("a"));
     // The release was lost with the worker, so the votes stay bound to a, which may win them again.
     wait_for("somebody runs it", || lab.running("a") + lab.running("b") == 1);
 }
 
 #[test]
-fn a_cut_off_primary_whose_worker_is_killed_while_it_stops_is_stopped_before_the_other_starts() {
+fn isolated_primary_stops_before_takeover_even_if_its_worker_is_killed() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
     lab.run_standard();
-    lab.before("a", "stop", "sleep 8");
+    lab.before_hook("a", "stop", "sleep 8");
     let old = worker(&lab, "a");
     let start = now_ns();
     lab.hosts().isolate("a");
@@ -47,13 +47,13 @@ fn a_cut_off_primary_whose_worker_is_killed_while_it_stops_is_stopped_before_the
     let down = lab.wait_after(start, "a", "down res");
     let up = lab.wait_after(start, "b", "up res");
     assert!(down <= up);
-    assert_eq!(stops_before_the_first_end(&lab, "a"), 1, "{:?}", lab.calls("a"));
+    assert_eq!(stops_before_first_down(&lab, "a"), 1, "{:?}", lab.calls("a"));
 }
 
 /// Checks the case in which no hastmon process on a can act while the resource runs there. Without fencing, another
 /// node eventually starts it too. `back` restores hastmon, which must then stop the resource.
-fn stopped_as_soon_as_hastmon_is_back(lab: &Lab, back: impl FnOnce()) {
-    lab.may_overlap();
+fn check_stopped_on_return(lab: &Lab, back: impl FnOnce()) {
+    lab.allow_overlap();
     let before = now_ns();
     lab.wait_status("b", "primary", "run");
     lab.wait_after(before, "b", "up res");
@@ -69,12 +69,12 @@ fn stopped_as_soon_as_hastmon_is_back(lab: &Lab, back: impl FnOnce()) {
     let after = lab.events().into_iter().filter(|event| event.node == "a" && event.at_ns >= back_at);
     let calls: Vec<String> = after.map(|event| event.what).collect();
     assert!(!calls.iter().any(|call| call == "start" || call == "up"), "{calls:?}");
-    wait_says(lab, "b", "lease", "3 of 3 votes");
+    wait_field(lab, "b", "lease", "3 of 3 votes");
     assert_eq!((lab.running("b"), lab.count("b", "stop res")), (1, 0));
 }
 
 #[test]
-fn a_service_without_daemon_and_worker_is_stopped_by_the_next_daemon() {
+fn service_without_daemon_and_worker_is_stopped_by_the_next_daemon() {
     let lab = cluster();
     let old = worker(&lab, "a");
     // Neither process may notice the other's death.
@@ -82,27 +82,27 @@ fn a_service_without_daemon_and_worker_is_stopped_by_the_next_daemon() {
     process::signal(old, Signal::KILL);
     lab.kill("a");
     wait_for("both are gone", || !process::alive(old));
-    stopped_as_soon_as_hastmon_is_back(&lab, || {
+    check_stopped_on_return(&lab, || {
         lab.start("a");
         lab.role("a", "secondary");
     });
 }
 
 #[test]
-fn daemon_and_worker_that_stood_still_stop_at_once_when_they_wake() {
+fn frozen_daemon_and_worker_stop_the_resource_when_they_wake() {
     let lab = cluster();
     let (daemon, old) = (lab.pid("a"), worker(&lab, "a"));
     // Freeze the daemon first, because it would replace a frozen worker.
     process::freeze(daemon);
     process::freeze(old);
-    stopped_as_soon_as_hastmon_is_back(&lab, || {
+    check_stopped_on_return(&lab, || {
         process::signal(old, Signal::CONT);
         process::signal(daemon, Signal::CONT);
     });
 }
 
 #[test]
-fn a_worker_that_stood_still_until_its_successor_ran_changes_nothing_when_it_wakes() {
+fn replaced_frozen_worker_has_no_effect_when_it_wakes() {
     let lab = plan(&["a", "b", "w"]).set("lease", "20").set("stop_timeout", "5").loopback();
     lab.run_standard();
     let (old, services) = (worker(&lab, "a"), lab.services("a"));
@@ -113,13 +113,13 @@ fn a_worker_that_stood_still_until_its_successor_ran_changes_nothing_when_it_wak
     });
     process::signal(old, Signal::CONT);
     wait_for("the old one is gone", || !process::alive(old));
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!((lab.services("a"), lab.count("a", "stop res"), lab.count("b", "start res")), (services, 0, 0));
 }
 
 /// Kills the daemon and worker of `a`, changes the configuration with `edit`, and starts a new daemon. The resource
 /// must be stopped by the script that started it.
-fn is_stopped_by_the_next_daemon(edit: impl FnOnce(&Lab, String) -> String) {
+fn check_stopped_by_next_daemon(edit: impl FnOnce(&Lab, String) -> String) {
     // Use a long lease, so that the other node does not start the resource in the meantime.
     let lab = plan(&["a", "b", "w"]).set("lease", "60").loopback();
     lab.run_standard();
@@ -132,24 +132,24 @@ fn is_stopped_by_the_next_daemon(edit: impl FnOnce(&Lab, String) -> String) {
     lab.start("a");
     wait_for("it is stopped", || lab.running("a") == 0);
     assert_eq!(lab.count("a", "stop res"), 1);
-    let mut note = lab.pidfile("a").into_os_string();
-    note.push(".res~runs");
-    wait_for("it is forgotten", || !std::path::Path::new(&note).exists());
+    let mut state_file = lab.pidfile("a").into_os_string();
+    state_file.push(".res~runs");
+    wait_for("it is forgotten", || !std::path::Path::new(&state_file).exists());
 }
 
 #[test]
-fn what_was_left_without_daemon_and_worker_is_stopped_though_the_file_has_another_script() {
-    is_stopped_by_the_next_daemon(|lab, config| {
+fn leftover_resource_is_stopped_even_if_its_script_was_changed() {
+    check_stopped_by_next_daemon(|lab, config| {
         format!("role_on_start secondary\n{}", config.replace(lab.script("a").to_str().unwrap(), "/bin/false"))
     });
 }
 
 #[test]
-fn what_was_left_without_daemon_and_worker_is_stopped_though_the_file_has_it_no_more() {
-    is_stopped_by_the_next_daemon(|_, config| config.replace("resource res {", "resource renamed {"));
+fn leftover_resource_is_stopped_even_if_removed_from_the_configuration() {
+    check_stopped_by_next_daemon(|_, config| config.replace("resource res {", "resource renamed {"));
 }
 
 #[test]
-fn what_was_left_without_daemon_and_worker_is_stopped_in_the_role_init_too() {
-    is_stopped_by_the_next_daemon(|_, config| config);
+fn leftover_resource_is_stopped_in_the_role_init() {
+    check_stopped_by_next_daemon(|_, config| config);
 }

@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use rustix::process::Signal;
 
 use super::released::program_of;
-use super::{plan, wait_says};
+use super::{plan, wait_field};
 use crate::support::hosts;
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::time::{stays, wait_for, wait_some};
+use crate::support::time::{assert_stays, wait_for, wait_some};
 
 const RELEASE: &str = "53ab386";
 /// Longer than the lease of the plan: a service that still runs after this time has had its lease renewed.
@@ -29,7 +29,7 @@ fn upgrade(lab: &Lab, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, r
     lab.nodes().for_each(|node| start(lab, node, true, wrapper));
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
-    wait_says(lab, "a", "lease", "3 of 3 votes");
+    wait_field(lab, "a", "lease", "3 of 3 votes");
     let (worker, first) = (lab.res("a").worker.unwrap(), wait_some("the service runs", || service("a")));
     let program = program_of(RELEASE, "hastmon").canonicalize().unwrap();
     assert_eq!(fs::read_link(format!("/proc/{worker}/exe")).unwrap(), program);
@@ -37,9 +37,11 @@ fn upgrade(lab: &Lab, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, r
         replace(node);
         start(lab, node, false, wrapper);
         wait_for(&format!("{node} has its role again"), || lab.res(node).role == role);
-        wait_says(lab, "a", "lease", "3 of 3 votes");
+        wait_field(lab, "a", "lease", "3 of 3 votes");
     }
-    stays(BEYOND_LEASE, "the same worker runs the same service", || process::alive(worker) && process::alive(first));
+    assert_stays(BEYOND_LEASE, "the same worker runs the same service", || {
+        process::alive(worker) && process::alive(first)
+    });
     assert_eq!((lab.res("a").worker, lab.count("a", "start res"), lab.count("a", "stop res")), (Some(worker), 1, 0));
     // The old worker still restarts its service, and stops it on request.
     process::signal(first, Signal::KILL);
@@ -53,7 +55,7 @@ fn upgrade(lab: &Lab, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, r
 
 fn leave(lab: &Lab, node: &str) {
     let output = lab.ctl(node, &["leave"]);
-    assert_eq!((output.code, lab.ended(node)), (0, 0), "{output:?}");
+    assert_eq!((output.code, lab.wait_exit(node)), (0, 0), "{output:?}");
 }
 
 fn script_service(lab: &Lab, node: &str) -> Option<i32> {
@@ -114,7 +116,7 @@ fn fail_over_both_ways(old: &[&str]) {
     let runs_on = |node: &str, standby: &str| {
         lab.wait_status(node, "primary", "run");
         lab.wait_status(standby, "secondary", "stopped");
-        wait_says(&lab, node, "lease", "3 of 3 votes");
+        wait_field(&lab, node, "lease", "3 of 3 votes");
         assert_eq!((lab.running(node), lab.running(standby)), (1, 0));
     };
     lab.nodes().for_each(boot);

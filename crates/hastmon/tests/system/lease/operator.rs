@@ -3,36 +3,36 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::{cluster, epoch, plan, wait_line, wait_says};
+use super::{cluster, epoch, plan, wait_field, wait_line};
 use crate::support::command::Output;
 use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{now_ns, pause, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, pause, wait_for};
 
 fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     lab.ctl(node, &[&["switchover"], arguments].concat())
 }
 
 #[track_caller]
-fn refused(lab: &Lab, node: &str, arguments: &[&str], why: &str) {
+fn assert_refused(lab: &Lab, node: &str, arguments: &[&str], why: &str) {
     let output = switchover(lab, node, arguments);
     let text = output.stdout.clone() + &output.stderr;
     assert!(output.code == 1 && text.contains(why), "{arguments:?} on {node}: {output:?}");
 }
 
 #[test]
-fn a_node_that_does_not_hear_the_primary_says_where_it_may_run() {
+fn node_cut_off_from_the_primary_reports_where_the_resource_may_run() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
     lab.hosts().cut("a", "b");
     // By then the vote of b has expired, while that of w is still being renewed.
     pause(Duration::from_secs(10));
-    let told = lab.ctl("b", &["status", "--json"]).stdout;
-    assert!(told.contains("may run on a, which had the lease last and is not heard here"), "{told}");
+    let status = lab.ctl("b", &["status", "--json"]).stdout;
+    assert!(status.contains("may run on a, which had the lease last and is not heard here"), "{status}");
     assert_eq!((lab.running("a"), lab.running("b")), (1, 0));
 }
 
 #[test]
-fn a_switchover_moves_the_resource_and_tells_each_step() {
+fn switchover_moves_the_resource_and_reports_each_step() {
     let lab = cluster();
     let before = epoch(&lab, "a");
     let start = now_ns();
@@ -51,16 +51,16 @@ fn a_switchover_moves_the_resource_and_tells_each_step() {
 }
 
 #[test]
-fn a_node_that_has_just_given_the_resource_away_fetches_it_when_its_script_has_answered() {
+fn switchover_back_to_a_node_waits_for_its_slow_role_hook() {
     let lab = cluster();
-    lab.before("a", "role", "sleep 1");
+    lab.before_hook("a", "role", "sleep 1");
     wait_for("b is ready", || switchover(&lab, "a", &["res", "b"]).code == 0);
     let output = switchover(&lab, "a", &["res", "a"]);
     assert_eq!(output.code, 0, "{output:?}");
 }
 
 #[test]
-fn a_switchover_to_a_node_that_is_not_ready_is_refused_and_stops_nothing() {
+fn switchover_to_an_unready_node_is_refused_and_stops_nothing() {
     let lab = plan(&["a", "b", "c", "w"]).loopback();
     lab.start_all();
     for (node, role) in [("b", "secondary"), ("w", "watchdog"), ("a", "primary")] {
@@ -68,26 +68,26 @@ fn a_switchover_to_a_node_that_is_not_ready_is_refused_and_stops_nothing() {
     }
     lab.wait_status("a", "primary", "run");
     lab.wait_status("b", "secondary", "stopped");
-    wait_says(&lab, "a", "lease", "4 of 4 votes");
-    refused(&lab, "b", &["res"], "this node is secondary and not primary: ask a, which holds the lease");
-    refused(&lab, "w", &["res"], "this node is watchdog and not primary");
-    refused(&lab, "a", &["res", "c"], "c is init and not secondary");
-    refused(&lab, "a", &["res", "w"], "w is watchdog and not secondary");
-    refused(&lab, "a", &["res", "nobody"], "nobody");
-    refused(&lab, "a", &["res", "a"], "a");
+    wait_field(&lab, "a", "lease", "4 of 4 votes");
+    assert_refused(&lab, "b", &["res"], "this node is secondary and not primary: ask a, which holds the lease");
+    assert_refused(&lab, "w", &["res"], "this node is watchdog and not primary");
+    assert_refused(&lab, "a", &["res", "c"], "c is init and not secondary");
+    assert_refused(&lab, "a", &["res", "w"], "w is watchdog and not secondary");
+    assert_refused(&lab, "a", &["res", "nobody"], "nobody");
+    assert_refused(&lab, "a", &["res", "a"], "a");
     lab.power_off("b");
     // Until a notices the loss, it would attempt the switchover.
     wait_line(&lab, "a", &["connection to b", "lost"]);
     wait_for("a knows that b is gone", || switchover(&lab, "a", &["res", "b"]).stderr.contains("b is not connected"));
-    refused(&lab, "a", &["res"], "no secondary is connected");
+    assert_refused(&lab, "a", &["res"], "no secondary is connected");
     assert_ne!(switchover(&lab, "a", &["nosuch"]).code, 0);
     assert_eq!((lab.count("a", "stop res"), lab.running("a")), (0, 1));
 }
 
 #[test]
-fn when_the_start_on_the_other_node_fails_the_resource_comes_back() {
+fn resource_returns_when_its_start_on_the_target_fails() {
     let lab = plan(&["a", "b", "w"]).set("attempts", "2").loopback();
-    lab.before("b", "start", "exit 1");
+    lab.before_hook("b", "start", "exit 1");
     lab.run_standard();
     let output = switchover(&lab, "a", &["res", "b"]);
     assert_eq!(output.code, 1, "{output:?}");
@@ -98,24 +98,24 @@ fn when_the_start_on_the_other_node_fails_the_resource_comes_back() {
 }
 
 #[test]
-fn during_a_switchover_another_one_is_refused() {
+fn second_switchover_is_refused_while_one_is_running() {
     let lab = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").loopback();
-    lab.before("a", "stop", "sleep 3");
+    lab.before_hook("a", "stop", "sleep 3");
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     pause(Duration::from_secs(2));
     let mut first = Command::new(hastmonctl());
     first.args(["switchover", "-n", "a", "-c"]).arg(lab.config()).args(["res", "b"]);
     let mut first = first.stdout(Stdio::null()).spawn().unwrap();
     lab.wait_call("a", "stop res", 1);
-    refused(&lab, "a", &["res"], "another switchover is under way");
+    assert_refused(&lab, "a", &["res"], "another switchover is under way");
     assert!(first.wait().unwrap().success());
     lab.wait_status("b", "primary", "run");
 }
 
 #[test]
-fn a_better_node_that_is_told_to_be_primary_gets_the_resource_back() {
+fn better_node_set_to_primary_gets_the_resource_back() {
     // The hold is longer than the wait timeout, so the test passes only if the votes are released.
     let lab = plan(&["a", "b", "w"]).set("lease", "40").set("stop_timeout", "40").loopback();
     lab.run_standard();
@@ -131,39 +131,39 @@ fn a_better_node_that_is_told_to_be_primary_gets_the_resource_back() {
 }
 
 #[test]
-fn a_worse_node_that_is_told_to_be_primary_waits_and_changes_nothing() {
+fn worse_node_set_to_primary_waits_and_changes_nothing() {
     let lab = cluster();
     let services = lab.services("a");
     lab.role("b", "primary");
-    wait_for("b has noticed, or waits", || lab.res("b").role == "secondary" || !lab.res("b").says("waits").is_empty());
-    stays(Duration::from_secs(5), "it runs on a", || lab.services("a") == services && lab.running("b") == 0);
+    wait_for("b has noticed, or waits", || lab.res("b").role == "secondary" || !lab.res("b").field("waits").is_empty());
+    assert_stays(Duration::from_secs(5), "it runs on a", || lab.services("a") == services && lab.running("b") == 0);
     assert_eq!(lab.count("b", "start res"), 0);
 }
 
 #[test]
-fn a_primary_says_what_it_waits_for() {
+fn primary_reports_what_it_is_waiting_for() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     lab.role("a", "primary");
-    wait_says(&lab, "a", "waits", "waiting for votes: 1 of 3 nodes in reach, needs 2");
+    wait_field(&lab, "a", "waits", "waiting for votes: 1 of 3 nodes in reach, needs 2");
     wait_line(&lab, "a", &["not started yet: waiting for votes: 1 of 3"]);
     assert_eq!((lab.running("a"), lab.count("a", "start res")), (0, 0));
     // Starting b is enough, because a node votes even in the role `init`.
     lab.start("b");
     lab.wait_status("a", "primary", "run");
     assert_eq!(lab.res("b").role, "init");
-    assert_eq!(lab.res("a").says("waits"), "");
+    assert_eq!(lab.res("a").field("waits"), "");
 }
 
 #[test]
-fn force_starts_without_a_majority_and_only_with_the_word_of_an_operator() {
+fn force_starts_without_a_quorum_but_needs_confirmation() {
     let lab = cluster();
     for node in ["a", "w"] {
         lab.power_off(node);
     }
     lab.wait_status("b", "secondary", "stopped");
     lab.role("b", "primary");
-    wait_says(&lab, "b", "waits", "1 of 3 nodes in reach, needs 2");
+    wait_field(&lab, "b", "waits", "1 of 3 nodes in reach, needs 2");
     // There is no terminal to ask for confirmation.
     let output = lab.ctl("b", &["role", "--force", "primary", "res"]);
     assert!(output.code != 0 && output.stderr.contains("--yes"), "{output:?}");
@@ -172,11 +172,11 @@ fn force_starts_without_a_majority_and_only_with_the_word_of_an_operator() {
     assert_eq!(output.code, 0, "{output:?}");
     lab.wait_status("b", "primary", "run");
     wait_line(&lab, "b", &["[WARNING]", "FORCED"]);
-    wait_says(&lab, "b", "lease", "FORCED by an operator");
-    stays(Duration::from_secs(5), "it runs on b", || lab.running("b") == 1);
+    wait_field(&lab, "b", "lease", "FORCED by an operator");
+    assert_stays(Duration::from_secs(5), "it runs on b", || lab.running("b") == 1);
     // When the other nodes return, b wins a regular lease.
     lab.start("a");
     lab.start("w");
-    wait_says(&lab, "b", "lease", "held here until +");
+    wait_field(&lab, "b", "lease", "held here until +");
     assert_eq!((lab.running("a"), lab.running("b"), lab.count("b", "stop res")), (0, 1, 0));
 }

@@ -3,27 +3,27 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::{cluster, plan, wait_says};
+use super::{cluster, plan, wait_field};
 use crate::support::command::run;
 use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{pause, stays, wait_for};
+use crate::support::time::{assert_stays, pause, wait_for};
 
 /// Longer than (lease 5 s + stop_timeout 5 s) x 1.01, after which votes that are not pinned have expired.
 const VOTES_FREE: Duration = Duration::from_secs(12);
 
 /// A lab in which the resource runs on `a` and is paused.
 fn paused() -> Lab {
-    pause_it(cluster())
+    pause_resource(cluster())
 }
 
-fn pause_it(lab: Lab) -> Lab {
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+fn pause_resource(lab: Lab) -> Lab {
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     // A pause can be requested on any node.
     let output = lab.ctl("w", &["pause", "res"]);
     assert_eq!(output.code, 0, "{output:?}");
     let text = "hastmon on its primary a may be stopped: 3 of 3 votes are kept";
     assert!(output.stdout.contains(text) && output.stdout.contains("on a b w"), "{output:?}");
-    assert!(lab.res("a").says("paused").contains("kept by 3 of 3 votes"), "{:?}", lab.res("a"));
+    assert!(lab.res("a").field("paused").contains("kept by 3 of 3 votes"), "{:?}", lab.res("a"));
     lab
 }
 
@@ -37,28 +37,28 @@ fn resume(lab: &Lab, node: &str) {
 }
 
 #[test]
-fn each_daemon_is_stopped_and_started_again_under_a_running_resource() {
+fn daemons_can_be_restarted_while_a_paused_resource_runs() {
     let lab = paused();
     let before = starts_and_stops(&lab);
     for node in ["b", "w", "a"] {
         assert_eq!(lab.stop(node), 0);
         if node == "a" {
             pause(VOTES_FREE);
-            wait_says(&lab, "b", "lease", "held by node a");
-            let told = lab.ctl("b", &["status", "--json"]).stdout;
+            wait_field(&lab, "b", "lease", "held by node a");
+            let status = lab.ctl("b", &["status", "--json"]).stdout;
             assert!(
-                told.contains("may still run on a, where hastmon is off") && !told.contains("no primary"),
-                "{told}"
+                status.contains("may still run on a, where hastmon is off") && !status.contains("no primary"),
+                "{status}"
             );
         }
         assert_eq!(lab.running("a"), 1);
         lab.start(node);
     }
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "paused", "kept by 3 of 3 votes");
+    wait_field(&lab, "a", "paused", "kept by 3 of 3 votes");
     lab.wait_status("b", "secondary", "stopped");
     resume(&lab, "b");
-    wait_says(&lab, "a", "lease", "held here until");
+    wait_field(&lab, "a", "lease", "held here until");
     pause(VOTES_FREE);
     lab.wait_status("a", "primary", "run");
     assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
@@ -68,7 +68,7 @@ fn each_daemon_is_stopped_and_started_again_under_a_running_resource() {
 }
 
 #[test]
-fn a_daemon_that_is_killed_leaves_a_paused_resource_running() {
+fn killed_daemon_leaves_a_paused_resource_running() {
     let lab = paused();
     let before = starts_and_stops(&lab);
     lab.kill("a");
@@ -83,37 +83,37 @@ fn a_daemon_that_is_killed_leaves_a_paused_resource_running() {
 }
 
 #[test]
-fn when_the_pause_ends_while_its_primary_is_away_nobody_starts_it_until_that_is_back() {
+fn resume_while_the_primary_is_down_starts_nothing_elsewhere() {
     let lab = paused();
     let before = starts_and_stops(&lab);
     assert_eq!(lab.stop("a"), 0);
     resume(&lab, "b");
     pause(VOTES_FREE);
     assert_eq!((starts_and_stops(&lab), lab.running("a"), lab.running("b")), (before, 1, 0));
-    assert!(lab.res("b").says("lease").contains("its vote here is kept"), "{:?}", lab.res("b"));
+    assert!(lab.res("b").field("lease").contains("its vote here is kept"), "{:?}", lab.res("b"));
     lab.start("a");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "held here until");
+    wait_field(&lab, "a", "lease", "held here until");
     assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
 }
 
 #[test]
-fn a_paused_primary_that_is_cut_off_goes_on_and_nobody_else_starts_even_after_the_pause() {
+fn isolated_paused_primary_continues_and_no_other_starts_even_after_resume() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
-    let lab = pause_it(lab);
+    let lab = pause_resource(lab);
     let before = starts_and_stops(&lab);
     lab.hosts().isolate("a");
-    stays(VOTES_FREE, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
+    assert_stays(VOTES_FREE, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
     resume(&lab, "b");
-    stays(VOTES_FREE, "it still does", || lab.running("a") == 1 && lab.running("b") == 0);
+    assert_stays(VOTES_FREE, "it still does", || lab.running("a") == 1 && lab.running("b") == 0);
     lab.hosts().heal();
-    wait_says(&lab, "a", "lease", "held here until");
-    assert_eq!((starts_and_stops(&lab), lab.res("a").says("paused")), (before, ""));
+    wait_field(&lab, "a", "lease", "held here until");
+    assert_eq!((starts_and_stops(&lab), lab.res("a").field("paused")), (before, ""));
 }
 
 #[test]
-fn what_was_forced_in_place_of_a_paused_primary_gets_the_lease_when_that_is_back() {
+fn node_forced_in_place_of_a_paused_primary_wins_the_lease_on_its_return() {
     let lab = paused();
     lab.power_off("a");
     resume(&lab, "b");
@@ -121,13 +121,13 @@ fn what_was_forced_in_place_of_a_paused_primary_gets_the_lease_when_that_is_back
     assert_eq!(output.code, 0, "{output:?}");
     lab.wait_status("b", "primary", "run");
     lab.start("a");
-    wait_says(&lab, "b", "lease", "held here until +");
+    wait_field(&lab, "b", "lease", "held here until +");
     lab.wait_status("a", "secondary", "stopped");
     assert_eq!((lab.running("a"), lab.running("b"), lab.count("b", "stop res")), (0, 1, 0));
 }
 
 #[test]
-fn what_an_operator_wants_of_a_paused_resource_is_refused_and_the_pause_named() {
+fn commands_on_a_paused_resource_are_refused_with_the_reason() {
     let lab = paused();
     for arguments in [&["role", "secondary", "res"][..], &["role", "--force", "--yes", "primary", "res"]] {
         let output = lab.ctl("a", arguments);
@@ -150,18 +150,18 @@ fn what_an_operator_wants_of_a_paused_resource_is_refused_and_the_pause_named() 
 }
 
 #[test]
-fn a_pause_with_an_end_does_not_end_the_longer_one_of_somebody_else() {
+fn timed_pause_does_not_shorten_another_operators_longer_pause() {
     let lab = paused();
     let output = lab.ctl("b", &["pause", "--for", "1s", "all"]);
     assert!(output.code == 0 && output.stdout.contains("lasts longer than yours, and stays"), "{output:?}");
-    assert!(!lab.res("b").says("paused").contains("for another"), "{:?}", lab.res("b"));
+    assert!(!lab.res("b").field("paused").contains("for another"), "{:?}", lab.res("b"));
     // The operator who began the pause may give it a time limit.
     assert_eq!(lab.ctl("w", &["pause", "--for", "1h", "res"]).code, 0);
-    wait_says(&lab, "b", "paused", "for another");
+    wait_field(&lab, "b", "paused", "for another");
 }
 
 #[test]
-fn what_is_paused_on_another_node_is_not_started_here_under_a_new_name() {
+fn resource_paused_on_another_node_is_not_started_under_a_new_name() {
     let lab = paused();
     assert_eq!(lab.stop("a"), 0);
     lab.write_config(&lab.standard_config().replace("resource res {", "resource new {"));

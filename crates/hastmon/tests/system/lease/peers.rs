@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{cluster, plan, wait_line, wait_says};
+use super::{cluster, plan, wait_field, wait_line};
 use crate::support::lab::Lab;
 use crate::support::peer::{complain, poll};
 use crate::support::time::{pause, wait_for};
@@ -16,7 +16,7 @@ fn start_with(lab: &Lab, node: &str, text: &str) {
 }
 
 #[test]
-fn with_a_key_all_is_as_without() {
+fn failover_works_with_a_key() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
     lab.run_standard();
     lab.kill("a");
@@ -25,25 +25,25 @@ fn with_a_key_all_is_as_without() {
 
 /// The primary is reloaded last, more than a lease after the others. It continues over its existing connections.
 #[test]
-fn the_secret_is_changed_on_one_node_after_the_other_and_nothing_is_interrupted() {
+fn secret_can_be_changed_node_by_node_without_interruption() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
     lab.run_standard();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     lab.write_config(&lab.standard_config().replace("one secret", "another secret"));
     for node in ["b", "w", "a"] {
         assert_eq!(lab.ctl(node, &["reload"]).code, 0);
         pause(Duration::from_secs(7));
     }
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
 }
 
 /// The node that takes over opens new connections, including to the node with the changed secret.
 #[test]
-fn while_one_node_has_another_secret_it_is_named_everywhere_and_failover_works() {
+fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
     lab.run_standard();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     let good = lab.standard_config();
     lab.write_config(&good.replace("one secret", "another secret"));
     assert_eq!(lab.ctl("w", &["reload"]).code, 0);
@@ -73,7 +73,7 @@ fn while_one_node_has_another_secret_it_is_named_everywhere_and_failover_works()
 }
 
 #[test]
-fn nodes_with_different_keys_say_so_on_both_sides_and_do_not_vote() {
+fn different_keys_are_logged_on_both_sides_and_prevent_voting() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
     let good = lab.standard_config();
     let other = good.replace("one secret", "another secret");
@@ -90,12 +90,12 @@ fn nodes_with_different_keys_say_so_on_both_sides_and_do_not_vote() {
             wait_line(&lab, node, &["no connection to", "the keys differ"]);
         }
     }
-    wait_says(&lab, "a", "waits", "1 of 3 nodes in reach, needs 2");
+    wait_field(&lab, "a", "waits", "1 of 3 nodes in reach, needs 2");
     assert_eq!(lab.count("a", "start res"), 0);
 }
 
 #[test]
-fn a_node_without_a_key_among_those_with_one_is_told_on_both_sides() {
+fn missing_key_on_one_node_is_logged_on_both_sides() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
     let good = lab.standard_config();
     lab.start("a");
@@ -110,10 +110,10 @@ fn a_node_without_a_key_among_those_with_one_is_told_on_both_sides() {
 }
 
 #[test]
-fn protocol_0_is_refused_with_the_option_that_allows_it() {
+fn protocol_0_is_refused_with_a_hint_to_legacy_peers() {
     let lab = cluster();
-    let answer = poll(lab.ip("b"), lab.listens("a"), "res", None);
-    complain(lab.ip("w"), lab.listens("b"), "res", None);
+    let answer = poll(lab.ip("b"), lab.listen_address("a"), "res", None);
+    complain(lab.ip("w"), lab.listen_address("b"), "res", None);
     for node in ["a", "b"] {
         wait_line(&lab, node, &["refused", "protocol 0", "--legacy-peers"]);
     }
@@ -122,7 +122,7 @@ fn protocol_0_is_refused_with_the_option_that_allows_it() {
 }
 
 #[test]
-fn an_original_that_is_primary_is_refused_and_says_why() {
+fn legacy_primary_is_refused_and_logs_why() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.set_lease("a", false);
     lab.start_all();
@@ -131,12 +131,12 @@ fn an_original_that_is_primary_is_refused_and_says_why() {
     wait_line(&lab, "a", &["refused", "--legacy-peers"]);
     wait_line(&lab, "b", &["refused", "--legacy-peers"]);
     wait_for("a says that nothing protects it", || {
-        lab.res("a").says("protection").contains("none: legacy peers are allowed")
+        lab.res("a").field("protection").contains("none: legacy peers are allowed")
     });
 }
 
 #[test]
-fn nodes_with_other_voters_say_so_on_both_sides_and_do_not_vote_for_each_other() {
+fn different_voter_sets_are_logged_on_both_sides_and_prevent_voting() {
     let lab = plan(&["a", "b", "w", "c"]).loopback();
     let good = lab.standard_config();
     let smaller = {
@@ -153,6 +153,6 @@ fn nodes_with_other_voters_say_so_on_both_sides_and_do_not_vote_for_each_other()
     lab.role("a", "primary");
     wait_line(&lab, "a", &["[ERROR]", "has other nodes for the resource", "there a b w", "here a b c w"]);
     wait_line(&lab, "b", &["[ERROR]", "has other nodes for the resource", "there a b c w", "here a b w"]);
-    wait_says(&lab, "a", "waits", "other nodes for the resource: a b w");
+    wait_field(&lab, "a", "waits", "other nodes for the resource: a b w");
     assert_eq!(lab.count("a", "start res"), 0);
 }

@@ -5,13 +5,13 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use super::{cluster, plan, wait_line, wait_says};
+use super::{cluster, plan, wait_field, wait_line};
 use crate::support::command::run;
 use crate::support::hosts::are_skipped;
 use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{stays, wait_for};
+use crate::support::time::{assert_stays, wait_for};
 
-fn explains(lab: &Lab, node: &str) -> String {
+fn explain_text(lab: &Lab, node: &str) -> String {
     // Undo the line wrapping.
     let text = lab.ctl(node, &["explain", "res"]).stdout;
     text.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -30,44 +30,44 @@ fn primaries(lab: &Lab, node: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_standby_counts_the_votes_that_are_left_without_the_primary() {
+fn standby_counts_the_votes_that_remain_without_the_primary() {
     let lab = cluster();
-    wait_says(&lab, "b", "standby", "would take over in about");
+    wait_field(&lab, "b", "standby", "would take over in about");
     lab.stop("w");
-    wait_says(&lab, "b", "standby", "cannot take over: 1 of 3 votes in reach without a, needs 2");
-    wait_for("the primary knows that, too", || explains(&lab, "a").contains("If a fails now, nobody takes over."));
+    wait_field(&lab, "b", "standby", "cannot take over: 1 of 3 votes in reach without a, needs 2");
+    wait_for("the primary knows that, too", || explain_text(&lab, "a").contains("If a fails now, nobody takes over."));
     lab.start("w");
     lab.role("w", "watchdog");
-    wait_says(&lab, "b", "standby", "would take over in about");
+    wait_field(&lab, "b", "standby", "would take over in about");
 }
 
 #[test]
-fn a_dead_primary_is_never_shown_beside_the_one_that_has_taken_over() {
+fn dead_primary_is_never_shown_beside_its_successor() {
     // Use separate hosts, where a power loss does not close connections.
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
-    wait_says(&lab, "b", "standby", "would take over in about");
+    wait_field(&lab, "b", "standby", "would take over in about");
     lab.power_off("a");
     let mut was_silent = false;
     wait_for("b runs it", || {
         let shown = primaries(&lab, "b");
         let runs = shown.iter().filter(|(_, state)| state == "run").count();
         assert!(runs <= 1 && shown.len() <= 1, "{shown:?}");
-        was_silent |= lab.res("b").says("silent").starts_with("a for ");
+        was_silent |= lab.res("b").field("silent").starts_with("a for ");
         shown.contains(&("b".to_string(), "run".to_string()))
     });
     assert!(was_silent, "what was heard of a before is shown as such");
 }
 
 #[test]
-fn a_switchover_names_the_exit_code_that_means_something_else_elsewhere() {
+fn switchover_explains_a_status_exit_code_that_other_conventions_use() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.before("b", "status", "exit 3");
+    lab.before_hook("b", "status", "exit 3");
     lab.run_standard();
     wait_for("b cannot tell", || lab.res("b").state.as_deref() == Some("unknown"));
-    let said = |output: &str| output.contains("exit code 3") && output.contains("must exit with 1");
-    wait_for("a refuses, and says what to write", || said(&lab.ctl("a", &["switchover", "res", "b"]).stderr));
-    assert!(said(&explains(&lab, "b")), "{}", explains(&lab, "b"));
+    let has_hint = |output: &str| output.contains("exit code 3") && output.contains("must exit with 1");
+    wait_for("a refuses, and says what to write", || has_hint(&lab.ctl("a", &["switchover", "res", "b"]).stderr));
+    assert!(has_hint(&explain_text(&lab, "b")), "{}", explain_text(&lab, "b"));
     wait_line(&lab, "b", &["[WARNING] [res] status: exit code 3", "must exit with 1"]);
     let checked = lab.ctl("b", &["check", "--run"]).stdout;
     assert!(checked.lines().any(|line| line.contains("exit 3") && line.contains("must exit with 1")), "{checked}");
@@ -75,29 +75,29 @@ fn a_switchover_names_the_exit_code_that_means_something_else_elsewhere() {
 }
 
 #[test]
-fn a_stop_that_fails_here_is_not_blamed_on_the_other_node() {
+fn failed_local_stop_is_not_blamed_on_the_target() {
     let lab = plan(&["a", "b", "w"]).set("stop_timeout", "1").loopback();
     lab.run_standard();
     lab.wait_status("b", "secondary", "stopped");
-    lab.before("a", "stop", "echo target is busy; exit 1");
+    lab.before_hook("a", "stop", "echo target is busy; exit 1");
     let output = lab.ctl("a", &["switchover", "res", "b"]);
-    let said = output.stderr.contains("stop has failed on a (stop: exit code 1: target is busy)");
-    assert!(output.code == 1 && said && !output.stderr.contains("could not start"), "{output:?}");
+    let has_hint = output.stderr.contains("stop has failed on a (stop: exit code 1: target is busy)");
+    assert!(output.code == 1 && has_hint && !output.stderr.contains("could not start"), "{output:?}");
     wait_for("explain ends with what the script said", || {
-        explains(&lab, "a").ends_with("It printed: - | target is busy")
+        explain_text(&lab, "a").ends_with("It printed: - | target is busy")
     });
-    lab.as_usual("a", "stop");
+    lab.clear_before("a", "stop");
     wait_for("it runs somewhere", || lab.running("a") + lab.running("b") == 1);
 }
 
 #[test]
-fn a_node_that_is_being_restarted_calls_nobody_a_stranger() {
+fn restarting_node_does_not_report_its_peers_as_unknown() {
     let lab = plan(&["a", "b", "w"]).set("stop_timeout", "5").loopback();
     lab.run_standard();
     // The shutdown takes a while, and the other nodes keep reconnecting in the meantime.
-    lab.before("a", "stop", "sleep 3");
+    lab.before_hook("a", "stop", "sleep 3");
     lab.signal("a", Signal::TERM);
-    lab.ended("a");
+    lab.wait_exit("a");
     lab.start("a");
     for node in ["a", "b", "w"] {
         let log = lab.log_text(node);
@@ -106,10 +106,10 @@ fn a_node_that_is_being_restarted_calls_nobody_a_stranger() {
 }
 
 #[test]
-fn the_daemon_says_where_its_state_directory_is() {
+fn hastmonctl_gets_the_state_directory_from_the_daemon() {
     let lab = cluster();
     // The daemon was started with -s, and the configuration does not name the state directory.
-    let ask = |words: &[&str]| run(Command::new(hastmonctl()).arg("history").args(words).args(["--node", "a"]));
+    let ask = |args: &[&str]| run(Command::new(hastmonctl()).arg("history").args(args).args(["--node", "a"]));
     let output = ask(&["--json", "-c", &lab.config().display().to_string()]);
     assert!(output.code == 0 && output.stdout.contains("\"daemon_started\""), "{output:?}");
     let checked = lab.ctl("a", &["check"]).stdout;
@@ -120,38 +120,38 @@ fn the_daemon_says_where_its_state_directory_is() {
 }
 
 #[test]
-fn what_may_not_be_killed_is_told_with_the_capability() {
+fn failure_to_kill_a_hook_names_the_missing_capability() {
     // Switching to another user needs root.
     if are_skipped() {
         return;
     }
     let lab = plan(&["a", "b", "w"]).set("start_timeout", "1").set("attempts", "2").loopback();
-    lab.before("a", "start", "setpriv --reuid 65534 --clear-groups sleep 30; exit 1");
+    lab.before_hook("a", "start", "setpriv --reuid 65534 --clear-groups sleep 30; exit 1");
     lab.start_under("a", &["setpriv", "--inh-caps=-kill", "--bounding-set=-kill"]);
     ["b", "w"].iter().for_each(|node| lab.start(node));
     lab.role("w", "watchdog");
     lab.role("a", "primary");
     wait_line(&lab, "a", &["[WARNING] [res] start: ", "Operation not permitted", "CAP_KILL"]);
-    let is_told = || explains(&lab, "a").contains("CAP_KILL");
-    wait_for("explain says so, too", is_told);
+    let is_reported = || explain_text(&lab, "a").contains("CAP_KILL");
+    wait_for("explain says so, too", is_reported);
 }
 
 #[test]
-fn what_a_script_was_refused_is_told_with_the_capability() {
+fn permission_error_in_a_script_names_the_missing_capability() {
     if are_skipped() {
         return;
     }
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.before("a", "start", "echo RTNETLINK answers: Operation not permitted; exit 2");
+    lab.before_hook("a", "start", "echo RTNETLINK answers: Operation not permitted; exit 2");
     lab.start_under("a", &["setpriv", "--inh-caps=-net_admin", "--bounding-set=-net_admin"]);
     ["b", "w"].iter().for_each(|node| lab.start(node));
     lab.role("a", "primary");
     wait_line(&lab, "a", &["[WARNING] [res] start: the script was refused something", "lack", "CAP_NET_ADMIN"]);
-    wait_says(&lab, "a", "script", "start: exit code 2");
+    wait_field(&lab, "a", "script", "start: exit code 2");
 }
 
 #[test]
-fn a_full_disk_is_known_before_its_vote_is_needed() {
+fn full_disk_is_reported_before_the_vote_is_needed() {
     if are_skipped() {
         return;
     }
@@ -162,11 +162,11 @@ fn a_full_disk_is_known_before_its_vote_is_needed() {
     lab.role("w", "watchdog");
     lab.role("b", "secondary");
     lab.role("a", "primary");
-    wait_says(&lab, "b", "standby", "would take over in about");
-    super::votes::where_it_is(&lab, "w", "! cat /dev/zero 2>/dev/null >$dir/large");
-    wait_says(&lab, "w", "votes", "make room");
-    wait_says(&lab, "b", "standby", "(w: it cannot write its vote to disk)");
-    super::votes::where_it_is(&lab, "w", "rm $dir/large");
-    wait_says(&lab, "b", "standby", "would take over in about");
-    stays(std::time::Duration::from_secs(1), "it runs on a", || lab.running("a") == 1);
+    wait_field(&lab, "b", "standby", "would take over in about");
+    super::votes::run_in_mount_namespace(&lab, "w", "! cat /dev/zero 2>/dev/null >$dir/large");
+    wait_field(&lab, "w", "votes", "make room");
+    wait_field(&lab, "b", "standby", "(w: it cannot write its vote to disk)");
+    super::votes::run_in_mount_namespace(&lab, "w", "rm $dir/large");
+    wait_field(&lab, "b", "standby", "would take over in about");
+    assert_stays(std::time::Duration::from_secs(1), "it runs on a", || lab.running("a") == 1);
 }

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{plan, wait_says};
+use super::{plan, wait_field};
 use crate::support::command::run;
 use crate::support::lab::Lab;
-use crate::support::time::{stays, wait_for};
+use crate::support::time::{assert_stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
 
@@ -35,30 +35,30 @@ fn start(lab: &Lab, node: &str, is_old: bool) {
 }
 
 /// Waits until the node runs the resource with all three votes.
-fn runs_on(lab: &Lab, node: &str) {
+fn wait_runs_on(lab: &Lab, node: &str) {
     lab.wait_status(node, "primary", "run");
-    wait_says(lab, node, "lease", "3 of 3 votes");
+    wait_field(lab, node, "lease", "3 of 3 votes");
 }
 
 /// Tests a power loss of the primary, its return and a switchover, with the last release on the nodes in `old`.
-fn one_cluster(old: &[&str]) {
+fn check_mixed_cluster(old: &[&str]) {
     let lab = plan(&["a", "b", "w"]).loopback();
     let is_old = |node: &str| old.contains(&node);
     lab.nodes().for_each(|node| start(&lab, node, is_old(node)));
     lab.standard_roles();
-    runs_on(&lab, "a");
+    wait_runs_on(&lab, "a");
     lab.wait_status("w", "watchdog", "run");
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
     start(&lab, "a", is_old("a"));
     lab.role("a", "secondary");
-    runs_on(&lab, "b");
+    wait_runs_on(&lab, "b");
     lab.wait_status("a", "secondary", "stopped");
     wait_for("b hands it over to a", || lab.ctl("b", &["switchover", "res", "a"]).code == 0);
-    runs_on(&lab, "a");
+    wait_runs_on(&lab, "a");
     lab.wait_status("b", "secondary", "stopped");
     assert_eq!((lab.running("a"), lab.running("b")), (1, 0));
-    lab.assert_never_two();
+    lab.assert_no_overlap();
 }
 
 macro_rules! in_every_place {
@@ -66,7 +66,7 @@ macro_rules! in_every_place {
         #[test]
         #[ignore = "needs the programs of the releases, which tests/run builds"]
         fn $name() {
-            one_cluster(&$old);
+            check_mixed_cluster(&$old);
         }
     )*};
 }
@@ -87,11 +87,11 @@ fn starts_and_stops(lab: &Lab) -> usize {
 /// The documented procedure: pause with the installed version, replace each daemon, then resume.
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
-fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
+fn upgrade_from_the_last_release_keeps_the_resource_running() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, true));
     lab.standard_roles();
-    runs_on(&lab, "a");
+    wait_runs_on(&lab, "a");
     let (service, before) = (lab.services("a"), starts_and_stops(&lab));
     let mut pause = Command::new(released("hastmonctl"));
     let output = run(pause.args(["pause", "-c"]).arg(lab.config()).args(["-n", "a", "all"]));
@@ -99,14 +99,14 @@ fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
     for node in ["w", "b", "a"] {
         assert_eq!(lab.stop(node), 0);
         if node == "a" {
-            stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
+            assert_stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
         }
         start(&lab, node, false);
-        wait_says(&lab, node, "paused", "by 3 of 3 votes");
+        wait_field(&lab, node, "paused", "by 3 of 3 votes");
     }
     assert_eq!(lab.ctl("b", &["resume", "all"]).code, 0);
-    runs_on(&lab, "a");
-    stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
+    wait_runs_on(&lab, "a");
+    assert_stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
     assert_eq!(starts_and_stops(&lab), before);
     assert!(lab.ctl_history("a", &[]).contains("holds the lease"), "what was recorded before is still there");
     // Failover works normally afterwards.
@@ -117,7 +117,7 @@ fn a_cluster_of_the_release_moves_to_this_one_under_a_running_resource() {
 #[test]
 #[cfg(target_os = "linux")]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
-fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand() {
+fn upgrade_explains_how_to_replace_a_manually_started_old_daemon() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let (program, new) = (lab.dir().join("hastmon"), lab.dir().join("new"));
     std::fs::copy(released("hastmon"), &program).unwrap();
@@ -125,7 +125,7 @@ fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand(
     start(&lab, "b", true);
     start(&lab, "w", true);
     lab.standard_roles();
-    runs_on(&lab, "a");
+    wait_runs_on(&lab, "a");
     std::fs::copy(crate::support::lab::hastmon(), &new).unwrap();
     std::fs::rename(&new, &program).unwrap();
     let output = lab.ctl("a", &["upgrade"]);
@@ -137,16 +137,16 @@ fn upgrade_says_how_to_replace_a_daemon_of_the_release_that_was_started_by_hand(
 /// Without a pause, the upgrade causes the same interruption as one switchover.
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
-fn daemons_that_are_replaced_one_by_one_hand_the_resource_over_once() {
+fn replacing_daemons_one_by_one_hands_the_resource_over_once() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, true));
     lab.standard_roles();
-    runs_on(&lab, "a");
+    wait_runs_on(&lab, "a");
     for (node, role) in [("w", "watchdog"), ("b", "secondary"), ("a", "secondary")] {
         assert_eq!(lab.stop(node), 0);
         start(&lab, node, false);
         lab.role(node, role);
-        runs_on(&lab, if node == "a" { "b" } else { "a" });
+        wait_runs_on(&lab, if node == "a" { "b" } else { "a" });
         if node == "b" {
             lab.wait_status("b", "secondary", "stopped");
             wait_for("the primary has called both again", || lab.res("a").is_connected());

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{epoch, plan, wait_line, wait_says};
+use super::{epoch, plan, wait_field, wait_line};
 use crate::support::lab::Lab;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, wait_for, wait_some};
 
 /// The process title of the status runner, which runs `status` for steady resources.
-const CHECKER: &str = "hastmon status";
+const STATUS_RUNNER_TITLE: &str = "hastmon status";
 
-fn checker(lab: &Lab, node: &str) -> Option<i32> {
-    lab.worker(node, CHECKER)
+fn status_runner(lab: &Lab, node: &str) -> Option<i32> {
+    lab.worker(node, STATUS_RUNNER_TITLE)
 }
 
 /// A lab in which the resource is steady on both nodes that run the script.
-fn resting() -> Lab {
+fn steady_lab() -> Lab {
     let lab = plan(&["a", "b", "w"]).set("heartbeat_interval", "500ms").loopback();
     lab.run_standard();
     for node in ["a", "b"] {
-        wait_for(&format!("the worker of {node} rests"), || checker(&lab, node).is_some());
+        wait_for(&format!("the worker of {node} rests"), || status_runner(&lab, node).is_some());
     }
     lab
 }
@@ -34,13 +34,13 @@ fn assert_untouched(lab: &Lab) {
 }
 
 #[test]
-fn while_nothing_happens_status_is_called_at_each_heartbeat_and_the_lease_goes_on() {
-    let lab = resting();
+fn steady_resource_is_checked_at_each_heartbeat_and_keeps_its_lease() {
+    let lab = steady_lab();
     let (epoch_before, calls) = (epoch(&lab, "a"), lab.count("a", "status res"));
     let old = [("a", "hastmon: res (primary)"), ("b", "hastmon: res (secondary)"), ("w", "hastmon: res (watchdog)")]
         .map(|(node, title)| (node, title, lab.worker(node, title)));
     lab.wait_call("a", "status res", calls + 20);
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!(epoch(&lab, "a"), epoch_before);
     assert!(old.iter().all(|(node, title, worker)| worker.is_some() && lab.worker(node, title) == *worker));
     assert_eq!(lab.res("w").complaints, 0);
@@ -48,51 +48,51 @@ fn while_nothing_happens_status_is_called_at_each_heartbeat_and_the_lease_goes_o
 }
 
 #[test]
-fn a_resource_that_dies_while_its_worker_rests_is_started_again_and_the_history_says_why() {
-    let lab = resting();
+fn steady_resource_that_dies_is_restarted_and_the_history_shows_why() {
+    let lab = steady_lab();
     let start = now_ns();
     lab.kill_service("a", "res");
     lab.wait_after(start, "a", "up res");
     lab.wait_status("a", "primary", "run");
-    let told = || lab.ctl_history("a", &[]).lines().filter(|line| line.contains("status: exit code 1")).count();
+    let recorded = || lab.ctl_history("a", &[]).lines().filter(|line| line.contains("status: exit code 1")).count();
     // One entry from before the first start and one from now. The status runner and the worker must not both record it.
-    wait_for("the history has it", || told() == 2);
+    wait_for("the history has it", || recorded() == 2);
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (2, 0));
 }
 
 #[test]
-fn a_host_that_dies_while_all_rest_is_replaced() {
+fn host_that_dies_in_a_steady_cluster_is_replaced() {
     // These host names have a domain, unlike the names in the configuration.
     let Some(lab) = plan(&["a", "b", "w"]).set("heartbeat_interval", "500ms").hosts() else { return };
     lab.run_standard();
-    wait_for("the workers rest", || ["a", "b"].iter().all(|node| checker(&lab, node).is_some()));
+    wait_for("the workers rest", || ["a", "b"].iter().all(|node| status_runner(&lab, node).is_some()));
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    wait_says(&lab, "b", "lease", "2 of 3 votes");
+    wait_field(&lab, "b", "lease", "2 of 3 votes");
 }
 
 #[test]
-fn a_worker_that_rests_wakes_at_the_end_of_the_lease_when_its_daemon_is_frozen() {
-    let lab = resting();
+fn idle_worker_wakes_at_lease_expiry_when_its_daemon_is_frozen() {
+    let lab = steady_lab();
     process::freeze(lab.pid("a"));
     lab.wait_status("b", "primary", "run");
-    lab.assert_never_two();
+    lab.assert_no_overlap();
     lab.signal("a", Signal::CONT);
     lab.wait_status("a", "secondary", "stopped");
     assert_eq!((lab.count("a", "stop res"), lab.running("b")), (1, 1));
 }
 
 #[test]
-fn a_killed_daemon_leaves_nothing_of_what_rested() {
-    let lab = resting();
+fn killed_daemon_of_a_steady_resource_leaves_no_process() {
+    let lab = steady_lab();
     lab.kill("a");
     lab.wait_status("b", "primary", "run");
-    wait_for("nothing is left on a", || lab.everything("a").is_empty());
+    wait_for("nothing is left on a", || lab.all_processes("a").is_empty());
 }
 
 #[test]
-fn a_worker_that_is_frozen_while_it_rests_is_replaced_and_the_resource_not_touched() {
-    let lab = resting();
+fn frozen_idle_worker_is_replaced_without_touching_the_resource() {
+    let lab = steady_lab();
     let old = lab.worker("a", "hastmon: res (primary)").unwrap();
     let service = lab.services("a");
     process::freeze(old);
@@ -103,14 +103,14 @@ fn a_worker_that_is_frozen_while_it_rests_is_replaced_and_the_resource_not_touch
 }
 
 #[test]
-fn when_what_calls_status_for_them_dies_or_hangs_the_workers_call_it_themselves() {
+fn workers_run_status_when_the_status_runner_dies_or_hangs() {
     for signal in [Signal::KILL, Signal::STOP] {
-        let lab = resting();
-        let old = checker(&lab, "a").unwrap();
+        let lab = steady_lab();
+        let old = status_runner(&lab, "a").unwrap();
         process::signal(old, signal);
         let calls = lab.count("a", "status res");
         lab.wait_call("a", "status res", calls + 4);
-        let new = wait_some("there is another one", || checker(&lab, "a").filter(|new| *new != old));
+        let new = wait_some("there is another one", || status_runner(&lab, "a").filter(|new| *new != old));
         assert!(process::alive(new));
         wait_line(&lab, "a", &["the calls of status for calm resources", "the workers call the script themselves"]);
         assert_untouched(&lab);
@@ -118,9 +118,9 @@ fn when_what_calls_status_for_them_dies_or_hangs_the_workers_call_it_themselves(
 }
 
 #[test]
-fn what_status_prints_is_in_the_log_whoever_has_called_it() {
-    let lab = resting();
-    lab.before("a", "status", "echo all is well; echo 'or nearly' >&2; (sleep 2; echo later) &");
+fn output_of_status_is_logged_when_the_status_runner_runs_it() {
+    let lab = steady_lab();
+    lab.before_hook("a", "status", "echo all is well; echo 'or nearly' >&2; (sleep 2; echo later) &");
     wait_line(&lab, "a", &["[res] status: all is well"]);
     wait_line(&lab, "a", &["[res] status: or nearly"]);
     wait_line(&lab, "a", &["[res] status: later"]);
@@ -128,9 +128,9 @@ fn what_status_prints_is_in_the_log_whoever_has_called_it() {
 }
 
 #[test]
-fn a_status_that_has_become_slow_is_its_workers_to_mind_again() {
-    let lab = resting();
-    lab.before("a", "status", "sleep 3");
+fn slow_status_is_handed_back_to_the_worker() {
+    let lab = steady_lab();
+    lab.before_hook("a", "status", "sleep 3");
     let parent_is_worker = || {
         let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
         !process::children(worker).is_empty()

@@ -1,11 +1,11 @@
 //! Tests the upgrade from protocol 0 to the lease, node by node.
 
-use super::{wait_line, wait_says};
+use super::{wait_field, wait_line};
 use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 #[test]
-fn a_cluster_goes_over_to_the_lease_node_by_node_with_one_interruption() {
+fn cluster_upgrades_to_the_lease_node_by_node_with_one_interruption() {
     // While one voter is missing, voters without a record wait for a lease plus a stop budget.
     let lab = Plan::new(&["a", "b", "w"]).set("lease", "3s").loopback();
     lab.run_standard();
@@ -21,8 +21,8 @@ fn a_cluster_goes_over_to_the_lease_node_by_node_with_one_interruption() {
     }
     lab.wait_status("b", "secondary", "stopped");
     // b and w form a quorum, but do not take over while they see the legacy primary.
-    wait_says(&lab, "b", "standby", "would take over");
-    crate::support::time::stays(std::time::Duration::from_secs(6), "it runs on a", || lab.running("a") == 1);
+    wait_field(&lab, "b", "standby", "would take over");
+    crate::support::time::assert_stays(std::time::Duration::from_secs(6), "it runs on a", || lab.running("a") == 1);
     assert_eq!(lab.stop("a"), 0);
     lab.wait_status("b", "primary", "run");
     wait_line(&lab, "b", &["holds the lease"]);
@@ -30,7 +30,7 @@ fn a_cluster_goes_over_to_the_lease_node_by_node_with_one_interruption() {
     lab.start("a");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
-    wait_says(&lab, "b", "lease", "3 of 3 votes");
+    wait_field(&lab, "b", "lease", "3 of 3 votes");
     let changes: Vec<String> = lab
         .events()
         .iter()

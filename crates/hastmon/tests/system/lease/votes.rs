@@ -5,16 +5,16 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::{cluster, epoch, plan, wait_line, wait_says};
+use super::{cluster, epoch, plan, wait_field, wait_line};
 use crate::support::command::run;
 use crate::support::hosts;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{now_ns, seconds, stays, wait_for};
+use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
 
 /// Tolerance in seconds for the event log's truncated times and for clock drift.
-const BLUR: f64 = 0.05;
+const TOLERANCE_S: f64 = 0.05;
 
 /// A plan with a hold of 12.12 s, long enough to observe.
 fn slow() -> Plan {
@@ -26,7 +26,7 @@ fn record(lab: &Lab, node: &str) -> PathBuf {
 }
 
 #[test]
-fn a_voter_that_was_killed_is_bound_for_the_whole_time_from_its_start_on() {
+fn restarted_voter_stays_bound_for_a_full_hold_from_its_start() {
     let lab = slow().loopback();
     lab.run_standard();
     for node in ["b", "w", "a"] {
@@ -36,17 +36,17 @@ fn a_voter_that_was_killed_is_bound_for_the_whole_time_from_its_start_on() {
     lab.role("b", "primary");
     let start = now_ns();
     lab.start("w");
-    wait_says(&lab, "b", "waits", "bound to a");
+    wait_field(&lab, "b", "waits", "bound to a");
     assert!(fs::read_to_string(record(&lab, "w")).unwrap().contains("holder a\n"));
     let up = lab.wait_after(start, "b", "up res");
     let waited = seconds(up - start);
     // b was started before w and needs both votes, so the vote of w determines the time.
-    assert!(waited >= 12.12 - BLUR, "started after {waited:.2} s");
+    assert!(waited >= 12.12 - TOLERANCE_S, "started after {waited:.2} s");
     assert!(fs::read_to_string(record(&lab, "w")).unwrap().contains("holder b\n"));
 }
 
 #[test]
-fn a_vote_that_was_given_back_binds_nobody_after_a_restart() {
+fn released_vote_is_free_after_a_restart() {
     let plan = plan(&["a", "b", "w"]).set("lease", "40").set("stop_timeout", "40").set("auto_takeover", "off");
     let lab = plan.loopback();
     lab.run_standard();
@@ -64,7 +64,7 @@ fn a_vote_that_was_given_back_binds_nobody_after_a_restart() {
 }
 
 #[test]
-fn a_record_that_is_garbage_binds_for_the_longest_time() {
+fn corrupt_record_blocks_voting_for_a_full_hold() {
     let lab = slow().loopback();
     lab.start_all();
     lab.nodes().for_each(|node| assert_eq!(lab.stop(node), 0));
@@ -78,20 +78,20 @@ fn a_record_that_is_garbage_binds_for_the_longest_time() {
         wait_line(&lab, node, &["damaged", "this node gives no vote for 12.1s"]);
     }
     lab.role("b", "primary");
-    wait_says(&lab, "b", "waits", "not sure of its record");
+    wait_field(&lab, "b", "waits", "not sure of its record");
     let up = lab.wait_after(start, "b", "up res");
     let waited = seconds(up - start);
-    assert!(waited >= 12.12 - BLUR, "started after {waited:.2} s");
+    assert!(waited >= 12.12 - TOLERANCE_S, "started after {waited:.2} s");
 }
 
 #[test]
-fn a_record_is_written_for_a_new_epoch_and_not_for_a_renewal() {
+fn record_is_written_for_a_new_epoch_but_not_for_a_renewal() {
     let lab = cluster();
     // The third vote is written after the lease was won.
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     let written = |node: &str| fs::metadata(record(&lab, node)).unwrap().modified().unwrap();
     let before = ["a", "b", "w"].map(written);
-    stays(std::time::Duration::from_secs(4), "it runs on a", || lab.running("a") == 1);
+    assert_stays(std::time::Duration::from_secs(4), "it runs on a", || lab.running("a") == 1);
     assert_eq!(["a", "b", "w"].map(written), before);
 }
 
@@ -104,7 +104,7 @@ fn start_with_full_disk(lab: &Lab, node: &str) {
 }
 
 #[test]
-fn a_node_that_cannot_write_its_vote_gives_none_and_says_so() {
+fn node_that_cannot_write_its_vote_refuses_and_logs_it() {
     if hosts::are_skipped() {
         return;
     }
@@ -118,13 +118,13 @@ fn a_node_that_cannot_write_its_vote_gives_none_and_says_so() {
     for node in ["b", "w"] {
         wait_line(&lab, node, &["[ERROR]", "this node gives no votes", "make room"]);
     }
-    wait_says(&lab, "a", "waits", "cannot write its vote to disk");
+    wait_field(&lab, "a", "waits", "cannot write its vote to disk");
     assert_eq!((lab.running("a"), lab.count("a", "start res")), (0, 0));
     // Once one of the two has disk space, there is a quorum.
     lab.power_off("w");
     lab.start("w");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "2 of 3 votes");
+    wait_field(&lab, "a", "lease", "2 of 3 votes");
 }
 
 /// Starts a node with its state directory on a private file system that other processes do not see.
@@ -136,7 +136,7 @@ pub(super) fn start_with_own_disk(lab: &Lab, node: &str) {
 }
 
 /// Runs shell text in the mount namespace of a node's daemon.
-pub(super) fn where_it_is(lab: &Lab, node: &str, shell: &str) {
+pub(super) fn run_in_mount_namespace(lab: &Lab, node: &str, shell: &str) {
     let script = format!("cd / && dir={} && {shell}", lab.state_dir(node).display());
     let pid = lab.pid(node).to_string();
     let output = run(std::process::Command::new("nsenter").args(["-t", &pid, "-m", "sh", "-c", &script]));
@@ -144,7 +144,7 @@ pub(super) fn where_it_is(lab: &Lab, node: &str, shell: &str) {
 }
 
 /// Breaks the state disk of the witness and then of the secondary while the primary runs, and finally repairs both.
-fn while_it_runs(breaks: &str, mends: &str, words: &str) {
+fn check_disk_fault(breaks: &str, fixes: &str, expected: &str) {
     if hosts::are_skipped() {
         return;
     }
@@ -157,73 +157,73 @@ fn while_it_runs(breaks: &str, mends: &str, words: &str) {
     lab.role("b", "secondary");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
-    where_it_is(&lab, "w", breaks);
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
+    run_in_mount_namespace(&lab, "w", breaks);
     // Renewals write nothing, but a new worker requests a new lease.
     let kill_worker = || {
         let before = epoch(&lab, "a");
         let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
         process::signal(worker, Signal::KILL);
         wait_for("a new lease is asked for", || {
-            lab.res("w").says("votes").contains(words) && epoch(&lab, "a") > before
+            lab.res("w").field("votes").contains(expected) && epoch(&lab, "a") > before
         });
     };
     kill_worker();
-    wait_line(&lab, "w", &["[ERROR]", "this node gives no votes", words]);
-    wait_says(&lab, "a", "lease", "2 of 3 votes");
+    wait_line(&lab, "w", &["[ERROR]", "this node gives no votes", expected]);
+    wait_field(&lab, "a", "lease", "2 of 3 votes");
     lab.wait_status("a", "primary", "run");
-    assert_eq!((lab.count("a", "stop res"), lab.res("b").says("votes")), (0, ""));
+    assert_eq!((lab.count("a", "stop res"), lab.res("b").field("votes")), (0, ""));
     // With both disks broken there is no quorum for a new lease. The current lease continues, and no other node can win
     // one.
-    where_it_is(&lab, "b", breaks);
-    stays(std::time::Duration::from_secs(4), "it runs on a", || lab.running("a") == 1);
+    run_in_mount_namespace(&lab, "b", breaks);
+    assert_stays(std::time::Duration::from_secs(4), "it runs on a", || lab.running("a") == 1);
     lab.power_off("a");
-    wait_says(&lab, "b", "votes", words);
+    wait_field(&lab, "b", "votes", expected);
     assert_eq!(lab.count("b", "start res"), 0);
     for node in ["w", "b"] {
-        where_it_is(&lab, node, mends);
+        run_in_mount_namespace(&lab, node, fixes);
     }
     lab.wait_status("b", "primary", "run");
-    wait_says(&lab, "b", "lease", "2 of 3 votes");
-    wait_for("both say that they vote again", || ["w", "b"].iter().all(|node| lab.res(node).says("votes").is_empty()));
+    wait_field(&lab, "b", "lease", "2 of 3 votes");
+    wait_for("both say that they vote again", || ["w", "b"].iter().all(|node| lab.res(node).field("votes").is_empty()));
     lab.start("a");
-    wait_says(&lab, "b", "lease", "3 of 3 votes");
+    wait_field(&lab, "b", "lease", "3 of 3 votes");
 }
 
 #[test]
-fn a_disk_that_is_full_while_the_daemon_runs_costs_its_vote_until_there_is_room() {
-    while_it_runs("! cat /dev/zero 2>/dev/null >$dir/large", "rm $dir/large", "make room");
+fn disk_that_fills_up_blocks_voting_until_there_is_space() {
+    check_disk_fault("! cat /dev/zero 2>/dev/null >$dir/large", "rm $dir/large", "make room");
 }
 
 #[test]
-fn a_disk_that_becomes_read_only_while_the_daemon_runs_costs_its_vote_until_it_is_mended() {
-    while_it_runs("mount -t tmpfs -o ro,mode=700 broken $dir", "umount $dir", "mount it for writing");
+fn disk_that_becomes_read_only_blocks_voting_until_it_is_fixed() {
+    check_disk_fault("mount -t tmpfs -o ro,mode=700 broken $dir", "umount $dir", "mount it for writing");
 }
 
 #[test]
-fn a_record_that_cannot_be_read_at_the_start_costs_the_vote_until_it_can() {
+fn unreadable_record_blocks_voting_until_it_can_be_read() {
     let lab = cluster();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!(lab.stop("w"), 0);
-    let kept = lab.dir().join("kept");
-    fs::rename(record(&lab, "w"), &kept).unwrap();
+    let saved = lab.dir().join("kept");
+    fs::rename(record(&lab, "w"), &saved).unwrap();
     std::os::unix::fs::symlink("nowhere", record(&lab, "w")).unwrap();
     lab.start("w");
     lab.role("w", "watchdog");
     wait_line(&lab, "w", &["[ERROR]", "gives no votes until it can read what it has promised", "vote.res"]);
-    wait_says(&lab, "w", "votes", "none are given: ");
-    wait_says(&lab, "a", "lease", "2 of 3 votes");
-    stays(std::time::Duration::from_secs(4), "w does not vote", || {
-        lab.res("a").says("lease").contains("2 of 3 votes") && lab.running("a") == 1
+    wait_field(&lab, "w", "votes", "none are given: ");
+    wait_field(&lab, "a", "lease", "2 of 3 votes");
+    assert_stays(std::time::Duration::from_secs(4), "w does not vote", || {
+        lab.res("a").field("lease").contains("2 of 3 votes") && lab.running("a") == 1
     });
-    fs::rename(&kept, record(&lab, "w")).unwrap();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
-    wait_for("w says that it votes", || lab.res("w").says("votes").is_empty());
+    fs::rename(&saved, record(&lab, "w")).unwrap();
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
+    wait_for("w says that it votes", || lab.res("w").field("votes").is_empty());
     assert_eq!(lab.count("a", "stop res"), 0);
 }
 
 #[test]
-fn a_state_directory_that_is_read_only_keeps_the_daemon_from_starting() {
+fn read_only_state_directory_prevents_startup() {
     if hosts::are_skipped() {
         return;
     }
@@ -236,8 +236,8 @@ fn a_state_directory_that_is_read_only_keeps_the_daemon_from_starting() {
     command.args(["--mount", "sh", "-c", &script, "sh"]).arg(daemon.get_program()).args(daemon.get_args());
     let output = run(&mut command);
     assert_eq!(output.code, 73, "{output:?}");
-    let said = output.stderr.contains("mount it for writing") && output.stderr.contains(&dir.display().to_string());
-    assert!(said, "{output:?}");
+    let has_hint = output.stderr.contains("mount it for writing") && output.stderr.contains(&dir.display().to_string());
+    assert!(has_hint, "{output:?}");
 }
 
 /// Reloads a longer lease while two of the three nodes cannot write votes, then repairs their disks.
@@ -249,18 +249,18 @@ fn reload_lease_with_full_disks(full: [&str; 2]) {
     lab.nodes().for_each(|node| start_with_own_disk(&lab, node));
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     let before = epoch(&lab, "a");
-    full.iter().for_each(|node| where_it_is(&lab, node, "! cat /dev/zero 2>/dev/null >$dir/large"));
-    full.iter().for_each(|node| wait_says(&lab, node, "votes", "make room"));
+    full.iter().for_each(|node| run_in_mount_namespace(&lab, node, "! cat /dev/zero 2>/dev/null >$dir/large"));
+    full.iter().for_each(|node| wait_field(&lab, node, "votes", "make room"));
     // The primary learns of it from the replies to its next heartbeats.
     lab.wait_call("a", "status res", lab.count("a", "status res") + 3);
     lab.write_config(&lab.standard_config().replacen("lease 5", "lease 6", 1));
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    stays(std::time::Duration::from_secs(8), "it runs on a", || lab.running("a") == 1);
+    assert_stays(std::time::Duration::from_secs(8), "it runs on a", || lab.running("a") == 1);
     assert_eq!(epoch(&lab, "a"), before);
     assert_eq!(lab.log_text("a").matches("keeping the previous lease").count(), 1);
-    where_it_is(&lab, full[0], "rm $dir/large");
+    run_in_mount_namespace(&lab, full[0], "rm $dir/large");
     wait_for("the new lease is in force", || epoch(&lab, "a") > before);
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }
@@ -281,13 +281,13 @@ fn a_reloaded_lease_waits_while_the_primary_and_another_node_cannot_write_votes(
 fn restarting_the_primary_just_after_the_witness_fell_silent_costs_no_lease() {
     let lab = plan(&["a", "b", "w"]).set("lease", "100").set("timeout", "5").loopback();
     lab.run_standard();
-    wait_says(&lab, "a", "lease", "3 of 3 votes");
+    wait_field(&lab, "a", "lease", "3 of 3 votes");
     wait_for("b reaches both other nodes", || {
         lab.ctl("b", &["status", "--json"]).stdout.contains("\"nodes_in_reach\": 3")
     });
     lab.freeze("w");
     assert_eq!(lab.stop("a"), 0);
-    wait_says(&lab, "b", "silent", "w ");
+    wait_field(&lab, "b", "silent", "w ");
     lab.start("a");
     lab.role("a", "secondary");
     wait_for("it runs again", || lab.running("a") + lab.running("b") == 1);

@@ -3,10 +3,10 @@
 use super::*;
 
 /// Calls `works` in a loop while `change` runs, and returns the number of calls. Panics if any call fails.
-fn while_it_works(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usize {
+fn assert_no_gap(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usize {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let knocking = scope.spawn(|| {
+        let prober = scope.spawn(|| {
             let mut times = 0;
             while !over.load(Ordering::Relaxed) {
                 assert!(works(), "a gap, after {times} times without one");
@@ -15,16 +15,16 @@ fn while_it_works(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usi
             times
         });
         // Set the flag even if the change panics, so that the thread exits.
-        struct Over<'a>(&'a AtomicBool);
-        impl Drop for Over<'_> {
+        struct StopGuard<'a>(&'a AtomicBool);
+        impl Drop for StopGuard<'_> {
             fn drop(&mut self) {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
-        let guard = Over(&over);
+        let guard = StopGuard(&over);
         change();
         drop(guard);
-        knocking.join().unwrap()
+        prober.join().unwrap()
     })
 }
 
@@ -34,15 +34,15 @@ fn free_port() -> u16 {
 }
 
 #[test]
-fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back() {
+fn listen_address_moves_without_a_gap_also_to_the_wildcard_and_back() {
     // The heartbeat is longer than the test, so the session is still open at its end.
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
-    let friends = (Own, "heartbeat_interval 60\nremote @b\nfriends @w");
+    let friends = (ResourceOnNode, "heartbeat_interval 60\nremote @b\nfriends @w");
     let port = free_port();
     let here = SocketAddrV4::new(lab.ip("a"), port);
     let elsewhere = SocketAddrV4::new(lab.ip("c"), PORT);
     let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
-    lab.write_config(&file(&lab, &[friends, (Node, &format!("listen {here}"))]));
+    lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen {here}"))]));
     lab.start("a");
     lab.role("a", "secondary");
     let title = "hastmon: res (secondary)";
@@ -50,37 +50,37 @@ fn the_listen_address_moves_without_a_gap_also_from_one_address_to_all_and_back(
     let from = lab.ip("w");
     let mut session = Session::open(lab.ip("b"), here, "res", 0, None).unwrap();
     // Try the first address again, because the daemon may have moved to it while the second was tried.
-    let works = || [here, elsewhere, here].into_iter().any(|address| answers(from, address));
-    let times = while_it_works(works, || {
+    let works = || [here, elsewhere, here].into_iter().any(|address| answers_poll(from, address));
+    let times = assert_no_gap(works, || {
         for listen in [all, here, elsewhere, all, elsewhere, here].into_iter().cycle().take(24) {
-            lab.write_config(&file(&lab, &[friends, (Node, &format!("listen {listen}"))]));
-            reloaded(&lab, "a");
+            lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen {listen}"))]));
+            reload_ok(&lab, "a");
             let reached = if listen == elsewhere { elsewhere } else { here };
-            assert!(answers(from, reached), "{listen}");
+            assert!(answers_poll(from, reached), "{listen}");
         }
     });
     assert!(times > 24, "asked only {times} times");
     assert!(session.heartbeat(peer::RUN).is_some(), "a connection that is open stays");
-    assert!(!answers(from, elsewhere), "what it has left is closed");
+    assert!(!answers_poll(from, elsewhere), "what it has left is closed");
     assert_eq!(lab.worker("a", title), Some(worker));
     // A different notation of the same address must not reopen the socket.
     let before = sockets(lab.pid("a"));
-    lab.write_config(&file(&lab, &[friends, (Node, &format!("listen tcp4://{here}"))]));
-    reloaded(&lab, "a");
-    assert!(answers(from, here));
+    lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen tcp4://{here}"))]));
+    reload_ok(&lab, "a");
+    assert!(answers_poll(from, here));
     wait_for("the socket is the same", || sockets(lab.pid("a")) == before);
 }
 
 #[test]
-fn the_control_socket_moves_without_a_gap() {
+fn control_socket_moves_without_a_gap() {
     let lab = Plan::new(&["a"]).loopback();
     let [old, new] = ["old", "new"].map(|name| lab.node_dir("a").join(name));
-    let text = |path: &Path| file(&lab, &[(Node, &format!("control {}", path.display()))]);
+    let text = |path: &Path| config_text(&lab, &[(Node, &format!("control {}", path.display()))]);
     lab.write_config(&text(&old));
     lab.start("a");
     let works = || [&old, &new, &old].into_iter().any(|path| control_answers(path));
     let (mut here, mut there) = (&old, &new);
-    while_it_works(works, || {
+    assert_no_gap(works, || {
         for _ in 0..20 {
             lab.write_config(&text(there));
             let output = lab.ctl("a", &["reload", "--control", &here.display().to_string()]);
@@ -94,7 +94,7 @@ fn the_control_socket_moves_without_a_gap() {
     let before = inode(here);
     let other_notation = lab.node_dir("a").join("run/..").join(here.file_name().unwrap());
     lab.write_config(&text(&other_notation));
-    reloaded(&lab, "a");
+    reload_ok(&lab, "a");
     assert_eq!(inode(here), before, "it is the same place");
     fs::remove_file(here).unwrap();
     lab.signal("a", Signal::HUP);
@@ -104,11 +104,11 @@ fn the_control_socket_moves_without_a_gap() {
 }
 
 #[test]
-fn connections_leave_from_the_address_that_the_daemon_listens_on_now() {
+fn outbound_connections_use_the_current_listen_address() {
     let lab = Plan::new(&["a", "b", "c"]).loopback();
-    let remote = (Own, "remote @b");
-    let b = TcpListener::bind(lab.listens("b")).unwrap();
-    lab.write_config(&file(&lab, &[remote]));
+    let remote = (ResourceOnNode, "remote @b");
+    let b = TcpListener::bind(lab.listen_address("b")).unwrap();
+    lab.write_config(&config_text(&lab, &[remote]));
     lab.start("a");
     lab.role("a", "watchdog");
     let title = "hastmon: res (watchdog)";
@@ -120,33 +120,33 @@ fn connections_leave_from_the_address_that_the_daemon_listens_on_now() {
     for (listen, ip) in [
         (SocketAddrV4::new(lab.ip("c"), PORT).to_string(), lab.ip("c")),
         (format!("tcp4://localhost:{}", free_port()), Ipv4Addr::LOCALHOST),
-        (lab.listens("a").to_string(), lab.ip("a")),
+        (lab.listen_address("a").to_string(), lab.ip("a")),
     ] {
-        lab.write_config(&file(&lab, &[remote, (Node, &format!("listen {listen}"))]));
-        reloaded(&lab, "a");
+        lab.write_config(&config_text(&lab, &[remote, (Node, &format!("listen {listen}"))]));
+        reload_ok(&lab, "a");
         comes_from(ip);
     }
     assert_eq!(lab.worker("a", title), Some(worker));
 }
 
 #[test]
-fn a_name_that_is_new_is_looked_up_at_once() {
+fn new_name_is_resolved_at_once() {
     let lab = Plan::new(&["a"]).loopback();
-    lab.write_config(&file(&lab, &[]));
+    lab.write_config(&config_text(&lab, &[]));
     lab.start("a");
-    assert!(!answers(Ipv4Addr::LOCALHOST, lab.listens("a")));
-    lab.write_config(&file(&lab, &[(Top, "friends localhost no-such-host.invalid")]));
-    reloaded(&lab, "a");
+    assert!(!answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")));
+    lab.write_config(&config_text(&lab, &[(Top, "friends localhost no-such-host.invalid")]));
+    reload_ok(&lab, "a");
     // This is a third of the interval at which names are resolved again.
     wait_some_within(Duration::from_secs(10), "who has that name is answered", || {
-        answers(Ipv4Addr::LOCALHOST, lab.listens("a")).then_some(())
+        answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")).then_some(())
     });
-    let told = || lab.log_text("a").matches("no-such-host.invalid").count();
-    wait_for("what is no name is told", || told() == 1);
-    lab.write_config(&file(&lab, &[]));
-    reloaded(&lab, "a");
-    assert!(!answers(Ipv4Addr::LOCALHOST, lab.listens("a")));
-    lab.write_config(&file(&lab, &[(Top, "friends no-such-host.invalid")]));
-    reloaded(&lab, "a");
-    wait_for("a name that comes back is told again", || told() == 2);
+    let logged = || lab.log_text("a").matches("no-such-host.invalid").count();
+    wait_for("what is no name is told", || logged() == 1);
+    lab.write_config(&config_text(&lab, &[]));
+    reload_ok(&lab, "a");
+    assert!(!answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")));
+    lab.write_config(&config_text(&lab, &[(Top, "friends no-such-host.invalid")]));
+    reload_ok(&lab, "a");
+    wait_for("a name that comes back is told again", || logged() == 2);
 }

@@ -3,21 +3,21 @@
 use super::*;
 
 /// A test case for one parameter: its lines before and after the reload, and the effect on node a.
-struct Case {
+struct ReloadCase {
     parameter: &'static str,
-    place: Place,
+    scope: Scope,
     before: &'static str,
     after: &'static str,
     /// Additional lines in the resource's section for this node.
-    beside: &'static str,
+    extra_lines: &'static str,
     /// Sets up the situation in which the parameter matters, calls its second argument to reload, and waits for the
     /// effect.
-    shows: fn(&Lab, &dyn Fn()),
+    check_effect: fn(&Lab, &dyn Fn()),
 }
 
 /// Parameters that have their own tests, either below or with the tests of their feature, such as the lease and the
 /// start queue.
-const ELSEWHERE: [&str; 21] = [
+const TESTED_ELSEWHERE: [&str; 21] = [
     "hardware_watchdog",
     "auto_takeover",
     "max_hooks",
@@ -42,15 +42,22 @@ const ELSEWHERE: [&str; 21] = [
 ];
 
 #[expect(clippy::too_many_lines, reason = "a list")]
-fn cases() -> Vec<Case> {
-    let case = |parameter, before, after, beside, shows| Case { parameter, place: Own, before, after, beside, shows };
+fn cases() -> Vec<ReloadCase> {
+    let case = |parameter, before, after, extra_lines, check_effect| ReloadCase {
+        parameter,
+        scope: ResourceOnNode,
+        before,
+        after,
+        extra_lines,
+        check_effect,
+    };
     vec![
         case("remote", "remote @b", "remote @c", "", |lab, reload| {
-            let [b, c] = ["b", "c"].map(|node| Original::listen(lab.ip(node), SECONDARY, STOPPED, 1, None));
+            let [b, c] = ["b", "c"].map(|node| LegacyNode::listen(lab.ip(node), SECONDARY, STOPPED, 1, None));
             lab.role("a", "primary");
-            wait_for("a is connected to b", || !b.those(Received::is_heartbeat).is_empty());
+            wait_for("a is connected to b", || !b.received_matching(Received::is_heartbeat).is_empty());
             reload();
-            wait_for("a is connected to c", || !c.those(Received::is_heartbeat).is_empty());
+            wait_for("a is connected to c", || !c.received_matching(Received::is_heartbeat).is_empty());
             lab.wait_call("a", "disconnect res", 1);
             let remotes = [(lab.address("c"), Some("connected".to_owned()))];
             wait_for("status shows c alone", || lab.res("a").remotes == remotes);
@@ -58,12 +65,12 @@ fn cases() -> Vec<Case> {
         }),
         case("remote", "remote @b", "remote @c", "", |lab, reload| {
             lab.role("a", "secondary");
-            let mut session = Session::open(lab.ip("b"), lab.listens("a"), "res", 0, None).unwrap();
+            let mut session = Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).unwrap();
             assert!(session.heartbeat(peer::RUN).is_some());
             reload();
-            assert!(session.ends(), "who is no remote any more is not served");
-            assert!(Session::open(lab.ip("b"), lab.listens("a"), "res", 0, None).is_err());
-            assert!(Session::open(lab.ip("c"), lab.listens("a"), "res", 0, None).is_ok());
+            assert!(session.is_closed_by_peer(), "who is no remote any more is not served");
+            assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
+            assert!(Session::open(lab.ip("c"), lab.listen_address("a"), "res", 0, None).is_ok());
         }),
         case("remote", "remote none", "remote @b", "", |lab, reload| {
             // No remote was configured before, so the silence is counted from the reload.
@@ -71,30 +78,36 @@ fn cases() -> Vec<Case> {
             lab.wait_status("a", "primary", "run");
             let calls = lab.count("a", "status res");
             lab.wait_call("a", "status res", calls + 5);
-            let b = Original::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
+            let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
             reload();
-            wait_for("a is connected to b", || b.those(Received::is_heartbeat).len() > 5);
+            wait_for("a is connected to b", || b.received_matching(Received::is_heartbeat).len() > 5);
         }),
         case("friends", "friends @b", "friends @b @x", "", |lab, reload| {
             lab.role("a", "secondary");
-            assert!(!answers(lab.ip("x"), lab.listens("a")) && answers(lab.ip("b"), lab.listens("a")));
+            assert!(
+                !answers_poll(lab.ip("x"), lab.listen_address("a"))
+                    && answers_poll(lab.ip("b"), lab.listen_address("a"))
+            );
             reload();
-            assert!(answers(lab.ip("x"), lab.listens("a")));
+            assert!(answers_poll(lab.ip("x"), lab.listen_address("a")));
         }),
-        Case {
-            place: Top,
+        ReloadCase {
+            scope: Top,
             ..case("friends", "friends @b @x", "friends @b", "", |lab, reload| {
                 lab.role("a", "secondary");
-                assert!(answers(lab.ip("x"), lab.listens("a")));
+                assert!(answers_poll(lab.ip("x"), lab.listen_address("a")));
                 reload();
-                assert!(!answers(lab.ip("x"), lab.listens("a")) && answers(lab.ip("b"), lab.listens("a")));
+                assert!(
+                    !answers_poll(lab.ip("x"), lab.listen_address("a"))
+                        && answers_poll(lab.ip("b"), lab.listen_address("a"))
+                );
             })
         },
         case("priority", "priority 10", "priority 20", "remote @b", |lab, reload| {
             lab.role("a", "primary");
             lab.wait_status("a", "primary", "run");
             let refusal = || {
-                let refused = Session::open(lab.ip("b"), lab.listens("a"), "res", 500, None);
+                let refused = Session::open(lab.ip("b"), lab.listen_address("a"), "res", 500, None);
                 get(&decode(&refused.err().unwrap()), "priority").cloned()
             };
             assert_eq!(refusal(), Some(Value::I32(10)));
@@ -112,14 +125,14 @@ fn cases() -> Vec<Case> {
             lab.wait_status("a", "primary", "run");
         }),
         case("attempts", "attempts 1000", "attempts 2", "", |lab, reload| {
-            lab.before("a", "start", "exit 1");
+            lab.before_hook("a", "start", "exit 1");
             lab.role("a", "primary");
             lab.wait_call("a", "start res", 4);
             reload();
             wait_for("a gives up", || lab.res("a").role == "secondary");
         }),
         case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| {
-            let silent = TcpListener::bind(lab.listens("b")).unwrap();
+            let silent = TcpListener::bind(lab.listen_address("b")).unwrap();
             lab.role("a", "primary");
             let held = silent.accept().unwrap();
             reload();
@@ -127,7 +140,7 @@ fn cases() -> Vec<Case> {
             drop(held);
         }),
         case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| {
-            let silent = TcpListener::bind(lab.listens("b")).unwrap();
+            let silent = TcpListener::bind(lab.listen_address("b")).unwrap();
             lab.role("a", "watchdog");
             let held = silent.accept().unwrap();
             reload();
@@ -137,15 +150,15 @@ fn cases() -> Vec<Case> {
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "primary", reload)),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "secondary", reload)),
         case("heartbeat_interval", SLOW, FAST, "remote @b", |lab, reload| {
-            let b = Original::listen(lab.ip("b"), peer::PRIMARY, peer::RUN, 1, None);
+            let b = LegacyNode::listen(lab.ip("b"), peer::PRIMARY, peer::RUN, 1, None);
             lab.role("a", "watchdog");
-            wait_for("the first poll", || b.those(Received::is_poll).len() == 1);
+            wait_for("the first poll", || b.received_matching(Received::is_poll).len() == 1);
             reload();
-            wait_for("more polls", || b.those(Received::is_poll).len() > 15);
+            wait_for("more polls", || b.received_matching(Received::is_poll).len() > 15);
         }),
         case("complaint_count", "complaint_count 1000", "complaint_count 2", "friends @w", |lab, reload| {
             lab.role("a", "secondary");
-            (0..5).for_each(|_| complain(lab.ip("w"), lab.listens("a"), "res", None));
+            (0..5).for_each(|_| complain(lab.ip("w"), lab.listen_address("a"), "res", None));
             wait_for("five are heard", || lab.res("a").complaints == 5);
             assert_eq!(lab.res("a").role, "secondary");
             reload();
@@ -160,7 +173,7 @@ fn cases() -> Vec<Case> {
         }),
         case("complaint_interval", "complaint_interval 600", "complaint_interval 1", "friends @w", |lab, reload| {
             lab.role("a", "secondary");
-            (0..3).for_each(|_| complain(lab.ip("w"), lab.listens("a"), "res", None));
+            (0..3).for_each(|_| complain(lab.ip("w"), lab.listen_address("a"), "res", None));
             wait_for("three are heard", || lab.res("a").complaints == 3);
             reload();
             wait_for("they are forgotten", || lab.res("a").complaints == 0);
@@ -174,7 +187,7 @@ fn cases() -> Vec<Case> {
         case("start_timeout", "start_timeout 600", "start_timeout 300ms", "", |lab, reload| {
             lab.role("a", "primary");
             lab.wait_status("a", "primary", "run");
-            lab.before("a", "start", HANGS);
+            lab.before_hook("a", "start", HANGS);
             reload();
             lab.kill_service("a", "res");
             lab.wait_call("a", "terminated", 1);
@@ -182,11 +195,11 @@ fn cases() -> Vec<Case> {
         case("stop_timeout", "stop_timeout 600", "stop_timeout 300ms", "lease 20m", |lab, reload| {
             lab.role("a", "primary");
             lab.wait_status("a", "primary", "run");
-            lab.before("a", "stop", HANGS);
+            lab.before_hook("a", "stop", HANGS);
             reload();
             lab.role("a", "secondary");
             lab.wait_call("a", "terminated", 1);
-            lab.as_usual("a", "stop");
+            lab.clear_before("a", "stop");
             lab.wait_status("a", "secondary", "stopped");
         }),
         case("status_timeout", "status_timeout 600", "status_timeout 300ms", "friends @w", |lab, reload| {
@@ -196,13 +209,13 @@ fn cases() -> Vec<Case> {
             // A running hook keeps its timeout, so the worker must get its settings first. A complaint reaches the
             // worker only after them.
             complain_until(lab, "complain res");
-            lab.before("a", "status", HANGS);
+            lab.before_hook("a", "status", HANGS);
             lab.wait_call("a", "terminated", 1);
         }),
         case("hook_timeout", "hook_timeout 600", "hook_timeout 300ms", "friends @w", |lab, reload| {
             lab.role("a", "secondary");
             lab.wait_status("a", "secondary", "stopped");
-            lab.before("a", "complain", HANGS);
+            lab.before_hook("a", "complain", HANGS);
             reload();
             complain_until(lab, "terminated");
         }),
@@ -215,7 +228,7 @@ const FAST: &str = "heartbeat_interval 200ms";
 /// Complains repeatedly until an event has occurred on node a, because a complaint may be lost on a busy machine.
 fn complain_until(lab: &Lab, call: &str) {
     wait_for(&format!("`{call}` on a"), || {
-        complain(lab.ip("w"), lab.listens("a"), "res", None);
+        complain(lab.ip("w"), lab.listen_address("a"), "res", None);
         lab.count("a", call) > 0
     });
 }
@@ -228,16 +241,16 @@ fn beats_faster(lab: &Lab, role: &str, reload: &dyn Fn()) {
     lab.wait_call("a", "status res", calls + 15);
 }
 
-fn run_case(case: &Case) {
+fn run_case(case: &ReloadCase) {
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
-    let text = |line: &str| file(&lab, &[(case.place, line), (Own, case.beside)]);
+    let text = |line: &str| config_text(&lab, &[(case.scope, line), (ResourceOnNode, case.extra_lines)]);
     lab.write_config(&text(case.before));
     lab.start("a");
     let of_a_worker = || workers(&lab, "a").into_iter().map(|(title, pid, _)| (title, pid)).next();
-    (case.shows)(&lab, &|| {
+    (case.check_effect)(&lab, &|| {
         let before = wait_some("it has a worker", of_a_worker);
         lab.write_config(&text(case.after));
-        let changes = reloaded(&lab, "a");
+        let changes = reload_ok(&lab, "a");
         assert!(changes.contains("1 changed (res)"), "{changes}");
         wait_for("the worker has its new settings", || lab.log_text("a").contains("[res] configuration changed"));
         let after = wait_some("it has a worker", of_a_worker);
@@ -253,7 +266,7 @@ fn every_parameter_takes_effect_and_restarts_no_worker() {
     let dump = lab.ctl("a", &["dump"]).stdout;
     let words: BTreeSet<&str> = dump.lines().filter_map(|line| line.split_whitespace().next()).collect();
     let cases = cases();
-    let known = |word: &str| ELSEWHERE.contains(&word) || cases.iter().any(|case| case.parameter == word);
+    let known = |word: &str| TESTED_ELSEWHERE.contains(&word) || cases.iter().any(|case| case.parameter == word);
     let missing: Vec<&str> = words.into_iter().filter(|word| !["#", "}", "resource"].contains(word)).collect();
     let missing: Vec<&str> = missing.into_iter().filter(|word| !known(word)).collect();
     assert_eq!(missing, [""; 0], "parameters without a case");
@@ -266,17 +279,18 @@ fn every_parameter_takes_effect_and_restarts_no_worker() {
 }
 
 #[test]
-fn a_parameter_takes_effect_wherever_it_stands() {
+fn parameter_takes_effect_in_every_scope() {
     let lab = Plan::new(&["a"]).loopback();
     let mut lines = Vec::new();
-    lab.write_config(&file(&lab, &lines));
+    lab.write_config(&config_text(&lab, &lines));
     lab.start("a");
     let threshold = |number: u32| lab.ctl("a", &["status"]).stdout.contains(&format!("(threshold {number})"));
     assert!(threshold(10000));
-    let places = [(Node, "complaint_count 11"), (Resource, "complaint_count 12"), (Own, "complaint_count 13")];
-    let check = |lines: &[(Place, &str)], number: u32| {
-        lab.write_config(&file(&lab, lines));
-        reloaded(&lab, "a");
+    let places =
+        [(Node, "complaint_count 11"), (Resource, "complaint_count 12"), (ResourceOnNode, "complaint_count 13")];
+    let check = |lines: &[(Scope, &str)], number: u32| {
+        lab.write_config(&config_text(&lab, lines));
+        reload_ok(&lab, "a");
         assert!(threshold(number), "{lines:?}");
     };
     for (line, number) in places.into_iter().zip(11..) {
@@ -290,14 +304,15 @@ fn a_parameter_takes_effect_wherever_it_stands() {
 }
 
 #[test]
-fn a_key_can_be_set_changed_and_taken_away_without_a_connection_being_lost() {
+fn key_can_be_set_changed_and_removed_without_losing_a_connection() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    let remote = (Own, "remote @b");
-    lab.write_config(&file(&lab, &[remote]));
+    let remote = (ResourceOnNode, "remote @b");
+    lab.write_config(&config_text(&lab, &[remote]));
     lab.start("a");
     lab.role("a", "secondary");
-    let open =
-        |key: Option<&Key>| Session::open(lab.ip("b"), lab.listens("a"), "res", 0, key).map_err(|error| decode(&error));
+    let open = |key: Option<&Key>| {
+        Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, key).map_err(|error| decode(&error))
+    };
     let [first, second] = ["a first secret", "a second secret"].map(|secret| Key::new("SHA256", secret));
     let other = Key::new("MD5", "a second secret");
     let keys = [None, Some(&first), Some(&second), Some(&other), None];
@@ -306,8 +321,8 @@ fn a_key_can_be_set_changed_and_taken_away_without_a_connection_being_lost() {
     for (at, step) in keys.windows(2).enumerate() {
         let &[old, new] = step else { unreachable!() };
         let place = if at % 2 == 0 { Resource } else { Top };
-        lab.write_config(&file(&lab, &[remote, (place, &new.map_or(String::new(), line))]));
-        reloaded(&lab, "a");
+        lab.write_config(&config_text(&lab, &[remote, (place, &new.map_or(String::new(), line))]));
+        reload_ok(&lab, "a");
         assert!(session.heartbeat(peer::RUN).is_some(), "a connection that was proved stays: {old:?} -> {new:?}");
         if new.is_some() {
             assert!(open(old).is_err(), "{old:?} -> {new:?}");
@@ -317,31 +332,34 @@ fn a_key_can_be_set_changed_and_taken_away_without_a_connection_being_lost() {
 }
 
 #[test]
-fn what_a_node_sends_is_signed_with_the_key_in_force() {
+fn messages_are_signed_with_the_key_in_effect() {
     let lab = Plan::new(&["a", "b"]).loopback();
     let key = Key::new("SHA256", "a secret of some length");
-    let b = Original::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key));
-    let remote = (Own, "remote @b");
-    lab.write_config(&file(&lab, &[remote]));
+    let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key));
+    let remote = (ResourceOnNode, "remote @b");
+    lab.write_config(&config_text(&lab, &[remote]));
     lab.start("a");
     lab.role("a", "watchdog");
     let signed = |is: bool| {
-        let polls = b.those(Received::is_poll).len();
+        let polls = b.received_matching(Received::is_poll).len();
         wait_for(&format!("polls that are signed: {is}"), || {
-            b.those(Received::is_poll).iter().skip(polls).any(|poll| poll.signed == is)
+            b.received_matching(Received::is_poll).iter().skip(polls).any(|poll| poll.signed == is)
         });
     };
     signed(false);
-    lab.write_config(&file(&lab, &[remote, (Top, "key { algorithm SHA256 secret \"a secret of some length\" }")]));
-    reloaded(&lab, "a");
+    lab.write_config(&config_text(
+        &lab,
+        &[remote, (Top, "key { algorithm SHA256 secret \"a secret of some length\" }")],
+    ));
+    reload_ok(&lab, "a");
     signed(true);
-    lab.write_config(&file(&lab, &[remote]));
-    reloaded(&lab, "a");
+    lab.write_config(&config_text(&lab, &[remote]));
+    reload_ok(&lab, "a");
     signed(false);
 }
 
 #[test]
-fn a_new_exec_restarts_what_runs_with_the_script_that_started_it() {
+fn new_exec_stops_with_the_old_script_and_starts_with_the_new() {
     let names = ["one", "two"].map(str::to_owned);
     let lab = Plan::new(&["a", "b", "w"]).resources(names).loopback();
     lab.run_standard();
@@ -358,7 +376,7 @@ fn a_new_exec_restarts_what_runs_with_the_script_that_started_it() {
     let config = lab.standard_config();
     let (old, new) = (old.display().to_string(), new.display().to_string());
     lab.write_config(&config.replacen(&format!("exec {old}"), &format!("exec {new}"), 1));
-    assert!(reloaded(&lab, "a").contains("1 changed (one)"));
+    assert!(reload_ok(&lab, "a").contains("1 changed (one)"));
     lab.wait_call("a", "by-new-start one", 1);
     lab.wait_status("a", "primary", "run");
     wait_for("both run", || lab.running("a") == 2);

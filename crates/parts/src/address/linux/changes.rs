@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 
-use super::netlink::{LONGEST_ANSWER, NEW_ADDRESS, messages};
+use super::netlink::{MAX_DATAGRAM_LEN, NEW_ADDRESS, messages};
 
 /// The netlink multicast groups for links and for the addresses of each family.
 const LINKS: u32 = 0x1;
@@ -17,15 +17,15 @@ const ADDRESSES_V6: u32 = 0x100;
 
 /// A socket that becomes readable when a link, or an address of the family of `ip`, changes.
 pub(in super::super) fn changes(ip: IpAddr) -> io::Result<OwnedFd> {
-    hear(LINKS | if ip.is_ipv4() { ADDRESSES_V4 } else { ADDRESSES_V6 })
+    subscribe(LINKS | if ip.is_ipv4() { ADDRESSES_V4 } else { ADDRESSES_V6 })
 }
 
 /// A socket that becomes readable when a link changes.
 pub(in super::super) fn changes_of_links() -> io::Result<OwnedFd> {
-    hear(LINKS)
+    subscribe(LINKS)
 }
 
-fn hear(groups: u32) -> io::Result<OwnedFd> {
+fn subscribe(groups: u32) -> io::Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
     bind(&socket, &SocketAddrNetlink::new(0, groups))?;
@@ -39,7 +39,7 @@ pub(in super::super) fn may_concern(socket: &OwnedFd, ip: IpAddr) -> bool {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
-    let mut buffer = vec![0; LONGEST_ANSWER];
+    let mut buffer = vec![0; MAX_DATAGRAM_LEN];
     let mut concerns = false;
     loop {
         match recv(socket, buffer.as_mut_slice(), RecvFlags::empty()) {

@@ -21,9 +21,9 @@ type Mac = [u8; 6];
 
 /// How long a probe waits for a reply. A neighbour replies within 1 ms, and a busy one is caught by the next probe.
 /// Usually there is no reply, so each probe takes this long.
-const PATIENCE_NS: i64 = 20_000_000;
+const PROBE_TIMEOUT_NS: i64 = 20_000_000;
 /// The receive buffer size. It holds any relevant reply; longer packets are truncated.
-const LONGEST_ANSWER: usize = 256;
+const MAX_REPLY_LEN: usize = 256;
 
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
@@ -65,19 +65,19 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
             let socket = arp_socket(Some(eth::ARP))?;
             // The sender address is unspecified, so the probe does not change the neighbours' caches (RFC 5227).
             send_frame(&socket, link, &arp(REQUEST, mac, Ipv4Addr::UNSPECIFIED, [0; 6], ip))?;
-            answer(&socket, links, |frame| arp_sender(frame, mac, ip))?
+            wait_for_reply(&socket, links, |frame| arp_sender(frame, mac, ip))?
         }
         IpAddr::V6(ip) => {
             // Send from a link-local address, so that replies can only come from this link.
-            let local = link.held.iter().find_map(|held| match held.ip {
-                IpAddr::V6(own) if own.is_unicast_link_local() && own != ip && !held.is_tentative => Some(own),
+            let local = link.addresses.iter().find_map(|assigned| match assigned.ip {
+                IpAddr::V6(own) if own.is_unicast_link_local() && own != ip && !assigned.is_tentative => Some(own),
                 _ => None,
             });
             let Some(local) = local else { return Ok(None) };
             let socket = discovery_socket(link, local)?;
             let packet = discovery(SOLICITATION, 0, ip, mac);
             sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(solicited(ip), 0, 0, link.index))?;
-            answer(&socket, links, |packet| advertiser(packet, ip))?
+            wait_for_reply(&socket, links, |packet| advertiser(packet, ip))?
         }
     };
     Ok(found.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")))
@@ -85,13 +85,13 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
 
 /// Waits for the first reply from another host, until the timeout. Replies from our own interfaces are ignored, because
 /// a host answers for an address on all of them.
-fn answer(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac>) -> io::Result<Option<Mac>> {
+fn wait_for_reply(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac>) -> io::Result<Option<Mac>> {
     let now = || {
         let time = clock_gettime(ClockId::Monotonic);
         time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec)
     };
-    let end = now().saturating_add(PATIENCE_NS);
-    let mut buffer = [0; LONGEST_ANSWER];
+    let end = now().saturating_add(PROBE_TIMEOUT_NS);
+    let mut buffer = [0; MAX_REPLY_LEN];
     loop {
         let left = end.saturating_sub(now());
         let wait = Timespec { tv_sec: 0, tv_nsec: left };

@@ -20,9 +20,9 @@ const FIND_ROUTE: u16 = 26;
 
 const HEADER_LENGTH: usize = 16;
 /// The kernel sends no more than this in one datagram.
-pub(super) const LONGEST_ANSWER: usize = 64 << 10;
+pub(super) const MAX_DATAGRAM_LEN: usize = 64 << 10;
 /// A dump that is interrupted by a change is incomplete and is retried, up to this many attempts.
-const TRIES: usize = 10;
+const MAX_DUMP_ATTEMPTS: usize = 10;
 
 #[derive(Clone, Copy)]
 pub(super) enum Change {
@@ -36,17 +36,17 @@ pub(super) fn change(change: Change, address: &AddressMessage) -> io::Result<()>
         Change::Add => (NEW_ADDRESS, NLM_F_CREATE | NLM_F_EXCL),
         Change::Remove => (REMOVE_ADDRESS, 0),
     };
-    ask(kind, flags | NLM_F_ACK, &bytes(address)).map(drop)
+    query(kind, flags | NLM_F_ACK, &bytes(address)).map(drop)
 }
 
 /// Whether packets to an address are delivered locally.
-pub(super) fn ends_here(ip: Ipv6Addr) -> io::Result<bool> {
+pub(super) fn is_local(ip: Ipv6Addr) -> io::Result<bool> {
     /// `RTN_LOCAL`, the route type in the eighth byte of a route message.
     const LOCAL: u8 = 2;
     // An IPv6 route to a single address, which follows as an attribute of length 20 and type 1.
     let attribute = [20_u16.to_ne_bytes(), 1_u16.to_ne_bytes()].concat();
     let route = [&[10, 128, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0][..], &attribute, &ip.octets()].concat();
-    let found = ask(FIND_ROUTE, NLM_F_ACK, &route)?.unwrap_or_default();
+    let found = query(FIND_ROUTE, NLM_F_ACK, &route)?.unwrap_or_default();
     Ok(found.iter().any(|route| route.get(7) == Some(&LOCAL)))
 }
 
@@ -60,8 +60,8 @@ fn bytes(address: &AddressMessage) -> Vec<u8> {
 pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>> {
     let mut all = AddressMessage::default();
     all.header.family = family;
-    for _ in 0..TRIES {
-        if let Some(found) = ask(LIST_ADDRESSES, NLM_F_DUMP, &bytes(&all))? {
+    for _ in 0..MAX_DUMP_ATTEMPTS {
+        if let Some(found) = query(LIST_ADDRESSES, NLM_F_DUMP, &bytes(&all))? {
             // A kernel without IPv6 replies with addresses of other families.
             let own = found.iter().filter(|message| message.first() == Some(&u8::from(family)));
             return own.map(|message| AddressMessage::parse(message).map_err(io::Error::other)).collect();
@@ -72,18 +72,18 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
 
 /// Sends a request and returns the addresses or routes in the reply. Uses its own socket, so every reply belongs to
 /// this request. `None` if the list changed during the dump.
-fn ask(kind: u16, flags: u16, body: &[u8]) -> io::Result<Option<Vec<Vec<u8>>>> {
+fn query(kind: u16, flags: u16, body: &[u8]) -> io::Result<Option<Vec<Vec<u8>>>> {
     let kernel = SocketAddrNetlink::new(0, 0);
     let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     bind(&socket, &kernel)?;
     sendto(&socket, &request(kind, flags, body)?, SendFlags::empty(), &kernel)?;
-    let mut buffer = vec![0; LONGEST_ANSWER];
-    let mut answer = Answer::default();
-    while !answer.is_complete {
+    let mut buffer = vec![0; MAX_DATAGRAM_LEN];
+    let mut reply = NetlinkReply::default();
+    while !reply.is_complete {
         let (length, _) = recv(&socket, buffer.as_mut_slice(), RecvFlags::empty())?;
-        answer.read(buffer.get(..length).unwrap_or_default())?;
+        reply.read(buffer.get(..length).unwrap_or_default())?;
     }
-    Ok((!answer.has_changed).then_some(answer.found))
+    Ok((!reply.has_changed).then_some(reply.found))
 }
 
 fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<u8>> {
@@ -107,13 +107,13 @@ pub(super) fn messages(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
 }
 
 #[derive(Default)]
-struct Answer {
+struct NetlinkReply {
     found: Vec<Vec<u8>>,
     has_changed: bool,
     is_complete: bool,
 }
 
-impl Answer {
+impl NetlinkReply {
     /// Reads the messages of one datagram.
     fn read(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() && !self.is_complete {

@@ -7,21 +7,23 @@ use std::path::PathBuf;
 
 use netlink_packet_route::address::AddressHeaderFlags;
 
-use super::super::link::{Held, Link};
+use super::super::link::{AssignedAddress, Link};
 use super::super::subnet::Subnet;
 
 /// A guard that turns `promote_secondaries` off again when dropped.
 pub(super) struct Promotion(PathBuf);
 
 /// Turns on `promote_secondaries` if removing this address would also remove others.
-pub(super) fn keep_others(link: &Link, held: &Held) -> io::Result<Option<Promotion>> {
-    let subnet = Subnet { ip: held.ip, prefix: held.prefix };
-    let is_secondary = |held: &Held| held.handle.header.flags.contains(AddressHeaderFlags::Secondary);
-    let hangs_on_it = |other: &&Held| other.prefix == held.prefix && subnet.contains(other.ip) && is_secondary(other);
-    if held.ip.is_ipv6() || is_secondary(held) {
+pub(super) fn keep_others(link: &Link, assigned: &AssignedAddress) -> io::Result<Option<Promotion>> {
+    let subnet = Subnet { ip: assigned.ip, prefix: assigned.prefix };
+    let is_secondary =
+        |assigned: &AssignedAddress| assigned.handle.header.flags.contains(AddressHeaderFlags::Secondary);
+    let is_dependent =
+        |other: &&AssignedAddress| other.prefix == assigned.prefix && subnet.contains(other.ip) && is_secondary(other);
+    if assigned.ip.is_ipv6() || is_secondary(assigned) {
         return Ok(None);
     }
-    let Some(other) = link.held.iter().find(hangs_on_it) else { return Ok(None) };
+    let Some(other) = link.addresses.iter().find(is_dependent) else { return Ok(None) };
     let setting = |of: &str| PathBuf::from(format!("/proc/sys/net/ipv4/conf/{of}/promote_secondaries"));
     let is_on = |of: &str| fs::read_to_string(setting(of)).is_ok_and(|value| value.trim() != "0");
     if is_on("all") || is_on(&link.name) {

@@ -1,22 +1,22 @@
 //! Tests with a mock engine. packaging/units runs container units under a real systemd.
 
 use super::super::command::now;
-use super::super::stand_in::{Programs, engine};
+use super::super::stand_in::{MockPrograms, engine};
 use super::*;
 
 /// A unit with these properties, after a round trip through its record.
 fn containers(properties: &str, start: &str, stop: &str) -> Containers {
     let command = |line: &str| format!("{{ path=x ; argv[]={line} ; ignore_errors=no ; pid=0 }}");
     let text = format!("Id=web.service\n{properties}\nExecStart={}\nExecStop={}\n", command(start), command(stop));
-    let family = Family { unit: Shown::parse(&text.replace("\n\n", "\n")).remove(0), members: Vec::new() };
+    let family = UnitFamily { unit: UnitProperties::parse(&text.replace("\n\n", "\n")).remove(0), members: Vec::new() };
     Containers::parse(&Containers::of(&family).lines())
 }
 
-fn end(engine: &Programs, containers: &Containers, ending: Ending) -> Result<(), String> {
+fn end(engine: &MockPrograms, containers: &Containers, ending: Ending) -> Result<(), String> {
     containers.end(&engine.path(), ending, now() + Duration::from_secs(60))
 }
 
-fn runs(engine: &Programs) -> bool {
+fn runs(engine: &MockPrograms) -> bool {
     engine.directory().join("web.runs").exists()
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::command::now;
-use super::super::drop_in::Guard;
-use super::super::family::{Family, Shown};
+use super::super::drop_in::UnitGuard;
+use super::super::family::{UnitFamily, UnitProperties};
 use super::Systemd;
 
 /// A restart that takes longer is a failure. systemd's default limits for a stop and a start add up to three minutes.
@@ -16,29 +16,29 @@ const FAILURE: &str = "failure ";
 
 impl Systemd {
     /// The state of the family, in which units that systemd is restarting count as running.
-    pub(super) fn look_through_restarts(&self, guard: &Guard) -> Result<Family, String> {
-        let mut family = self.look()?;
+    pub(super) fn look_through_restarts(&self, guard: &UnitGuard) -> Result<UnitFamily, String> {
+        let mut family = self.query()?;
         // A first start is no restart, and neither is anything after hastmon's own stop.
-        if !Family::was_seen_running(&guard.notes()) {
+        if !UnitFamily::was_seen_running(&guard.run_state()) {
             return Ok(family);
         }
         for _ in 1..READS {
             if self.mark_restarts(&mut family)? {
                 return Ok(family);
             }
-            family = self.look()?;
+            family = self.query()?;
         }
         self.mark_restarts(&mut family)?;
         Ok(family)
     }
 
     /// Returns false if a job has ended since the state was read.
-    fn mark_restarts(&self, family: &mut Family) -> Result<bool, String> {
+    fn mark_restarts(&self, family: &mut UnitFamily) -> Result<bool, String> {
         let mut is_current = true;
         for unit in family.all_mut().filter(|unit| has_just_left_active(unit)) {
             let is_restart = if unit.get("Job").is_empty() {
                 // It has exited cleanly, and systemd runs its ExecStop= before it starts it again.
-                unit.get("ActiveState") == "deactivating" && unit.may_end() && unit.get("Result") == "success"
+                unit.get("ActiveState") == "deactivating" && unit.may_exit() && unit.get("Result") == "success"
             } else {
                 let jobs = self.systemctl(&["list-jobs", "--no-legend", "--full"], &[], None)?.text;
                 let kind = jobs.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -57,22 +57,22 @@ impl Systemd {
     }
 }
 
-fn has_just_left_active(unit: &Shown) -> bool {
+fn has_just_left_active(unit: &UnitProperties) -> bool {
     let left_at = unit.get("ActiveExitTimestampMonotonic").parse().ok().filter(|micros| *micros > 0);
     !unit.is_active() && left_at.is_some_and(|at| now().saturating_sub(Duration::from_micros(at)) < LONGEST_RESTART)
 }
 
 /// The last failure of each unit that has had one, as lines for the notes.
-pub(super) fn failures(family: &Family, guard: &Guard) -> Vec<String> {
+pub(super) fn failures(family: &UnitFamily, guard: &UnitGuard) -> Vec<String> {
     family.all().filter_map(|unit| failure(unit, guard)).collect()
 }
 
-fn failure(unit: &Shown, guard: &Guard) -> Option<String> {
+fn failure(unit: &UnitProperties, guard: &UnitGuard) -> Option<String> {
     guard.last_failure(unit.id()).map(|failure| format!("{FAILURE}{} {failure}", unit.id()))
 }
 
 /// A unit that has crashed since these notes were written, and that systemd has started again.
-pub(super) fn crashed<'a>(family: &'a Family, guard: &Guard, noted: &[String]) -> Option<&'a Shown> {
-    let has_failed = |unit: &Shown| failure(unit, guard).is_some_and(|line| !noted.contains(&line));
-    family.all().find(|unit| unit.was_restarted_since(noted) && (!unit.may_end() || has_failed(unit)))
+pub(super) fn crashed<'a>(family: &'a UnitFamily, guard: &UnitGuard, noted: &[String]) -> Option<&'a UnitProperties> {
+    let has_failed = |unit: &UnitProperties| failure(unit, guard).is_some_and(|line| !noted.contains(&line));
+    family.all().find(|unit| unit.was_restarted_since(noted) && (!unit.may_exit() || has_failed(unit)))
 }

@@ -1,18 +1,18 @@
 //! Tests with a mock systemd, for cases that a real one does not show: hangs, no reply, ignored commands and packaged
 //! units. Everything else is tested on real systems by packaging/units.
 
-use super::super::stand_in::{Programs, engine, why};
+use super::super::stand_in::{MockPrograms, engine, why};
 use super::super::{Claims, Upkeep};
 use super::*;
 
 /// An nginx unit with its own /run.
-fn nginx(programs: &Programs) -> Systemd {
+fn nginx(programs: &MockPrograms) -> Systemd {
     let run = programs.directory().join("run");
     fs::create_dir_all(run.join("systemd/system")).unwrap();
     Systemd { name: "nginx".into(), resource: "web".into(), siblings: Vec::new(), path: programs.path(), run }
 }
 
-fn permission(programs: &Programs) -> PathBuf {
+fn permission(programs: &MockPrograms) -> PathBuf {
     programs.directory().join("run/hastmon/resource-web/may-run-nginx.service")
 }
 
@@ -20,12 +20,12 @@ const ACTIVE: &str = "Id=nginx.service\nLoadState=loaded\nActiveState=active\nSu
 const INACTIVE: &str = "Id=nginx.service\nLoadState=loaded\nActiveState=inactive\nSubState=dead\n";
 
 #[test]
-fn a_stop_that_hangs_leaves_time_to_kill_the_unit() {
+fn hanging_stop_leaves_time_to_kill_the_unit() {
     let script = format!(
         "case $* in show*) cat $dir/shown ;; stop*) exec sleep 60 ;; kill*KILL*) printf '{}' >$dir/shown ;; esac",
         INACTIVE.replace('\n', "\\n")
     );
-    let programs = Programs::new("systemctl", &script);
+    let programs = MockPrograms::new("systemctl", &script);
     programs.put("shown", ACTIVE);
     let began = now();
     nginx(&programs).stop(Duration::from_secs(8)).unwrap();
@@ -34,8 +34,8 @@ fn a_stop_that_hangs_leaves_time_to_kill_the_unit() {
 }
 
 #[test]
-fn a_unit_that_nothing_ends_is_told_in_time_and_nothing_may_start_it() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn unkillable_unit_is_reported_in_time_and_stays_forbidden() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", ACTIVE);
     let nginx = nginx(&programs);
     nginx.guard().unwrap().permit(&[]).unwrap();
@@ -47,91 +47,92 @@ fn a_unit_that_nothing_ends_is_told_in_time_and_nothing_may_start_it() {
 }
 
 #[test]
-fn a_systemd_that_does_not_answer_makes_nothing_certain_and_its_words_are_passed_on() {
-    let programs = Programs::new("systemctl", "echo 'Failed to connect to bus: Connection refused' >&2; exit 1");
+fn unreachable_systemd_gives_unclear_state_with_its_error() {
+    let programs = MockPrograms::new("systemctl", "echo 'Failed to connect to bus: Connection refused' >&2; exit 1");
     let nginx = nginx(&programs);
     nginx.guard().unwrap().permit(&[]).unwrap();
-    let words = "systemd tells nothing of nginx.service: Failed to connect to bus: Connection refused";
-    assert_eq!(why(nginx.status()), words);
-    assert_eq!(nginx.stop(Duration::from_secs(4)).unwrap_err(), words);
+    let message = "systemd tells nothing of nginx.service: Failed to connect to bus: Connection refused";
+    assert_eq!(why(nginx.status()), message);
+    assert_eq!(nginx.stop(Duration::from_secs(4)).unwrap_err(), message);
     assert!(!permission(&programs).exists());
-    assert_eq!(nginx.start().unwrap_err(), words);
+    assert_eq!(nginx.start().unwrap_err(), message);
     assert!(!permission(&programs).exists());
 }
 
 #[test]
-fn a_systemd_that_has_not_read_the_drop_in_is_made_to_once_and_told_of_when_it_does_not() {
-    let programs = Programs::new(
+fn unloaded_drop_in_causes_one_reload_and_failure_is_reported() {
+    let programs = MockPrograms::new(
         "systemctl",
         "case $* in show*) cat $dir/shown ;; daemon-reload*) [ ! -e $dir/next ] || mv $dir/next $dir/shown ;; esac",
     );
     programs.put("shown", INACTIVE);
     let nginx = nginx(&programs);
-    assert!(nginx.take_charge().unwrap_err().contains("systemd has not read the files of nginx.service anew"));
+    assert!(nginx.take_control().unwrap_err().contains("systemd has not read the files of nginx.service anew"));
     // As after an interrupted call: the file exists, but systemd has not loaded it.
     let drop_in = nginx.guard().unwrap().path("nginx.service");
     programs.put("next", &format!("{INACTIVE}DropInPaths=/etc/a.conf {}\nNeedDaemonReload=no\n", drop_in.display()));
     for _ in 0..3 {
-        nginx.take_charge().unwrap();
+        nginx.take_control().unwrap();
     }
     assert_eq!(programs.log().matches("daemon-reload").count(), 2, "{}", programs.log());
 }
 
 #[test]
-fn the_drop_in_of_a_unit_with_an_escaped_name_is_known_though_systemctl_quotes_its_path() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn quoted_drop_in_path_of_an_escaped_unit_is_recognized() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     let mount = Systemd { name: r"srv-my\x2ddata.mount".into(), ..nginx(&programs) };
     let drop_in = mount.guard().unwrap().path(&mount.name).display().to_string();
     let quoted = drop_in.replace('\\', r"\\");
     let shown = INACTIVE.replace("nginx.service", &mount.name);
     programs.put("shown", &format!("{shown}DropInPaths=\"{quoted}\"\nNeedDaemonReload=no\n"));
-    mount.take_charge().unwrap();
+    mount.take_control().unwrap();
 }
 
 #[test]
-fn the_end_of_a_unit_that_nobody_has_stopped_is_told_with_where_to_read_more() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn unexpected_exit_is_reported_with_the_journal_command() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", &format!("{INACTIVE}Result=exit-code\nExecMainStatus=3\n"));
     let nginx = nginx(&programs);
-    assert_eq!(nginx.last_words(), None, "hastmon has stopped it, or never started it");
+    assert_eq!(nginx.exit_reason(), None, "hastmon has stopped it, or never started it");
     nginx.guard().unwrap().permit(&[]).unwrap();
-    let told = "nginx.service has ended (Result=exit-code, status 3): journalctl -u nginx.service -n 20";
-    assert_eq!(nginx.last_words().as_deref(), Some(told));
+    let expected = "nginx.service has ended (Result=exit-code, status 3): journalctl -u nginx.service -n 20";
+    assert_eq!(nginx.exit_reason().as_deref(), Some(expected));
 }
 
 #[test]
-fn a_unit_that_systemd_has_started_again_has_ended_by_itself_and_that_is_told_once() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn automatic_restart_after_a_crash_is_reported_once() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     let nginx = nginx(&programs);
     let crashed = |times: u32| programs.put("shown", &format!("{ACTIVE}MainPID={}\nNRestarts={times}\n", 100 + times));
     crashed(0);
-    assert_eq!(nginx.status(), State::Runs);
+    assert_eq!(nginx.status(), PartState::Running);
     nginx.guard().unwrap().permit(&[]).unwrap();
-    assert_eq!((nginx.status(), nginx.status()), (State::Runs, State::Runs));
+    assert_eq!((nginx.status(), nginx.status()), (PartState::Running, PartState::Running));
     for times in 1..4 {
         crashed(times);
         assert!(why(nginx.status()).starts_with("nginx.service has ended by itself, and systemd has started it again"));
-        assert_eq!(nginx.status(), State::Runs);
+        assert_eq!(nginx.status(), PartState::Running);
         assert_eq!(nginx.guard().unwrap().main_processes(), [(100 + times).to_string()]);
     }
     // A unit that is meant to exit has crashed only if systemd has recorded a new failure.
     let exited = |times: u32| programs.put("shown", &format!("{ACTIVE}NRestarts={times}\nRestart=always\n"));
     exited(4);
-    assert_eq!(nginx.status(), State::Runs);
+    assert_eq!(nginx.status(), PartState::Running);
     programs.put("run/hastmon/resource-web/failed-nginx.service", "1f signal\n");
     exited(7);
     assert!(why(nginx.status()).contains("has ended by itself"));
     exited(8);
-    assert_eq!(nginx.status(), State::Runs);
+    assert_eq!(nginx.status(), PartState::Running);
     // If the state cannot be saved, the crash is not reported, because it would be reported for ever.
     nginx.guard().unwrap().forbid().unwrap();
     crashed(4);
-    assert_eq!(nginx.status(), State::Runs);
+    assert_eq!(nginx.status(), PartState::Running);
 }
 
 #[test]
-fn a_restart_job_counts_as_running_for_a_limited_time_and_a_stop_job_does_not() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; list-jobs*) cat $dir/jobs ;; esac");
+fn restart_job_counts_as_running_for_a_while_but_stop_job_does_not() {
+    let programs =
+        MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; list-jobs*) cat $dir/jobs ;; esac");
     let nginx = nginx(&programs);
     let status = |state: &str, job: &str, since: Duration| {
         let since = since.as_micros();
@@ -143,30 +144,30 @@ fn a_restart_job_counts_as_running_for_a_limited_time_and_a_stop_job_does_not() 
         nginx.status()
     };
     nginx.guard().unwrap().permit(&[]).unwrap();
-    assert_ne!(status("activating", "start", now()), State::Runs, "its first start");
-    assert_eq!(status("active", "restart", now()), State::Runs);
+    assert_ne!(status("activating", "start", now()), PartState::Running, "its first start");
+    assert_eq!(status("active", "restart", now()), PartState::Running);
     for (state, job) in [("deactivating", "restart"), ("failed", "start"), ("activating", "start")] {
-        assert_eq!(status(state, job, now()), State::Runs, "{state}");
+        assert_eq!(status(state, job, now()), PartState::Running, "{state}");
     }
     assert!(why(status("deactivating", "stop", now())).contains("is deactivating"));
-    assert_ne!(status("activating", "start", now().saturating_sub(Duration::from_secs(301))), State::Runs);
+    assert_ne!(status("activating", "start", now().saturating_sub(Duration::from_secs(301))), PartState::Running);
     nginx.guard().unwrap().forbid().unwrap();
     assert!(why(status("inactive", "start", now())).contains("has a job queued"));
 }
 
 #[test]
-fn a_unit_is_not_stopped_while_its_container_may_run() {
+fn unit_is_not_stopped_while_its_container_may_run() {
     let script = "case $* in show*) cat $dir/shown ;; stop*) cp $dir/stopped $dir/shown ;; esac";
-    let (programs, engine) = (Programs::new("systemctl", script), engine());
+    let (programs, engine) = (MockPrograms::new("systemctl", script), engine());
     let docker = engine.directory().join("docker").display().to_string();
-    let command = |name: &str, words: &str| {
-        format!("{name}={{ path={docker} ; argv[]={docker} {words} ; ignore_errors=no ; start_time=[n/a] }}\n")
+    let command = |name: &str, message: &str| {
+        format!("{name}={{ path={docker} ; argv[]={docker} {message} ; ignore_errors=no ; start_time=[n/a] }}\n")
     };
     let nginx = nginx(&programs);
     let client = format!("ControlGroup=/no-such-group\n{}", command("ExecStart", "run --name web nginx"));
     programs.put("shown", &format!("{ACTIVE}{client}"));
-    let doubt = nginx.doubt().unwrap();
-    assert!(doubt.contains("add ExecStop=/usr/bin/docker stop NAME"), "{doubt}");
+    let warning = nginx.warning().unwrap();
+    assert!(warning.contains("add ExecStop=/usr/bin/docker stop NAME"), "{warning}");
     let unit = format!("{client}{}", command("ExecStop", "stop web"));
     let drop_in = nginx.guard().unwrap().path("nginx.service");
     programs.put("stopped", &format!("{INACTIVE}{unit}DropInPaths={}\n", drop_in.display()));
@@ -174,12 +175,12 @@ fn a_unit_is_not_stopped_while_its_container_may_run() {
         programs.put("shown", &format!("{ACTIVE}{unit}"));
         engine.put("web.runs", "");
         nginx.guard().unwrap().permit(&[]).unwrap();
-        assert_eq!(nginx.status(), State::Runs);
+        assert_eq!(nginx.status(), PartState::Running);
     };
     let within = Duration::from_secs(60);
     let survives = "the container of nginx may still run: its engine reports web as running";
     run();
-    assert_eq!(nginx.doubt(), None);
+    assert_eq!(nginx.warning(), None);
     for end in [Systemd::kill, Systemd::stop] {
         run();
         engine.put("immortal", "");
@@ -187,24 +188,24 @@ fn a_unit_is_not_stopped_while_its_container_may_run() {
         assert!(why(nginx.status()).starts_with(survives));
         engine.remove("immortal");
         assert_eq!(end(&nginx, within), Ok(()));
-        assert_eq!(nginx.status(), State::Stopped);
+        assert_eq!(nginx.status(), PartState::Stopped);
     }
     // The client dies, the role changes, and an administrator ends the container.
     run();
     fs::copy(programs.directory().join("stopped"), programs.directory().join("shown")).unwrap();
     assert_eq!(why(nginx.status()), survives);
-    nginx.take_charge().unwrap();
+    nginx.take_control().unwrap();
     assert!(why(nginx.status()).starts_with(survives));
     engine.remove("web.runs");
-    assert_eq!(nginx.status(), State::Stopped);
+    assert_eq!(nginx.status(), PartState::Stopped);
     // A standby does not need its engine.
     engine.put("error", "Cannot connect to the Docker daemon.");
-    assert_eq!((nginx.status(), nginx.stop(within)), (State::Stopped, Ok(())));
+    assert_eq!((nginx.status(), nginx.stop(within)), (PartState::Stopped, Ok(())));
 }
 
 #[test]
-fn upkeep_completes_the_drop_ins_of_an_earlier_release_and_leaves_its_file_alone() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn upkeep_adds_missing_drop_in_and_keeps_the_earlier_one() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", ACTIVE);
     let nginx = nginx(&programs);
     let guard = nginx.guard().unwrap();
@@ -217,8 +218,8 @@ fn upkeep_completes_the_drop_ins_of_an_earlier_release_and_leaves_its_file_alone
 }
 
 #[test]
-fn upkeep_releases_a_stopped_unit_that_no_node_and_no_other_daemon_guards() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn upkeep_releases_a_stopped_unit_that_nobody_else_guards() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", INACTIVE);
     let nginx = nginx(&programs);
     let guard = nginx.guard().unwrap();
@@ -240,13 +241,13 @@ fn upkeep_releases_a_stopped_unit_that_no_node_and_no_other_daemon_guards() {
 }
 
 #[test]
-fn a_unit_that_a_trial_has_killed_is_not_left_as_failed_nor_kept_from_others() {
-    let programs = Programs::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+fn cleanup_after_test_run_resets_failed_state_and_releases_the_unit() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", &INACTIVE.replace("inactive", "failed"));
     let nginx = nginx(&programs);
     let guard = nginx.guard().unwrap();
     guard.write("nginx.service").unwrap();
-    nginx.forget_trial().unwrap();
+    nginx.clean_up_test_run().unwrap();
     assert!(
         programs.log().contains("reset-failed --no-pager --no-ask-password -- nginx.service"),
         "{}",
@@ -256,9 +257,9 @@ fn a_unit_that_a_trial_has_killed_is_not_left_as_failed_nor_kept_from_others() {
 }
 
 #[test]
-fn a_cluster_of_postgresql_may_be_linked_to_a_service_that_no_boot_starts() {
+fn postgresql_cluster_may_be_wanted_by_a_service_not_started_at_boot() {
     let script = "case $* in show*' postgresql.service') cat $dir/starter ;; show*) cat $dir/shown ;; esac";
-    let programs = Programs::new("systemctl", script);
+    let programs = MockPrograms::new("systemctl", script);
     let id = "postgresql@15-main.service";
     let shown = INACTIVE.replace("nginx.service", id);
     programs.put("shown", &format!("{shown}UnitFileState=enabled-runtime\nWantedBy=postgresql.service\n"));
@@ -268,20 +269,20 @@ fn a_cluster_of_postgresql_may_be_linked_to_a_service_that_no_boot_starts() {
         cluster.check()
     };
     assert_eq!(check("UnitFileState=disabled"), Ok(()));
-    let told = format!("each boot starts postgresql.service, and that starts {id}, so it may run on two hosts: ");
-    let told = |cure: &str| Err(format!("{told}systemctl disable {cure}"));
-    assert_eq!(check("UnitFileState=enabled\nWantedBy=multi-user.target"), told("postgresql.service"));
-    assert_eq!(check("UnitFileState=static\nWantedBy=multi-user.target"), told(&format!("--runtime {id}")));
+    let expected = format!("each boot starts postgresql.service, and that starts {id}, so it may run on two hosts: ");
+    let expected = |fix: &str| Err(format!("{expected}systemctl disable {fix}"));
+    assert_eq!(check("UnitFileState=enabled\nWantedBy=multi-user.target"), expected("postgresql.service"));
+    assert_eq!(check("UnitFileState=static\nWantedBy=multi-user.target"), expected(&format!("--runtime {id}")));
     // The status check at each heartbeat needs only one `systemctl` call.
     programs.put("log", "");
-    assert_eq!(cluster.status(), State::Stopped);
+    assert_eq!(cluster.status(), PartState::Stopped);
     assert_eq!(programs.log().lines().count(), 1, "{}", programs.log());
 }
 
 #[test]
 fn a_unit_that_another_one_starts_at_boot_fails_the_check_and_can_still_be_taken_over() {
     let script = "case $* in show*' exporter.service') cat $dir/starter ;; show*) cat $dir/shown ;; esac";
-    let programs = Programs::new("systemctl", script);
+    let programs = MockPrograms::new("systemctl", script);
     programs.put("shown", &format!("{INACTIVE}UnitFileState=disabled\nWantedBy=exporter.service\n"));
     programs.put("starter", "Id=exporter.service\nUnitFileState=enabled\nWantedBy=multi-user.target\n");
     assert!(nginx(&programs).check().unwrap_err().ends_with("systemctl disable exporter.service"));
@@ -289,8 +290,8 @@ fn a_unit_that_another_one_starts_at_boot_fails_the_check_and_can_still_be_taken
 }
 
 #[test]
-fn a_host_without_systemd_is_told() {
-    let programs = Programs::new("systemctl", "exit 1");
+fn host_without_systemd_fails_the_check() {
+    let programs = MockPrograms::new("systemctl", "exit 1");
     let nginx = nginx(&programs);
     fs::remove_dir_all(&nginx.run).unwrap();
     assert_eq!(
@@ -300,7 +301,7 @@ fn a_host_without_systemd_is_told() {
 }
 
 #[test]
-fn a_name_is_completed_as_systemctl_does_and_a_pattern_is_none() {
+fn unit_names_are_completed_and_patterns_rejected() {
     for (name, expected) in [
         ("nginx", "nginx.service"),
         ("nginx@1", "nginx@1.service"),

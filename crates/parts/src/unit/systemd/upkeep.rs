@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use super::super::drop_in::{self, Guard};
-use super::super::family::Family;
+use super::super::drop_in::{self, UnitGuard};
+use super::super::family::UnitFamily;
 use super::super::{Claims, Upkeep};
 use super::Systemd;
-use crate::State;
+use crate::PartState;
 
 impl Systemd {
     /// `self` only provides the host's directories and programs.
@@ -19,14 +19,14 @@ impl Systemd {
             let (name, resource) = (name.clone(), resource.clone());
             Self { name, resource, siblings: Vec::new(), path: self.path.clone(), run: self.run.clone() }.guard().ok()
         };
-        let configured: Vec<Guard> = claims.units.iter().filter_map(part).collect();
+        let configured: Vec<UnitGuard> = claims.units.iter().filter_map(part).collect();
         outcomes.extend(configured.iter().filter_map(|guard| guard.set_owner(&claims.owner).err()).map(Upkeep::Failed));
         let mut found = BTreeMap::<PathBuf, Vec<String>>::new();
         for (unit, permission) in drop_in::all(&self.run) {
             found.entry(permission).or_default().push(unit);
         }
         for (permission, mut units) in found {
-            let Some(guard) = Guard::of_permission(&self.run, &permission) else { continue };
+            let Some(guard) = UnitGuard::of_permission(&self.run, &permission) else { continue };
             let result = if configured.iter().any(|other| other.has_same_files(&guard)) {
                 self.complete(&guard, units).map(|()| Vec::new())
             } else {
@@ -42,7 +42,7 @@ impl Systemd {
     }
 
     /// Adds the second drop-in where a worker of an earlier release has written only the first.
-    fn complete(&self, guard: &Guard, mut units: Vec<String>) -> Result<(), String> {
+    fn complete(&self, guard: &UnitGuard, mut units: Vec<String>) -> Result<(), String> {
         units.retain(|unit| guard.lacks_service_drop_in(unit));
         if units.is_empty() {
             return Ok(());
@@ -52,7 +52,7 @@ impl Systemd {
         shown.iter().try_for_each(|unit| guard.write_service_drop_in(unit.id(), unit.has_own_root()).map(drop))
     }
 
-    fn give_back(&self, guard: &Guard, units: Vec<String>, claims: &Claims) -> Result<Vec<Upkeep>, String> {
+    fn give_back(&self, guard: &UnitGuard, units: Vec<String>, claims: &Claims) -> Result<Vec<Upkeep>, String> {
         let keep = |why: &str| Ok(units.iter().map(|unit| Upkeep::Kept(unit.clone(), why.to_owned())).collect());
         if !claims.peers_heard {
             return Ok(vec![Upkeep::TooEarly]);
@@ -61,8 +61,8 @@ impl Systemd {
             return keep("another node may still have it in its configuration, or its resource is paused");
         }
         let mut shown = self.show(&units, None)?.into_iter();
-        let family = Family { unit: shown.next().unwrap_or_default(), members: shown.collect() };
-        if family.all().any(|unit| unit.state() != State::Stopped) {
+        let family = UnitFamily { unit: shown.next().unwrap_or_default(), members: shown.collect() };
+        if family.all().any(|unit| unit.state() != PartState::Stopped) {
             return keep("it has not stopped");
         }
         if let Err(why) = self.verify_containers_gone(guard, &family) {

@@ -6,7 +6,7 @@ use alloc::string::ToString as _;
 use crate::daemon::Input;
 use crate::testing::net::{A, B, C, Net};
 use crate::testing::{RESOURCE, s};
-use crate::ways::Report;
+use crate::ways::PathReport;
 
 const FILE: &str = "heartbeat_interval 1 timeout 2
     node a 10.0.0.1 10.1.0.1
@@ -21,10 +21,10 @@ const ALL: [(usize, usize); 3] = [(A, B), (A, C), (B, C)];
 fn report(net: &mut Net, (from, to): (usize, usize), network: usize, works: bool) {
     let ip = format!("10.{network}.0.{}", to + 1);
     let settings = net.resource(from, RESOURCE).settings();
-    let path = settings.addresses().flat_map(|node| node.ways()).find(|path| path.text.contains(&ip)).unwrap();
+    let path = settings.addresses().flat_map(|node| node.paths()).find(|path| path.text.contains(&ip)).unwrap();
     let lost = (!works).then(|| "no answer".to_string());
-    let report = Report { node: ["a", "b", "c"][to].to_string(), address: path.text.clone(), lost };
-    net.give(from, Input::Way(net.links(from, to)[0].0, report));
+    let report = PathReport { node: ["a", "b", "c"][to].to_string(), address: path.text.clone(), lost };
+    net.give(from, Input::PathReport(net.links(from, to)[0].0, report));
 }
 
 fn set(net: &mut Net, pairs: &[(usize, usize)], network: usize, works: bool) {
@@ -40,7 +40,7 @@ fn healthy() -> Net {
     [CLIENTS, HEARTBEATS].into_iter().for_each(|network| set(&mut net, &ALL, network, true));
     net.wait(s(20));
     assert!(net.runs(A, RESOURCE));
-    net.forget();
+    net.clear_logs();
     net
 }
 
@@ -49,10 +49,10 @@ fn a_primary_that_alone_is_cut_off_from_its_clients_hands_over_for_good() {
     let mut net = healthy();
     set(&mut net, &[(A, B), (A, C)], CLIENTS, false);
     net.until(s(15), |net| net.runs(B, RESOURCE));
-    net.forget();
+    net.clear_logs();
     net.wait(s(120));
     net.assert_undisturbed();
-    assert!(net.detail(A, RESOURCE).standby_told.unwrap().contains("no other node in 10.0.0.0/24"));
+    assert!(net.detail(A, RESOURCE).takeover_outlook.unwrap().contains("no other node in 10.0.0.0/24"));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_standby_that_alone_is_cut_off_is_not_eligible_until_it_is_back() {
     for works in [false, true] {
         set(&mut net, &[(A, B), (B, C)], CLIENTS, works);
         net.wait(s(15));
-        assert_eq!(net.detail(B, RESOURCE).standby.is_some(), works);
-        assert_eq!(net.resource(A, RESOURCE).members().unwrap().why_not_ready("b").is_none(), works);
+        assert_eq!(net.detail(B, RESOURCE).takeover_time.is_some(), works);
+        assert_eq!(net.resource(A, RESOURCE).quorum().unwrap().why_not_ready("b").is_none(), works);
     }
 }

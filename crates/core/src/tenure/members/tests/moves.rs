@@ -1,50 +1,50 @@
 //! Tests of moving the resource: by an operator's command, by priority, and to a forced primary.
 
 use super::*;
-use crate::testing::lease::Peer;
+use crate::testing::lease::ClusterPeer;
 
 #[test]
-fn an_operator_moves_the_resource_to_the_best_or_to_the_named_node() {
+fn switchover_moves_the_resource_to_the_named_or_the_best_node() {
     for (to, expected) in [(None, "c"), (Some("b"), "b")] {
         let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
         cluster.peer("c").priority = 1;
         cluster.wait(ms(1_500));
         cluster.take();
-        cluster.order(Order::HandOver(to.map(String::from)));
-        assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver(expected.to_string())));
+        cluster.order(RoleCall::HandOver(to.map(String::from)));
+        assert_eq!(cluster.bench.exit_reason, Some(ExitReason::HandedOver(expected.to_string())));
         let to_it = |action: &Action| matches!(action, Action::Release(release) if release.successor.as_deref() == Some(expected));
         assert_eq!(cluster.count(to_it), 1);
     }
 }
 
 #[test]
-fn who_names_no_node_gets_the_best_of_those_that_are_ready() {
+fn switchover_without_a_target_picks_the_best_ready_node() {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     let b = cluster.peer("b");
     (b.priority, b.state) = (1, State::Failed);
     cluster.wait(ms(1_500));
-    cluster.order(Order::HandOver(None));
-    assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver("c".to_string())));
+    cluster.order(RoleCall::HandOver(None));
+    assert_eq!(cluster.bench.exit_reason, Some(ExitReason::HandedOver("c".to_string())));
 }
 
 #[test]
-fn friends_that_are_no_nodes_keep_nobody_from_handing_over() {
+fn friends_that_are_not_nodes_do_not_block_a_handover() {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "friends 10.0.0.8 10.0.0.9", "");
     cluster.wait(ms(1_500));
-    cluster.order(Order::HandOver(Some("b".to_string())));
-    assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver("b".to_string())));
+    cluster.order(RoleCall::HandOver(Some("b".to_string())));
+    assert_eq!(cluster.bench.exit_reason, Some(ExitReason::HandedOver("b".to_string())));
 }
 
 const NO_ANSWER: &str = "b does not answer: nothing was stopped for it. If it is up, try again in a few seconds";
 
 /// The errors that the operator gets when a standby requests a handover from `b`. The two functions change `b` before
 /// and after the request.
-fn fetched(before: fn(&mut Peer), after: fn(&mut Peer)) -> Vec<String> {
+fn handover_errors(before: fn(&mut ClusterPeer), after: fn(&mut ClusterPeer)) -> Vec<String> {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     (cluster.peer("b").role, cluster.peer("b").state) = (Role::Primary, State::Run);
     cluster.wait(ms(2_500));
     before(cluster.peer("b"));
-    cluster.order(Order::HandOver(Some("a".to_string())));
+    cluster.order(RoleCall::HandOver(Some("a".to_string())));
     cluster.wait(s(1));
     after(cluster.peer("b"));
     cluster.wait(s(6));
@@ -52,25 +52,28 @@ fn fetched(before: fn(&mut Peer), after: fn(&mut Peer)) -> Vec<String> {
 }
 
 #[test]
-fn the_operator_hears_when_the_question_for_the_resource_was_lost_with_its_connection() {
-    let (nothing, dies) = (|_: &mut Peer| {}, |b: &mut Peer| b.link = None);
-    assert_eq!(fetched(dies, nothing), ["the connection to b was lost, and is back: it still runs there. Try again"]);
-    assert!(fetched(nothing, dies).is_empty(), "it has arrived");
-    assert!(fetched(dies, |b| b.state = State::Stopping).is_empty(), "only the answer was lost");
+fn handover_request_lost_with_its_session_is_reported() {
+    let (nothing, dies) = (|_: &mut ClusterPeer| {}, |b: &mut ClusterPeer| b.link = None);
+    assert_eq!(
+        handover_errors(dies, nothing),
+        ["the connection to b was lost, and is back: it still runs there. Try again"]
+    );
+    assert!(handover_errors(nothing, dies).is_empty(), "it has arrived");
+    assert!(handover_errors(dies, |b| b.state = State::Stopping).is_empty(), "only the answer was lost");
 }
 
 /// The target may have lost power a moment ago, which is detected only later.
 #[test]
-fn nothing_is_stopped_for_a_node_that_does_not_answer() {
+fn resource_is_not_stopped_for_a_target_that_does_not_reply() {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     cluster.wait(ms(1_500));
     cluster.peer("b").is_mute = true;
     cluster.take();
-    cluster.order(Order::HandOver(Some("b".to_string())));
+    cluster.order(RoleCall::HandOver(Some("b".to_string())));
     cluster.wait(ms(1_100));
     let refused = Action::NoHandOver(NO_ANSWER.to_string());
     assert_eq!(cluster.count(|action| *action == refused), 1);
-    assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
+    assert_eq!((cluster.bench.exit_reason.take(), cluster.bench.state()), (None, State::Run));
 }
 
 /// A primary that is ordered to hand over to `b`, which has only just become secondary.
@@ -79,9 +82,9 @@ fn too_early() -> Cluster {
     cluster.peer("b").state = State::Unknown;
     cluster.wait(s(1));
     cluster.take();
-    cluster.order(Order::HandOver(Some("b".to_string())));
+    cluster.order(RoleCall::HandOver(Some("b".to_string())));
     cluster.wait(s(2));
-    assert_eq!((cluster.bench.farewell.take(), refusals(&cluster)), (None, Vec::new()));
+    assert_eq!((cluster.bench.exit_reason.take(), refusals(&cluster)), (None, Vec::new()));
     cluster
 }
 
@@ -94,15 +97,15 @@ fn refusals(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn a_node_that_still_looks_at_the_resource_gets_it_as_soon_as_it_knows() {
+fn target_that_is_still_checking_gets_the_resource_once_it_is_ready() {
     let mut cluster = too_early();
     cluster.peer("b").state = State::Stopped;
     cluster.wait(ms(100));
-    assert_eq!(cluster.bench.farewell, Some(Farewell::HandedOver("b".to_string())));
+    assert_eq!(cluster.bench.exit_reason, Some(ExitReason::HandedOver("b".to_string())));
 }
 
 #[test]
-fn a_node_that_still_looks_is_waited_for_as_long_as_status_may_take_and_it_answers() {
+fn checking_target_is_awaited_up_to_status_timeout_while_it_replies() {
     let mut cluster = too_early();
     cluster.wait(ms(3_100));
     assert_eq!(refusals(&cluster), ["b does not know yet whether the resource runs there: try again in a moment"]);
@@ -110,32 +113,30 @@ fn a_node_that_still_looks_is_waited_for_as_long_as_status_may_take_and_it_answe
     cluster.peer("b").is_mute = true;
     cluster.wait(ms(1_100));
     assert_eq!(refusals(&cluster), [NO_ANSWER]);
-    assert_eq!((cluster.bench.farewell.take(), cluster.bench.state()), (None, State::Run));
+    assert_eq!((cluster.bench.exit_reason.take(), cluster.bench.state()), (None, State::Run));
 }
 
 #[test]
-fn a_node_that_is_not_ready_gets_nothing() {
+fn handover_to_a_node_that_is_not_ready_is_refused() {
     let refusal = |prepare: fn(&mut Cluster), to: Option<&str>| {
         let mut cluster = holder();
         prepare(&mut cluster);
         cluster.wait(s(1));
         cluster.take();
-        cluster.order(Order::HandOver(to.map(String::from)));
-        assert_eq!(cluster.bench.farewell, None);
+        cluster.order(RoleCall::HandOver(to.map(String::from)));
+        assert_eq!(cluster.bench.exit_reason, None);
         refusals(&cluster).remove(0)
     };
     assert_eq!(refusal(|cluster| cluster.peer("b").state = State::Failed, Some("b")), "the resource is failed on b");
-    assert_eq!(
-        refusal(|cluster| cluster.peer("b").role = Role::Watchdog, Some("b")),
-        "b is watchdog and not secondary"
-    );
+    assert_eq!(refusal(|cluster| cluster.peer("b").role = Role::Witness, Some("b")), "b is watchdog and not secondary");
     assert_eq!(refusal(|_| {}, Some("d")), "d is not connected");
     let lags = |cluster: &mut Cluster| {
-        cluster.peer("b").unfit.takeover = Some(crate::reason::Reason::new(crate::fitness::NoTakeover::NotReady, ""))
+        cluster.peer("b").readiness.takeover =
+            Some(crate::reason::Reason::new(crate::fitness::NoTakeover::NotReady, ""))
     };
     assert_eq!(refusal(lags, Some("b")), "b is not to have it: its script says that it is not ready");
-    let other_file = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));
-    assert!(other_file.starts_with("b would not get the votes: its file has other nodes"), "{other_file}");
+    let other_voters = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));
+    assert!(other_voters.starts_with("b would not get the votes: its file has other nodes"), "{other_voters}");
     let none = refusal(|cluster| cluster.peers.iter_mut().for_each(|peer| peer.role = Role::Init), None);
     assert_eq!(none, "no secondary is connected");
 }
@@ -153,43 +154,43 @@ fn beside_a_primary(here: &str) -> Cluster {
 }
 
 #[test]
-fn a_primary_without_the_lease_yields_to_a_better_one() {
+fn primary_without_the_lease_yields_to_a_better_one() {
     let mut cluster = beside_a_primary("priority 50");
     cluster.peer("b").priority = 1;
     cluster.wait(s(2));
     assert!(matches!(
-        cluster.bench.farewell,
-        Some(Farewell::GaveUp(crate::event::GiveUp::Outranked { theirs: 1, ours: 50, .. }))
+        cluster.bench.exit_reason,
+        Some(ExitReason::GaveUp(crate::event::GiveUpReason::Outranked { theirs: 1, ours: 50, .. }))
     ));
 }
 
 #[test]
-fn a_forced_primary_starts_alone() {
+fn forced_primary_starts_without_a_quorum() {
     let mut cluster = Cluster::new(Role::Primary, &[], "", "");
     cluster.wait(s(3));
     assert_ne!(cluster.bench.state(), State::Run);
-    cluster.order(Order::Force);
+    cluster.order(RoleCall::Force);
     cluster.wait(s(10));
     assert_eq!(cluster.bench.state(), State::Run);
-    assert!(cluster.lease().is_forced());
-    assert_eq!(cluster.lease().lease_ends(), Some(crate::lease::FOR_EVER));
+    assert!(cluster.quorum().is_forced());
+    assert_eq!(cluster.quorum().lease_end(), Some(crate::lease::FOREVER));
 }
 
 /// Otherwise the forced node would start a second instance as soon as the two nodes lose contact.
 #[test]
-fn a_word_of_an_operator_that_starts_nothing_is_soon_worth_nothing() {
+fn force_is_cancelled_if_another_node_already_runs_the_resource() {
     let mut cluster = beside_a_primary("");
     cluster.wait(s(1));
-    cluster.order(Order::Force);
+    cluster.order(RoleCall::Force);
     cluster.wait(s(3));
-    assert!(!cluster.lease().is_forced());
+    assert!(!cluster.quorum().is_forced());
     ["b", "c"].into_iter().for_each(|node| cluster.peer(node).is_mute = true);
     cluster.wait(s(60));
     assert_eq!(cluster.bench.state(), State::Stopped);
 }
 
 #[test]
-fn a_primary_that_runs_nothing_leaves_the_votes_to_one_that_was_forced() {
+fn idle_primary_gives_way_to_a_forced_one_that_runs_the_resource() {
     for (state, is_forced, gives_way) in
         [(State::Run, false, false), (State::Run, true, true), (State::Stopped, true, false)]
     {
@@ -199,10 +200,13 @@ fn a_primary_that_runs_nothing_leaves_the_votes_to_one_that_was_forced() {
         b.is_up = true;
         (b.role, b.state, b.is_forced) = (Role::Primary, state, is_forced);
         cluster.wait(s(3));
-        let remote = cluster.bench.farewell.take();
+        let remote = cluster.bench.exit_reason.take();
         match gives_way {
             true => {
-                assert!(matches!(remote, Some(Farewell::GaveUp(crate::event::GiveUp::Forced { .. }))), "{remote:?}")
+                assert!(
+                    matches!(remote, Some(ExitReason::GaveUp(crate::event::GiveUpReason::Forced { .. }))),
+                    "{remote:?}"
+                )
             }
             false => assert_eq!(remote, None, "it may be about to stop what it has, or waits itself"),
         }
@@ -210,11 +214,14 @@ fn a_primary_that_runs_nothing_leaves_the_votes_to_one_that_was_forced() {
 }
 
 #[test]
-fn a_standby_counts_on_no_vote_of_a_node_whose_file_has_other_nodes() {
+fn standby_does_not_count_on_a_peer_with_another_voter_set() {
     let mut cluster = Cluster::new(Role::Secondary, &["b", "c"], "", "");
     cluster.peer("c").voters += 1;
     cluster.wait(s(4));
-    let unfit: Vec<_> = cluster.lease().unfit().filter(|(_, unfit)| unfit.vote.is_some()).collect();
-    let [(node, unfit)] = unfit.as_slice() else { panic!("{unfit:?}") };
-    assert!(*node == "c" && unfit.vote.as_ref().unwrap().detail.starts_with("its file has other nodes"), "{unfit:?}");
+    let readiness: Vec<_> = cluster.quorum().readiness().filter(|(_, readiness)| readiness.vote.is_some()).collect();
+    let [(node, readiness)] = readiness.as_slice() else { panic!("{readiness:?}") };
+    assert!(
+        *node == "c" && readiness.vote.as_ref().unwrap().detail.starts_with("its file has other nodes"),
+        "{readiness:?}"
+    );
 }
