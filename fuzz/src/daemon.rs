@@ -13,21 +13,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::{Config, Resource};
-use hastmon_core::daemon::{Action, Client, ConnId, Daemon, Input as DaemonInput, PeerProtocol, WorkerId};
 use hastmon_core::event::{Event, RoleReason};
-use hastmon_core::guardian::{WorkerRequest, WorkerSetup};
-use hastmon_core::supervisor::{MAX_HALF_OPEN, Supervisor, WorkerExit};
-use hastmon_core::tenure::{LegacyAction, LegacyInput, SessionEvent, SessionId};
+use hastmon_core::node::{Action, Client, ConnId, Daemon, Input as DaemonInput, PeerProtocol, WorkerId};
+use hastmon_core::resource::{MAX_HALF_OPEN, Supervisor, WorkerExit};
+use hastmon_core::role::{LegacyAction, LegacyInput, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::LegacyReply;
-use hastmon_core::wire::signature::Signature;
+use hastmon_core::wire::v0_session::LegacyReply;
+use hastmon_core::wire::v0_signature::Signature;
+use hastmon_core::worker::{WorkerRequest, WorkerSetup};
 
-use super::guardians::Workers;
 use super::input::FuzzInput;
+use super::workers::Workers;
 
 const SECRET: &str = "hunter2hunter2";
 const NAMED_FRIEND: &str = "watch.example";
@@ -261,7 +261,7 @@ impl LegacyDaemonHarness {
         let how = input.byte() % 4;
         let (peer, local) = endpoints(input.one_of(&PEERS).unwrap_or(UNKNOWN));
         let sign = |secret: &str, now_s| {
-            let algorithm = hastmon_core::wire::signature::Algorithm::Sha256;
+            let algorithm = hastmon_core::wire::v0_signature::Algorithm::Sha256;
             Signature::new(algorithm, secret.as_bytes(), now_s, peer, local)
         };
         match how {
@@ -280,7 +280,7 @@ impl LegacyDaemonHarness {
         let ip = input.one_of(&PEERS).unwrap_or(UNKNOWN);
         let (peer, local) = endpoints(ip);
         let request = Request::decode(&message).ok();
-        let algorithm = hastmon_core::wire::signature::Algorithm::Sha256;
+        let algorithm = hastmon_core::wire::v0_signature::Algorithm::Sha256;
         let is_signed = Signature::decode(&message).is_some_and(|signature| {
             signature.verify(algorithm, SECRET.as_bytes(), self.unix_now_s, peer, local).is_ok()
         });

@@ -11,16 +11,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{
-    Action, Client, ConnId, Daemon, Input as DaemonInput, LinkError, LinkId, PeerProtocol, StatusResult,
-};
 use hastmon_core::fence::MissedNode;
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::lease::record::RecordLoadError;
 use hastmon_core::lease::{Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
+use hastmon_core::node::{
+    Action, Client, ConnId, Daemon, Input as DaemonInput, LinkError, LinkId, PeerProtocol, StatusResult,
+};
 use hastmon_core::pause::Pause;
-use hastmon_core::supervisor::WorkerExit;
-use hastmon_core::tenure::{ExitReason, LeaseSetup, RoleSetup, SessionEvent, SessionId};
+use hastmon_core::resource::WorkerExit;
+use hastmon_core::role::{ExitReason, LeaseSetup, RoleSetup, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::bundle::{self, Bundle, BundleItem};
@@ -28,9 +28,9 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::request::{Request, Via};
 
-use super::guardians::Workers;
 use super::input::FuzzInput;
 use super::joined::{Action as WorkerAction, Input as WorkerInput, RoleAndWorker};
+use super::workers::Workers;
 
 mod called;
 mod daemon;

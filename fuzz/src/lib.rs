@@ -6,16 +6,16 @@
 
 mod config;
 mod daemon;
-mod guardians;
 mod input;
 #[path = "../../crates/core/src/testing/worker.rs"]
 mod joined;
 mod lease;
-#[path = "../../crates/core/src/testing/orders.rs"]
+#[path = "../../crates/core/src/testing/role_commands.rs"]
 #[expect(dead_code, reason = "the tests of the core make more of these calls")]
-mod orders;
+mod role_commands;
 mod wire;
 mod worker;
+mod workers;
 
 use hastmon_core as machines;
 

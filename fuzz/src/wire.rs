@@ -10,8 +10,8 @@ use hastmon_core::wire::nv::{DecodeError, List};
 use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::reply::{PerResource, ReloadReply, Reply, RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{Heartbeat, LegacyReply};
-use hastmon_core::wire::signature::{Algorithm, Signature};
+use hastmon_core::wire::v0_session::{Heartbeat, LegacyReply};
+use hastmon_core::wire::v0_signature::{Algorithm, Signature};
 
 use super::input::FuzzInput;
 

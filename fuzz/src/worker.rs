@@ -14,14 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use super::orders::RoleCall;
+use super::role_commands::RoleCall;
 use hastmon_core::config::{Address, Config, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Hook, KILL_GRACE, MAX_UNREAPED, MAX_UNREAPED_FOR_STOP, MAX_WAITING, TERM_GRACE};
-use hastmon_core::tenure::{ExitReason, LegacyAction, LegacyInput, RemoteReport, RoleSetup, SessionEvent, SessionId};
+use hastmon_core::role::{ExitReason, LegacyAction, LegacyInput, RemoteReport, RoleSetup, SessionEvent, SessionId};
 use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::session::HandshakeRefusal;
+use hastmon_core::wire::v0_session::HandshakeRefusal;
 
 use super::input::FuzzInput;
 use super::joined::{Action, Input as WorkerInput, RoleAndWorker};

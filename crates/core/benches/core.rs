@@ -18,8 +18,8 @@ mod figures {
 
     use criterion::{BatchSize, Criterion, SamplingMode, Throughput};
     use hastmon_core::config::{self, NodeName};
-    use hastmon_core::fitness::Readiness;
     use hastmon_core::lease::{VoteKind, VoteReply, VoteRequest, Voters};
+    use hastmon_core::readiness::Readiness;
     use hastmon_core::types::{Role, State};
     use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
     use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, PLAINTEXT_LIMIT, Version};

@@ -15,9 +15,9 @@
 
 use alloc::string::{String, ToString as _};
 
-use crate::failures::Failure;
-use crate::fitness::NoTakeover;
+use crate::hooks::failures::Failure;
 use crate::hooks::{Exit, HookOutcome};
+use crate::readiness::NoTakeover;
 use crate::reason::Reason;
 use crate::types::{Role, State};
 use crate::wire::peer::HeartbeatReply;

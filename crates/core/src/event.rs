@@ -13,17 +13,18 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
-use crate::failures::describe_outcome;
+use crate::hooks::failures::describe_outcome;
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::pause::Pause;
 use crate::time::{Duration, HumanDuration, as_ms, as_ms_or_none};
 use crate::types::{Role, State};
 
 mod classes;
+pub mod rate_limit;
 mod reason_json;
 mod reasons;
-mod weight;
-mod words;
+mod severity;
+mod text;
 
 pub use classes::{FloodKind, Level};
 use reasons::in_minutes;
@@ -245,7 +246,7 @@ pub enum Event {
         why: String,
     },
     /// The primary has not reached a node for a long time. The resource keeps running without that node.
-    #[error("{node} has not been reached for {}{}", HumanDuration(*.span), words::quorum_warning(*.is_last))]
+    #[error("{node} has not been reached for {}{}", HumanDuration(*.span), text::quorum_warning(*.is_last))]
     NodeMissed {
         /// The unreachable node.
         node: String,
@@ -262,7 +263,7 @@ pub enum Event {
         count: u32,
     },
     /// A complaint was received from a witness.
-    #[error("complaint {count} from {from}{}", words::complaint_effect(*.threshold, *.is_advisory, *.stays))]
+    #[error("complaint {count} from {from}{}", text::complaint_effect(*.threshold, *.is_advisory, *.stays))]
     ComplaintHeard {
         /// The witness that complained.
         from: String,
@@ -277,7 +278,7 @@ pub enum Event {
         stays: Option<StaysSecondary>,
     },
     /// A connection was refused because its source address is not in the configuration.
-    #[error("refused {address}: it is in no friends and no remote{}", words::expected(.expected))]
+    #[error("refused {address}: it is in no friends and no remote{}", text::expected(.expected))]
     StrangerRefused {
         /// The source address.
         address: String,
@@ -325,7 +326,7 @@ pub enum Event {
         epoch: u64,
     },
     /// This node released the lease because the resource is no longer running under it.
-    #[error("gives the lease back{} (epoch {epoch})", words::successor(.successor.as_deref()))]
+    #[error("gives the lease back{} (epoch {epoch})", text::successor(.successor.as_deref()))]
     LeaseReleased {
         /// The epoch of the lease.
         epoch: u64,
@@ -359,7 +360,7 @@ pub enum Event {
         why: VoteFreedReason,
     },
     /// This node campaigned and did not get a quorum.
-    #[error("{}; asking again in {}", words::no_majority(.why), HumanDuration(*.again_in))]
+    #[error("{}; asking again in {}", text::no_majority(.why), HumanDuration(*.again_in))]
     VotesRefused {
         /// The voters that refused, with their reasons.
         why: String,
@@ -387,7 +388,7 @@ pub enum Event {
         role: Role,
     },
     /// The inbound connection from a peer has closed.
-    #[error("{node} has gone{}", words::detail_suffix(.why.as_ref()))]
+    #[error("{node} has gone{}", text::detail_suffix(.why.as_ref()))]
     PeerGone {
         /// The peer's name.
         node: String,
@@ -496,7 +497,7 @@ pub enum Event {
         why: String,
     },
     /// The fence script failed to fence the node.
-    #[error("the fence script did not turn {node} off: {}{}", words::describe_exit(.exit), words::detail_suffix(.output.last()))]
+    #[error("the fence script did not turn {node} off: {}{}", text::describe_exit(.exit), text::detail_suffix(.output.last()))]
     FenceFailed {
         /// The node that was to be fenced.
         node: String,
@@ -544,7 +545,7 @@ pub enum Event {
         of: usize,
     },
     /// A worker exits and stops its resource despite the pause.
-    #[error("paused, and stopped all the same: {}", words::why_stopped(*.kept, *.of, *.is_busy))]
+    #[error("paused, and stopped all the same: {}", text::why_stopped(*.kept, *.of, *.is_busy))]
     NotLeftRunning {
         /// The number of votes pinned to this node.
         kept: usize,
@@ -569,7 +570,7 @@ pub enum Event {
     },
     /// A host name in the configuration cannot be resolved. Without earlier addresses, that host is neither recognized
     /// nor reachable.
-    #[error("{why} ({})", words::needed_for(.resources, *.was_known))]
+    #[error("{why} ({})", text::needed_for(.resources, *.was_known))]
     NameUnknown {
         /// Why the lookup failed.
         why: String,
@@ -579,7 +580,7 @@ pub enum Event {
         was_known: bool,
     },
     /// A host name that could not be resolved now resolves.
-    #[error("{name} is now known as {}", words::join_addresses(.addresses))]
+    #[error("{name} is now known as {}", text::join_addresses(.addresses))]
     NameKnown {
         /// The host name.
         name: String,
@@ -621,7 +622,7 @@ pub enum Event {
     DaemonGone,
     /// The main daemon is gone. The resource keeps running while the worker waits for the next daemon.
     #[error(
-        "the main daemon is gone: {}", words::without_daemon(*.span, *.fenced_in)
+        "the main daemon is gone: {}", text::without_daemon(*.span, *.fenced_in)
     )]
     AwaitsDaemon {
         /// The maximum time to wait.
@@ -632,7 +633,7 @@ pub enum Event {
         fenced_in: Option<Duration>,
     },
     /// The main daemon has exited so that the next daemon can replace it.
-    #[error("the main daemon has left: {}", words::without_daemon(*.span, *.fenced_in))]
+    #[error("the main daemon has left: {}", text::without_daemon(*.span, *.fenced_in))]
     DaemonLeft {
         /// The maximum time for which the resource keeps running. Zero means that the worker exits.
         #[serde(rename = "for_ms", with = "as_ms")]
@@ -702,7 +703,7 @@ pub enum Event {
         why: String,
     },
     /// The configuration of the resource changed.
-    #[error("configuration changed{}", words::reload_effect(*.restart, *.after_pause))]
+    #[error("configuration changed{}", text::reload_effect(*.restart, *.after_pause))]
     Reconfigured {
         /// The script has changed, so the resource is stopped with the old script and started with the new one.
         restart: bool,
@@ -726,7 +727,7 @@ pub enum Event {
     #[error("the history is written again")]
     HistoryBack,
     /// The `notify` script failed.
-    #[error("notify {path}: {outcome}{}", words::detail_suffix(.output.last()))]
+    #[error("notify {path}: {outcome}{}", text::detail_suffix(.output.last()))]
     NotifyFailed {
         /// The path of the script.
         path: String,

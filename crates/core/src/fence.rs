@@ -13,18 +13,19 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::Resource;
+use crate::lease::timing::terms;
+use crate::lease::two_node::{FENCE_STAGGER_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::lease::{Voters, with_drift};
-use crate::pair::{FENCE_STAGGER_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::time::{Duration, Instant};
-use crate::timing::terms;
 use crate::types::{Role, State};
 use crate::wire::peer::HeartbeatReply;
 
+pub mod hardware_watchdog;
 pub(crate) mod missed;
-pub(crate) mod rivals;
+pub(crate) mod shared;
 
 pub use missed::MissedNode;
-use rivals::{FenceRunStage, SharedFence};
+use shared::{FenceRunStage, SharedFence};
 
 /// Delay after the first failed fence attempt; it doubles with each failure. This gives a restarting power switch time
 /// and keeps the log readable.

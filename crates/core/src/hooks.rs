@@ -3,6 +3,10 @@
 //! Hooks run one at a time and in order. Only a `stop` jumps the queue, because everything else can wait for it. The
 //! caller starts the processes and sends the signals: this module only returns [`HookAction`]s.
 
+pub mod failures;
+pub mod orphan;
+pub mod started_by;
+
 use alloc::borrow::Cow;
 use alloc::collections::VecDeque;
 use alloc::format;

@@ -16,8 +16,8 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MAX_NAME_LEN;
+use crate::hooks::started_by::StartedBy;
 use crate::lease::record::{checksum, verified_content};
-use crate::started::StartedBy;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 

@@ -10,29 +10,29 @@ use core::net::{IpAddr, SocketAddr};
 
 use crate as machines;
 use crate::config::{Address, Config, NodeName, Resource, load};
-use crate::daemon::{self, Client, ConnId, Daemon, PeerProtocol, WorkerId};
 use crate::event::Event;
 use crate::hooks::{Exit, Hook, HookRun};
-use crate::originals::action::LegacyAction;
-use crate::originals::input::LegacyInput;
-use crate::supervisor::WorkerExit;
-use crate::tenure::{ExitReason, RoleSetup, SessionEvent, SessionId};
-use crate::testing::orders::RoleCall;
+use crate::legacy::action::LegacyAction;
+use crate::legacy::input::LegacyInput;
+use crate::node::{self, Client, ConnId, Daemon, PeerProtocol, WorkerId};
+use crate::resource::WorkerExit;
+use crate::role::{ExitReason, RoleSetup, SessionEvent, SessionId};
+use crate::testing::role_commands::RoleCall;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::nv::List;
 use crate::wire::request::{Request, Via};
-use crate::wire::session::LegacyReply;
+use crate::wire::v0_session::LegacyReply;
 use worker::{Action, Input, RoleAndWorker};
 
-mod bench;
+mod daemon;
 pub(crate) mod lease;
 pub(crate) mod net;
-pub(crate) mod orders;
+pub(crate) mod role_commands;
 pub(crate) mod supervised;
 pub(crate) mod worker;
 
-pub(crate) use bench::DaemonBench;
+pub(crate) use daemon::DaemonBench;
 
 /// The first remote of node `a`, on which every test runs. Both `B` and `C` may be primary.
 pub(crate) const B: &str = "tcp4://10.0.0.2";
@@ -286,7 +286,7 @@ impl Bench {
         self.take().into_iter().filter_map(event).collect()
     }
 
-    pub(crate) fn machine(&self) -> &crate::tenure::RoleMachine {
+    pub(crate) fn machine(&self) -> &crate::role::RoleMachine {
         self.worker.machine.as_ref().unwrap()
     }
 

@@ -16,8 +16,8 @@ use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, NETWORK_LIMIT, Versio
 use hastmon_core::wire::nv::{List, Value};
 use hastmon_core::wire::reply::{RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{HandshakeRefusal, Heartbeat, LegacyReply};
-use hastmon_core::wire::signature::{Algorithm, MAX_CLOCK_SKEW_S, Signature, SignatureError};
+use hastmon_core::wire::v0_session::{HandshakeRefusal, Heartbeat, LegacyReply};
+use hastmon_core::wire::v0_signature::{Algorithm, MAX_CLOCK_SKEW_S, Signature, SignatureError};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 

@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use hastmon_core::config::{self, Config, NodeName};
-use hastmon_core::daemon::{Action, Client, ConnId, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{WorkerCommand, WorkerSetup};
-use hastmon_core::supervisor::{MAX_CLEANUP_WORKERS, WorkerExit};
-use hastmon_core::tenure::ExitReason;
+use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, WorkerId};
+use hastmon_core::resource::{MAX_CLEANUP_WORKERS, WorkerExit};
+use hastmon_core::role::ExitReason;
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::wire::reply::ReloadReply;
 use hastmon_core::wire::request::{Request, Via};
+use hastmon_core::worker::{WorkerCommand, WorkerSetup};
 
 fn config(lines: &str) -> Box<Config> {
     let text = format!("resource res {{ exec /x on a {{ remote none\n{lines} }} }}");

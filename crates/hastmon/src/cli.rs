@@ -15,13 +15,13 @@ use hastmon_core::wire::request::ALL_RESOURCES;
 use self::help::{COMMAND_SUGGESTIONS, CTL_USAGE, DAEMON_ABOUT, DAEMON_HELP, DAEMON_USAGE};
 use crate::os::sysexits;
 
+mod commands;
 mod help;
 mod values;
-mod words;
 
+pub use commands::{CtlArgs, CtlCommand};
 use values::parse_hosts;
 pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, SetupArgs, Shell};
-pub use words::{CtlArgs, CtlCommand};
 
 /// The daemon's PID file when `-P` is not given.
 pub const DEFAULT_PIDFILE: &str = "/var/run/hastmon.pid";

@@ -1,5 +1,8 @@
 //! Locates and loads the configuration file, and determines this node's name. Changes nothing.
 
+mod includes;
+pub(crate) mod text_file;
+
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -7,7 +10,7 @@ use std::path::{Path, PathBuf};
 use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 
 use crate::cli::CommonArgs;
-use crate::includes;
+
 use crate::os::{host, sysexits};
 
 /// The default configuration paths when `-c` is not given. The first that exists is used; if none does, the last is

@@ -1,6 +1,8 @@
 //! The channel between the daemon and a worker: JSON packets over a socket pair, optionally with descriptors. A packet
 //! is never sent in part.
 
+pub(crate) mod adoption_socket;
+
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -8,9 +10,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::{ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use hastmon_core::guardian::{OrderlyExit, WaitingWorker, WorkerReport, WorkerRequest, WorkerSetup};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
+use hastmon_core::worker::{OrderlyExit, WaitingWorker, WorkerReport, WorkerRequest, WorkerSetup};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,

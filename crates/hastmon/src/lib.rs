@@ -4,37 +4,22 @@
 //! [`daemon`] is the daemon's loop and [`worker`] that of a worker. Each is one `select!` and one `match` over
 //! actions. [`ctl`] is hastmonctl.
 
-pub mod checker;
 pub mod cli;
 mod config_file;
 pub mod ctl;
 pub mod daemon;
-mod door;
-pub mod feeder;
-mod fence;
-mod file_name;
-pub mod forker;
 #[cfg(test)]
 mod format_tests;
-pub mod guardian;
+pub mod helper;
 mod history;
-mod includes;
 mod ipc;
-mod leftover;
-mod manual;
 mod net;
-mod note;
 pub mod os;
-mod outbox;
-pub mod parts;
-mod resolver;
 mod script;
-mod session;
 mod store;
 mod text;
-mod text_file;
 pub mod unit_upkeep;
-mod ways;
+pub mod worker;
 
 use hastmon_core::event::{Event, Level};
 

@@ -1,6 +1,10 @@
 //! Reads and writes messages on a stream, and opens connections to other nodes.
 
-mod first;
+mod happy_eyeballs;
+pub(crate) mod multipath;
+pub(crate) mod outbox;
+pub(crate) mod resolver;
+pub(crate) mod secure;
 
 use std::future::poll_fn;
 use std::io;
@@ -14,14 +18,14 @@ use hastmon_core::config::{Address, Family, Host, Key};
 use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::signature::Signature;
+use hastmon_core::wire::v0_signature::Signature;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 
+use crate::net::resolver::Resolver;
 use crate::os::clock;
-use crate::resolver::Resolver;
 
 /// Why an exchange of messages failed.
 #[derive(Debug, thiserror::Error)]
@@ -285,8 +289,12 @@ impl Dialer {
             Host::Ip(ip) => vec![*ip],
             Host::Name(name) => self.resolver.lookup(name).await.map_err(NetError::NoAddress)?,
         };
-        let ips = first::interleave_families(ips.into_iter().filter(|ip| is_of_family(address.family, ip)));
-        match first::first_success(ips.into_iter().map(|ip| self.connect_to(SocketAddr::new(ip, address.port)))).await {
+        let ips = happy_eyeballs::interleave_families(ips.into_iter().filter(|ip| is_of_family(address.family, ip)));
+        match happy_eyeballs::first_success(
+            ips.into_iter().map(|ip| self.connect_to(SocketAddr::new(ip, address.port))),
+        )
+        .await
+        {
             Some(connected) => Ok(connected?),
             None => Err(NetError::NoAddress(format!("{address} has no address of the family that it asks for"))),
         }

@@ -2,8 +2,9 @@
 //! how long.
 
 pub(crate) mod adopted;
-pub(crate) mod errand;
+pub(crate) mod fence;
 pub(crate) mod file;
+pub(crate) mod one_shot;
 pub(crate) mod output;
 pub(crate) mod printable;
 
@@ -18,7 +19,7 @@ use rustix::process::Pid;
 use tokio::process::{Child, Command};
 
 pub(crate) use self::file::why_not_started;
-use crate::parts;
+use crate::helper::parts;
 
 /// The command for a resource's script with its environment, without arguments. It gets its own process group and no
 /// input.

@@ -5,6 +5,9 @@
 //! crash at any point, the file is either the complete old or the complete new one. Anything else is an error, which
 //! the caller must treat as the longest vote that may have been given.
 
+pub(crate) mod file_name;
+pub(crate) mod leftover;
+pub(crate) mod note;
 pub(crate) mod writer;
 
 use std::fs::{self, DirBuilder, File};
@@ -13,15 +16,15 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
-use hastmon_core::names::{self, DnsCache};
 use hastmon_core::pause::{self, PauseRecord};
+use hastmon_core::transport::dns_cache::{self, DnsCache};
 use rustix::fs::{OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
-use crate::file_name::file_name;
 use crate::os::file::open_own;
 use crate::os::pidfile::{Pidfile, PidfileError};
 use crate::os::sysexits;
+use crate::store::file_name::file_name;
 
 /// Only the daemon may read or write votes. Anyone who can write a vote can cause two primaries.
 const DIRECTORY_MODE: u32 = 0o700;
@@ -271,13 +274,13 @@ impl Store {
     /// # Errors
     /// Fails if any step fails.
     pub(crate) fn write_names(&self, text: &str) -> Result<(), StoreError> {
-        self.replace(&self.directory.join(NAMES), text, names::MAX_TEXT_LEN)
+        self.replace(&self.directory.join(NAMES), text, dns_cache::MAX_TEXT_LEN)
     }
 
     /// The cached host names; empty if they cannot be read, because they can be looked up again.
     pub(crate) fn read_names(&self) -> DnsCache {
         let path = self.directory.join(NAMES);
-        let text = match read_file(&path, names::MAX_TEXT_LEN) {
+        let text = match read_file(&path, dns_cache::MAX_TEXT_LEN) {
             Ok(text) => text.unwrap_or_default(),
             Err(error) => {
                 log::info!("{error}");

@@ -22,10 +22,10 @@ mod environment;
 #[cfg(target_os = "linux")]
 mod family;
 // Also compiled for tests on Linux, which use a mock service(8).
+#[cfg(test)]
+mod mock_programs;
 #[cfg(any(test, not(target_os = "linux")))]
 mod rc;
-#[cfg(test)]
-mod stand_in;
 #[cfg(target_os = "linux")]
 mod systemd;
 

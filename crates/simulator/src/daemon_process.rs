@@ -1,28 +1,28 @@
 //! A simulated daemon process. It executes the actions of [`Daemon`], as the real program does with sockets and
 //! processes. It makes only the decisions that the protocol dictates.
 
+mod legacy;
 mod links;
-mod originals;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_core::daemon::{Action, Client, ConnId, Daemon, Input, PeerProtocol, StatusResult, WorkerId};
 use hastmon_core::hooks::{Exit, Hook, HookRun};
 use hastmon_core::lease::record::RecordLoadError;
-use hastmon_core::roles::SavedRoles;
-use hastmon_core::succession::RecoveredState;
+use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, StatusResult, WorkerId};
+use hastmon_core::resource::recovery::RecoveredState;
+use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::bundle;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::LegacyReply;
+use hastmon_core::wire::v0_session::LegacyReply;
 
+use self::legacy::LegacyConnections;
 use self::links::SimLinks;
-use self::originals::LegacyConnections;
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::network::EndpointId;
 use crate::kernel::{Kernel, ProcessEvent};

@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{ConnId, WorkerId};
-use hastmon_core::guardian::{WorkerReport, WorkerSetup};
 use hastmon_core::hooks::Exit;
-use hastmon_core::supervisor::WorkerExit;
+use hastmon_core::node::{ConnId, WorkerId};
+use hastmon_core::resource::WorkerExit;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::request::Request;
+use hastmon_core::worker::{WorkerReport, WorkerSetup};
 
-use crate::agenda::{EventQueue, Time};
+use crate::event_queue::{EventQueue, Time};
 use crate::kernel::channels::Channel;
 use crate::kernel::exclusion::ExclusionChecker;
 use crate::kernel::faults::Fault;

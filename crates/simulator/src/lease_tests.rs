@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::kernel::faults::{Fault, FaultMode, FreezeTarget};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::scripts::ScriptProfile;
-use crate::proof::{self, Options, measure_takeover};
+use crate::lease_runs::{self, Options, measure_takeover};
 use crate::trace::TraceLevel;
 use crate::world::World;
 
@@ -215,7 +215,7 @@ fn supported_faults_never_cause_an_overlap() {
         mutation: None,
         resources: None,
     };
-    let summary = proof::run_many(&options);
+    let summary = lease_runs::run_many(&options);
     assert_eq!(summary.first_failure, None);
 }
 
@@ -231,7 +231,7 @@ fn cluster_recovers_after_any_faults() {
         mutation: None,
         resources: None,
     };
-    let summary = proof::run_many(&options);
+    let summary = lease_runs::run_many(&options);
     assert_eq!(summary.first_failure, None);
 }
 
@@ -247,7 +247,7 @@ fn everyday_operations_cause_no_unnecessary_interruption() {
         mutation: None,
         resources: None,
     };
-    assert_eq!(proof::run_many(&options).first_failure, None);
+    assert_eq!(lease_runs::run_many(&options).first_failure, None);
 }
 
 /// A `status` that takes longer than a heartbeat keeps the resource from becoming steady, so the worker reports between
@@ -299,8 +299,8 @@ fn many_resources_start_soon_after_a_slow_disk_recovers() {
 
 #[test]
 fn same_seed_gives_same_trace() {
-    let (first, _) = proof::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
-    let (second, _) = proof::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
+    let (first, _) = lease_runs::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
+    let (second, _) = lease_runs::run_one(5, FaultMode::Beyond, None, TraceLevel::Verbose);
     assert!(first.kernel.trace.lines().len() > 1_000);
     assert!(first.kernel.trace.lines() == second.kernel.trace.lines());
 }

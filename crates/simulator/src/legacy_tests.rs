@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use crate::campaign;
 use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::{Behaviour, ScriptProfile};
-use crate::plans::PlanKind;
+use crate::legacy_fault_plans::PlanKind;
+use crate::legacy_runs;
 use crate::trace::TraceLevel;
 use crate::world::World;
 use hastmon_core::types::Role;
@@ -429,13 +429,15 @@ mod random {
 
     #[test]
     fn mild_faults_never_cause_an_overlap() {
-        campaign::run(PlanKind::Mild, HOURS, |outcome| assert_eq!(outcome.overlaps, 0, "it ran on two hosts at once"))
-            .print("slow and failing scripts, an operator at work");
+        legacy_runs::run(PlanKind::Mild, HOURS, |outcome| {
+            assert_eq!(outcome.overlaps, 0, "it ran on two hosts at once")
+        })
+        .print("slow and failing scripts, an operator at work");
     }
 
     #[test]
     fn crashes_never_cause_an_overlap() {
-        campaign::run(PlanKind::Crashes, HOURS, |outcome| {
+        legacy_runs::run(PlanKind::Crashes, HOURS, |outcome| {
             assert_eq!(outcome.overlaps, 0, "it ran on two hosts at once")
         })
         .print("and crashes of processes and hosts");
@@ -443,14 +445,14 @@ mod random {
 
     #[test]
     fn cluster_recovers_after_any_faults() {
-        campaign::run(PlanKind::All, HOURS, |_| ()).print("and cuts, freezes, stops that fail");
+        legacy_runs::run(PlanKind::All, HOURS, |_| ()).print("and cuts, freezes, stops that fail");
     }
 
     #[test]
     fn same_seed_gives_same_trace() {
         for seed in 0..3 {
-            let (first, _) = campaign::run_one(seed, PlanKind::All, TraceLevel::Verbose);
-            let (second, _) = campaign::run_one(seed, PlanKind::All, TraceLevel::Verbose);
+            let (first, _) = legacy_runs::run_one(seed, PlanKind::All, TraceLevel::Verbose);
+            let (second, _) = legacy_runs::run_one(seed, PlanKind::All, TraceLevel::Verbose);
             assert!(first.kernel.trace.lines().len() > 1_000);
             assert!(first.kernel.trace.lines() == second.kernel.trace.lines(), "seed {seed}");
         }

@@ -1,7 +1,7 @@
 //! A deterministic simulator that runs whole clusters on one virtual clock.
 //!
-//! Each node has a real [`Daemon`](hastmon_core::daemon::Daemon) and real
-//! [`Worker`](hastmon_core::guardian::Worker)s. The TCP-like network, the disks, the scripts and the faults are
+//! Each node has a real [`Daemon`](hastmon_core::node::Daemon) and real
+//! [`Worker`](hastmon_core::worker::Worker)s. The TCP-like network, the disks, the scripts and the faults are
 //! simulated. All randomness comes from one seed, so a run can be replayed.
 //!
 //! - [`cluster`]: describes a cluster and builds a [`world::World`] from it.
@@ -17,50 +17,50 @@
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
 
-mod agenda;
-mod beginner;
-#[cfg(test)]
-mod campaign;
-mod chores;
 mod cluster;
 mod daemon_process;
-mod forgetful;
+mod event_queue;
+mod fair_runs;
 mod kernel;
-mod mishaps;
+mod lease_runs;
 #[cfg(test)]
-mod plans;
+mod legacy_fault_plans;
+#[cfg(test)]
+mod legacy_runs;
+mod maintenance;
 mod process;
-mod proof;
+mod random_faults;
 mod restarts;
 mod rng;
-mod routine;
-mod storm;
-mod trace;
 #[cfg(any(test, feature = "mutations"))]
-mod traps;
+mod rule_scenarios;
+mod second_faults;
+mod state_loss;
+mod trace;
 mod worker_process;
+mod worker_startup;
 mod world;
 
+#[cfg(test)]
+mod failover_tests;
 #[cfg(test)]
 mod fence_tests;
 #[cfg(test)]
 mod forced_tests;
 #[cfg(test)]
-mod forgetful_tests;
-#[cfg(test)]
 mod lease_tests;
 #[cfg(test)]
 mod legacy_tests;
 #[cfg(test)]
-mod lines_tests;
-#[cfg(test)]
 mod maintenance_tests;
 #[cfg(test)]
-mod notice_tests;
+mod node_line_tests;
 #[cfg(test)]
-mod reunion_tests;
+mod reconnect_tests;
 #[cfg(test)]
-mod succession_tests;
+mod restart_tests;
+#[cfg(test)]
+mod state_loss_tests;
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -69,7 +69,7 @@ use std::process::ExitCode;
 use std::thread::available_parallelism;
 
 use kernel::faults::FaultMode;
-use proof::Options;
+use lease_runs::Options;
 
 const USAGE: &str = "\
 usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--mixed] [--resources N] [--trace]
@@ -86,7 +86,7 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
 
 fn main() -> ExitCode {
     match parse_args(std::env::args().skip(1)) {
-        Ok(options) => proof::run(&options),
+        Ok(options) => lease_runs::run(&options),
         Err(why) => {
             eprintln!("{why}\n{USAGE}");
             ExitCode::from(64)

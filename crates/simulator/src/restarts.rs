@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::HostId;
 use crate::rng::Rng;

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 
 /// The number of lines printed from the end of a trace, which is the relevant part of a long run.
 const MAX_SHOWN_LINES: usize = 3000;

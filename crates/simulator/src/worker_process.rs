@@ -1,11 +1,11 @@
 //! A simulated worker process. It executes the actions of [`Worker`], as the real program does with its scripts, and
 //! makes no decisions.
 
-use hastmon_core::guardian::{Action, Input, Worker, WorkerRequest, WorkerSetup};
+use hastmon_core::hooks::started_by::StartedBy;
 use hastmon_core::hooks::{Hook, HookRun, HookTimeouts};
-use hastmon_core::started::StartedBy;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::session::Heartbeat;
+use hastmon_core::wire::v0_session::Heartbeat;
+use hastmon_core::worker::{Action, Input, Worker, WorkerRequest, WorkerSetup};
 
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{FromWorker, Kernel, ProcessEvent};

@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hastmon_core::config::Config;
-use hastmon_core::guardian::OrderlyExit;
-use hastmon_core::supervisor::WorkerExit;
+use hastmon_core::resource::WorkerExit;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
+use hastmon_core::worker::OrderlyExit;
 
-use crate::agenda::Time;
-use crate::beginner::{StartingWorker, StartupStep};
 use crate::daemon_process::DaemonProcess;
+use crate::event_queue::Time;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{self, FenceId};
 use crate::kernel::host::RESOURCE;
@@ -22,11 +21,12 @@ use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{FromWorker, Kernel, ProcessEvent, SimEvent};
 use crate::process::ProcessStatus;
 use crate::worker_process::WorkerProcess;
+use crate::worker_startup::{StartingWorker, StartupStep};
 
 mod daemons;
-mod excused;
 mod faults;
 mod recovery;
+mod unsupported_faults;
 
 /// More events than this per resource in one simulated second indicate a busy loop.
 const MAX_EVENTS_IN_A_SECOND: u64 = 20_000;

@@ -1,6 +1,6 @@
 //! Fuzzes a role machine with its worker in lease mode, with arbitrary input from peers and from the daemon.
 
-use super::super::orders::RoleCall;
+use super::super::role_commands::RoleCall;
 use super::*;
 
 struct LeaseWorkerHarness {
@@ -35,7 +35,7 @@ pub(crate) fn worker(data: &[u8]) {
         has_held: how & 16 == 16,
         previous_voters: None,
         assumed_vote: (how & 8 == 8).then(|| hastmon_core::lease::AssumedVote::Off("b".to_string())),
-        peer_voter_sets: hastmon_core::lease::counts::PeerVoterSets::default(),
+        peer_voter_sets: hastmon_core::lease::peer_voter_sets::PeerVoterSets::default(),
         highest_epoch: 0,
     };
     let setup = RoleSetup {

@@ -14,7 +14,7 @@ use super::syntax::Section;
 use super::value::{NodeLine, Value};
 
 mod parts;
-mod unused;
+pub(super) mod unused;
 
 pub(super) use unused::check as unused;
 

@@ -10,11 +10,11 @@ use core::ops::Range;
 
 use annotate_snippets::{AnnotationKind, Level, Origin, Renderer, Snippet, normalize_untrusted_str};
 
+use super::format::printable;
 use super::line::SourceLine;
 use super::mask;
 use super::params;
 use super::problem::{Problem, Severity};
-use super::words::printable;
 
 /// Maximum number of errors kept, and of warnings. With more than that, it is probably the wrong file.
 pub const MAX_SHOWN: usize = 50;

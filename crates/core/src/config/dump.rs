@@ -8,10 +8,10 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use super::format::{format_duration, format_size, quote};
 use super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::program::Program;
 use super::secret::MASK;
-use super::words::{format_duration, format_size, quote};
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
 
 pub(super) fn dump(config: &Config) -> String {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-pub use crate::wire::signature::{Algorithm, NotAnAlgorithm};
+pub use crate::wire::v0_signature::{Algorithm, NotAnAlgorithm};
 
 /// The shared key. In protocol 0 it signs the first message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use core::fmt;
 
-use super::words::printable;
+use super::format::printable;
 
 /// A line of the configuration that a hint refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]

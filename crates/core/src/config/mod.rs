@@ -27,24 +27,26 @@
 mod address;
 mod check;
 mod cluster;
-mod controls;
+mod control_sockets;
 mod diagnostic;
 mod dump;
 mod files;
+mod format;
 mod habits;
 mod key;
 mod lexer;
 mod limits;
 mod line;
-#[cfg(test)]
-mod lines_tests;
+mod locations;
 mod mask;
 #[cfg(test)]
 mod misread_tests;
+#[cfg(test)]
+mod node_line_tests;
 mod params;
-mod places;
 mod problem;
 mod program;
+pub mod reachability;
 mod resolve;
 mod secret;
 mod shared;
@@ -55,7 +57,6 @@ mod syntax;
 mod tests;
 mod text;
 mod value;
-mod words;
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
@@ -66,12 +67,13 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
-pub use controls::{control_sockets, statedir};
+pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use files::{ConfigFiles, Include};
+pub use format::quote as word;
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
-pub use places::SourceLocations;
+pub use locations::SourceLocations;
 pub use problem::Severity;
 pub use program::{Part, Program};
 pub(crate) use shared::{DIGEST, PARTS};
@@ -80,7 +82,6 @@ pub use short::{ShortConfig, ShortenError, short};
 pub(crate) use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
 pub use text::decode;
-pub use words::quote as word;
 
 use crate::time::Duration;
 use crate::types::Role;

@@ -11,6 +11,7 @@ use strum::EnumMessage;
 
 use super::StopFailure;
 use super::address::AddressError;
+use super::format::{format_duration, printable};
 use super::key::Algorithm;
 use super::lexer::LexError;
 use super::limits::{
@@ -19,7 +20,6 @@ use super::limits::{
 };
 use super::line::SourceLine;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
-use super::words::{format_duration, printable};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;

@@ -9,13 +9,13 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::format::quote;
 use super::limits::{MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN};
 use super::mask;
 pub(super) use super::mask::is_like_secret;
 use super::params::Name;
 use super::problem::Problem;
 use super::secret::MASK;
-use super::words::quote;
 
 /// The script or parts that start, stop and check a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

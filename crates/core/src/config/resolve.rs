@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::cluster::{self, Cluster};
 use super::diagnostic::Problems;
+use super::format::format_duration;
 use super::key::Key;
 use super::limits::*;
 use super::params::{Name, Scope};
@@ -16,9 +17,8 @@ use super::program::{Part, Program};
 use super::stop_times;
 use super::syntax::{Section, Setting};
 use super::value::Value;
-use super::words::format_duration;
 use super::{Address, Config, Host, NodeName, Resource, SharedSettings, StopFailure, short_name};
-use crate::acquaintance::{self, NodeAddresses};
+use crate::config::reachability::{self, NodeAddresses};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
@@ -147,7 +147,7 @@ fn infer_peer_names(file: &Section, section: &Section, cluster: Option<Cluster<'
             NodeAddresses { name: own.name.clone(), allowed }
         })
         .collect();
-    let addresses = acquaintance::infer_addresses(&nodes);
+    let addresses = reachability::infer_addresses(&nodes);
     let of_node = |(node, text): (&NodeAddresses, Option<&str>)| {
         let address = all.iter().find(|address| Some(address.text.as_str()) == text)?;
         Some((address.clone(), node.name.clone()))

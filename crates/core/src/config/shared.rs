@@ -15,9 +15,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::Resource;
 use super::dump;
+use super::format::format_duration;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
 use super::program::Program;
-use super::words::format_duration;
 use crate::time::Duration;
 
 /// The maximum number of compared settings of one resource. Further ones from a peer are ignored.

@@ -94,11 +94,11 @@ mod tests {
 
     use super::*;
     use crate::config::{NodeName, load};
+    use crate::hooks::started_by::StartedBy;
     use crate::hooks::{Hook, HookTimeouts};
     use crate::lease::LeaseTerms;
-    use crate::started::StartedBy;
+    use crate::lease::timing;
     use crate::testing::s;
-    use crate::timing;
 
     const DISK: &str = "filesystem /dev/sdb /srv";
     const AGENT: &str = "ocf heartbeat:pgsql";

@@ -11,13 +11,13 @@ use zeroize::Zeroizing;
 use super::StopFailure;
 use super::address::{Address, Host};
 use super::diagnostic::Problems;
+use super::format::{format_duration, format_size};
 use super::key::{Algorithm, Secret};
 use super::limits::{
     HARDWARE_WATCHDOG, MAX_DURATION, MAX_NODE_ADDRESSES, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN, MAX_WEIGHT,
 };
 use super::params::{self, Name, Parameter, ValueKind};
 use super::problem::Problem;
-use super::words::{format_duration, format_size};
 use crate::time::Duration;
 use crate::types::Role;
 

@@ -3,9 +3,9 @@
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
-use crate::daemon::{Action, Input, LinkError};
 use crate::hooks::{Exit, Hook};
 use crate::lease::VoteKind;
+use crate::node::{Action, Input, LinkError};
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};

@@ -350,7 +350,7 @@ fn replies_after_a_stall_count_only_one_heartbeat_later() {
 fn two_nodes_holder_fences_first_even_with_a_longer_configured_lease() {
     let called = |longer: Duration, holds: bool| {
         let mut node = FenceHarness::new(&["b"]);
-        node.fence.on_voted("b", 4, crate::timing::terms(&node.settings).hold() + longer);
+        node.fence.on_voted("b", 4, crate::lease::timing::terms(&node.settings).hold() + longer);
         node.fence.on_heard(node.now, "b", !holds);
         node.wait(s(600))[0].0
     };

@@ -8,7 +8,7 @@ use alloc::string::String;
 
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
-use crate::pair::is_pair;
+use crate::lease::two_node::is_pair;
 use crate::time::{Duration, Instant};
 
 /// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for

@@ -8,11 +8,13 @@
 //! `docs/lease.md` states the rules, the assumptions and the safety argument, including pauses, membership changes,
 //! fencing and two-node clusters.
 
-pub mod change;
 pub mod claim;
-pub mod counts;
+pub mod membership_change;
+pub mod peer_voter_sets;
 pub mod record;
 pub mod rules;
+pub mod timing;
+pub(crate) mod two_node;
 pub mod voter;
 
 use alloc::collections::BTreeSet;

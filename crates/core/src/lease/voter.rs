@@ -9,7 +9,7 @@ use alloc::string::String;
 use super::record::VoteRecord;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters, with_drift};
-use crate::pair::is_pair;
+use crate::lease::two_node::is_pair;
 use crate::time::{Duration, Instant};
 
 /// This node's voter for one resource.

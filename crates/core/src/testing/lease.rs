@@ -1,11 +1,11 @@
 //! A test harness for lease mode: a role machine and its worker, with simulated peers that reply to it.
 
 use super::*;
-use crate::fitness::Readiness;
-use crate::lease::counts::PeerVoterSets;
+use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::{Grant, LeaseTerms, Refusal, VoteKind, VoteReply, VoteRequest, Voters};
 use crate::pause::Pause;
-use crate::tenure::LeaseSetup;
+use crate::readiness::Readiness;
+use crate::role::LeaseSetup;
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
 /// Builds the configuration of the local node `a` with the given peers: heartbeat 1 s, timeout 2 s, lease 3 s and stop
@@ -279,7 +279,7 @@ impl Cluster {
         self.log.iter().filter(|(_, action)| is(action)).count()
     }
 
-    pub(crate) fn quorum(&self) -> &crate::tenure::Quorum {
+    pub(crate) fn quorum(&self) -> &crate::role::Quorum {
         self.bench.machine().quorum().unwrap()
     }
 }

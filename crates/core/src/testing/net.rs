@@ -1,19 +1,19 @@
 //! Complete daemons on the nodes `a`, `b` and `c`, connected in memory, with real worker state machines. Nothing takes
 //! time unless the test says so.
 
+mod connections;
 mod hosts;
-mod wires;
 
 use alloc::collections::BTreeMap;
 
 use super::*;
-use crate::daemon::{Action, Input};
 use crate::lease::Voters;
 use crate::lease::record::VoteRecord;
-use crate::succession::{LeftoverResource, RecoveredState};
-use crate::supervisor::Supervisor;
+use crate::node::{Action, Input};
+use crate::resource::Supervisor;
+use crate::resource::recovery::{LeftoverResource, RecoveredState};
+use connections::Wire;
 use hosts::Host;
-use wires::Wire;
 
 /// The index of the primary. `B` is the secondary and `C` the witness.
 pub(crate) const A: usize = 0;
@@ -267,7 +267,7 @@ impl Net {
 
     /// Returns the detailed status of a resource.
     pub(crate) fn detail(&self, at: usize, resource: &str) -> crate::wire::detail::StatusDetail {
-        crate::told::status::detail(self.now, self.resource(at, resource), None)
+        crate::report::status::detail(self.now, self.resource(at, resource), None)
     }
 
     /// Asserts that no resource was started or stopped on any node.

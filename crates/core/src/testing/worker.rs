@@ -10,15 +10,15 @@ use alloc::vec::Vec;
 
 use super::machines::config::Address;
 use super::machines::event::Event;
-use super::machines::guardian::{self, Worker, WorkerReport, WorkerSetup};
 use super::machines::hooks::{Exit, HookRun};
 use super::machines::lease::{Release, VoteRequest};
-use super::machines::tenure::{
+use super::machines::role::{
     self, ExitReason, LegacyAction, LegacyInput, RoleMachine, RoleSetup, SessionEvent, SessionId,
 };
 use super::machines::time::{Duration, Instant};
 use super::machines::wire::peer::PeerMessage;
-use super::orders::RoleCall;
+use super::machines::worker::{self, Worker, WorkerReport, WorkerSetup};
+use super::role_commands::RoleCall;
 
 /// Maximum number of worker reports that one input may cause; more indicates an endless exchange.
 const MAX_REPORTS: usize = 100;
@@ -102,14 +102,14 @@ impl RoleAndWorker {
             }
             Input::Legacy(message) => self.drive_machine(now, |machine| machine.on_legacy(message)),
             Input::DaemonGone if self.machine.take().is_none() => {}
-            Input::DaemonGone => self.drive_worker(now, guardian::Input::DaemonGone),
-            Input::Dismissed => self.drive_worker(now, guardian::Input::Dismissed),
+            Input::DaemonGone => self.drive_worker(now, worker::Input::DaemonGone),
+            Input::Dismissed => self.drive_worker(now, worker::Input::Dismissed),
             Input::HookExited { id, exit, output } => {
-                self.drive_worker(now, guardian::Input::HookExited { id, exit, output });
+                self.drive_worker(now, worker::Input::HookExited { id, exit, output });
             }
-            Input::FenceExited(exit, output) => self.drive_worker(now, guardian::Input::FenceExited(exit, output)),
-            Input::Monitoring(span) => self.drive_worker(now, guardian::Input::Monitoring(span)),
-            Input::ChangeDetected => self.drive_worker(now, guardian::Input::ChangeDetected),
+            Input::FenceExited(exit, output) => self.drive_worker(now, worker::Input::FenceExited(exit, output)),
+            Input::Monitoring(span) => self.drive_worker(now, worker::Input::Monitoring(span)),
+            Input::ChangeDetected => self.drive_worker(now, worker::Input::ChangeDetected),
         }
         self.settle(now)
     }
@@ -123,7 +123,7 @@ impl RoleAndWorker {
     }
 
     fn settle(&mut self, now: Instant) -> Vec<Action> {
-        self.drive_worker(now, guardian::Input::Timer);
+        self.drive_worker(now, worker::Input::Timer);
         if self.reports.is_empty() && self.machine_deadline().is_some_and(|at| at <= now) {
             self.drive_machine(now, |_| {});
         }
@@ -146,49 +146,49 @@ impl RoleAndWorker {
         self.run_machine_actions(now, wanted);
     }
 
-    fn drive_worker(&mut self, now: Instant, input: guardian::Input) {
+    fn drive_worker(&mut self, now: Instant, input: worker::Input) {
         if !self.has_exited {
             let done = self.worker.handle(now, self.extended_until, input);
             self.run_worker_actions(done);
         }
     }
 
-    fn run_machine_actions(&mut self, now: Instant, wanted: Vec<tenure::Action>) {
+    fn run_machine_actions(&mut self, now: Instant, wanted: Vec<role::Action>) {
         let mut requests = Vec::new();
         for action in wanted {
             match action {
-                tenure::Action::WorkerRequest(request) => requests.push(request),
-                tenure::Action::Deadline(until) => self.extended_until = Some(until),
-                tenure::Action::Connect(id, to) | tenure::Action::Legacy(LegacyAction::Connect(id, to)) => {
+                role::Action::WorkerRequest(request) => requests.push(request),
+                role::Action::Deadline(until) => self.extended_until = Some(until),
+                role::Action::Connect(id, to) | role::Action::Legacy(LegacyAction::Connect(id, to)) => {
                     self.out.push(Action::Connect(id, to));
                 }
-                tenure::Action::Disconnect(id) | tenure::Action::Legacy(LegacyAction::Disconnect(id)) => {
+                role::Action::Disconnect(id) | role::Action::Legacy(LegacyAction::Disconnect(id)) => {
                     self.out.push(Action::Disconnect(id));
                 }
-                tenure::Action::Send(id, message) => self.out.push(Action::Send(id, message)),
-                tenure::Action::Legacy(action) => self.out.push(Action::Legacy(action)),
-                tenure::Action::RequestVote(ask) => self.out.push(Action::RequestVote(ask)),
-                tenure::Action::Release(release) => self.out.push(Action::Release(release)),
-                tenure::Action::RefuseHandover(why) => self.out.push(Action::NoHandOver(why)),
-                tenure::Action::CountStatus(_) => {}
-                tenure::Action::Event(event) => self.out.push(Action::Event(event)),
+                role::Action::Send(id, message) => self.out.push(Action::Send(id, message)),
+                role::Action::Legacy(action) => self.out.push(Action::Legacy(action)),
+                role::Action::RequestVote(ask) => self.out.push(Action::RequestVote(ask)),
+                role::Action::Release(release) => self.out.push(Action::Release(release)),
+                role::Action::RefuseHandover(why) => self.out.push(Action::NoHandOver(why)),
+                role::Action::CountStatus(_) => {}
+                role::Action::Event(event) => self.out.push(Action::Event(event)),
             }
         }
-        requests.into_iter().for_each(|request| self.drive_worker(now, guardian::Input::Request(request)));
+        requests.into_iter().for_each(|request| self.drive_worker(now, worker::Input::Request(request)));
     }
 
-    fn run_worker_actions(&mut self, done: Vec<guardian::Action>) {
+    fn run_worker_actions(&mut self, done: Vec<worker::Action>) {
         for action in done {
             match action {
-                guardian::Action::Report(report) => self.reports.push_back(report),
-                guardian::Action::Exit => self.has_exited = true,
-                guardian::Action::RunHook(call) => self.out.push(Action::RunHook(call)),
-                guardian::Action::TerminateHook(id) => self.out.push(Action::TerminateHook(id)),
-                guardian::Action::KillHook(id) => self.out.push(Action::KillHook(id)),
-                guardian::Action::Monitor { runs } => self.out.push(Action::Watch { runs }),
-                guardian::Action::FenceSelf => self.out.push(Action::FenceMyself),
-                guardian::Action::Reboot => self.out.push(Action::Reboot),
-                guardian::Action::Event(event) => self.out.push(Action::Event(event)),
+                worker::Action::Report(report) => self.reports.push_back(report),
+                worker::Action::Exit => self.has_exited = true,
+                worker::Action::RunHook(call) => self.out.push(Action::RunHook(call)),
+                worker::Action::TerminateHook(id) => self.out.push(Action::TerminateHook(id)),
+                worker::Action::KillHook(id) => self.out.push(Action::KillHook(id)),
+                worker::Action::Monitor { runs } => self.out.push(Action::Watch { runs }),
+                worker::Action::FenceSelf => self.out.push(Action::FenceMyself),
+                worker::Action::Reboot => self.out.push(Action::Reboot),
+                worker::Action::Event(event) => self.out.push(Action::Event(event)),
             }
         }
     }

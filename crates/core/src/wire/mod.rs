@@ -13,17 +13,17 @@
 pub mod bundle;
 pub mod detail;
 pub mod frame;
-pub mod inquiry;
 pub mod nv;
 pub mod peer;
+pub mod remote_status;
 pub mod reply;
 pub mod request;
 pub mod sentences;
-pub mod session;
-pub mod signature;
 pub mod tag;
+pub mod v0_session;
+pub mod v0_signature;
 
-pub mod way;
+pub mod multipath;
 
 use alloc::string::String;
 

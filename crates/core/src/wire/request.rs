@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::nv::List;
-use super::signature::Signature;
+use super::v0_signature::Signature;
 use crate::time::Duration;
 use crate::types::{ErrorCode, Role};
 

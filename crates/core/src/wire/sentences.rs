@@ -7,7 +7,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use crate::fitness::{NoTakeover, NoVote};
+use crate::readiness::{NoTakeover, NoVote};
 use crate::reason::{Kind, Reason};
 
 /// The released sentence of one kind: `head` alone, or `head`, `open`, the detail and `close`.

@@ -4,14 +4,15 @@
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
+use hastmon::helper::{fork_server, parts, status_runner, watchdog_feeder};
 use hastmon::os::init;
-use hastmon::{checker, cli, daemon, feeder, forker, parts, unit_upkeep};
+use hastmon::{cli, daemon, unit_upkeep};
 
 fn main() -> ExitCode {
     match std::env::args_os().next().as_deref().and_then(OsStr::to_str) {
-        Some(forker::TITLE) => return forker::main(),
-        Some(checker::TITLE) => return checker::main(),
-        Some(feeder::TITLE) => return feeder::main(),
+        Some(fork_server::TITLE) => return fork_server::main(),
+        Some(status_runner::TITLE) => return status_runner::main(),
+        Some(watchdog_feeder::TITLE) => return watchdog_feeder::main(),
         Some(parts::TITLE) => return parts::main(),
         Some(unit_upkeep::TITLE) => return unit_upkeep::main(),
         _ => {}

@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use hastmon::{cli, ctl, parts};
+use hastmon::helper::parts;
+use hastmon::{cli, ctl};
 
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|title| title == parts::TITLE) {

@@ -20,6 +20,7 @@ use crate::config_file::{ConfigSource, LoadError, options};
 use crate::ctl::client::{
     self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status,
 };
+use crate::ctl::man;
 use crate::ctl::probe;
 use crate::ctl::replies::{
     exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text,
@@ -30,7 +31,6 @@ use crate::ctl::watch::WatchOptions;
 use crate::history::reader::EventFilter;
 use crate::history::show::{ShowOptions, show};
 use crate::history::since;
-use crate::manual;
 use crate::os::{clock, log as log_sink, sysexits};
 
 /// The reply timeout for a reload. The daemon reads its configuration and checks the new parts, and both may hang.
@@ -89,12 +89,12 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
-        CtlCommand::TestExec { resource, yes } => crate::ctl::trial::test_exec(args, resource, *yes),
+        CtlCommand::TestExec { resource, yes } => crate::ctl::test_exec::test_exec(args, resource, *yes),
         CtlCommand::Upgrade { no_pause } => crate::ctl::upgrade::upgrade(args, *no_pause),
         CtlCommand::Leave { for_service } => crate::ctl::leave::leave(args, *for_service),
         CtlCommand::Man { page } => {
-            let text = manual::page(page).unwrap_or_default();
-            if manual::show(&text)? { Ok(sysexits::OK) } else { done(&text) }
+            let text = man::page(page).unwrap_or_default();
+            if man::show(&text)? { Ok(sysexits::OK) } else { done(&text) }
         }
         CtlCommand::Completion { shell } => done(match shell {
             Shell::Bash => include_str!("completion/hastmonctl.bash"),

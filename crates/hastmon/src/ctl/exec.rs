@@ -6,15 +6,15 @@ use std::io;
 use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
-use hastmon_core::failures::explain_status_code;
+use hastmon_core::hooks::failures::explain_status_code;
 use hastmon_core::hooks::{Exit, Hook, SignalName, TERM_GRACE};
 use hastmon_core::types::Role;
 use rustix::process::{Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
 
+use crate::helper::parts::AFTER_TEST_RUN;
 use crate::os::{clock, process};
-use crate::parts::AFTER_TEST_RUN;
 use crate::script::{exit_of, group_of, prepare, printable, why_not_started};
 
 /// An event name that no version of hastmon will use.

@@ -6,8 +6,8 @@ use std::path::Path;
 use hastmon_core::config::{self, ConfigFiles, ShortConfig, ShortenError};
 
 use crate::config_file::LoadError;
+use crate::config_file::text_file;
 use crate::ctl::client::ControlError;
-use crate::text_file;
 
 /// The short form of a configuration, with its secrets, and a hint if it could not use `node` lines.
 ///

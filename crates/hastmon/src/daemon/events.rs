@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
+use hastmon_core::node::Daemon;
 use hastmon_core::time::Instant;
 use hastmon_core::types::State;
 use tokio::sync::mpsc;
@@ -14,12 +14,12 @@ use tokio::sync::mpsc;
 use super::LoopEvent;
 use super::metrics::{HookStats, Metrics};
 use super::notify::Notifier;
-use crate::guardian::alone;
 use crate::history::HistoryRecord;
 use crate::history::writer::{HistoryWriter, WriteStatus};
 use crate::log_event;
 use crate::os::clock;
 use crate::store::Store;
+use crate::worker::offline_events;
 
 /// The queue size for changes of the history writer's state, which is either failing or working.
 const MAX_TROUBLES: usize = 2;
@@ -68,7 +68,7 @@ impl EventSink {
             history,
             metrics: Metrics::new(),
             notifier,
-            earlier: alone::take(pidfile),
+            earlier: offline_events::take(pidfile),
             worker_time: None,
             seq: 0,
             lost: 0,

@@ -1,4 +1,4 @@
-//! The daemon's side of the hardware watchdog feeder ([`feeder`](crate::feeder)). Starts the process when it is
+//! The daemon's side of the hardware watchdog feeder ([`feeder`](crate::helper::watchdog_feeder)). Starts the process when it is
 //! configured, and restarts it after a crash before the watchdog resets the host.
 
 use std::io;
@@ -7,14 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::Resource;
-use hastmon_core::daemon::Input;
-use hastmon_core::hardware_watchdog::timeout;
+use hastmon_core::fence::hardware_watchdog::timeout;
+use hastmon_core::node::Input;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::LoopEvent;
 use crate::cli::DaemonArgs;
-use crate::feeder::{Armed, FeederMessage, FeederSetup, TITLE, send_to_feeder, socket_beside};
+use crate::helper::watchdog_feeder::{Armed, FeederMessage, FeederSetup, TITLE, send_to_feeder, socket_beside};
 use crate::ipc::start_self;
 use crate::os::realtime::Starter;
 

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use hastmon_core::config::{Part, Program, Resource};
-use hastmon_core::daemon::{Daemon, Input};
-use hastmon_core::supervisor::Supervisor;
+use hastmon_core::node::{Daemon, Input};
+use hastmon_core::resource::Supervisor;
 use hastmon_parts::address::Address;
 use tokio::sync::{mpsc, oneshot};
 
 use super::LoopEvent;
-use crate::fence;
+use crate::net::resolver::Resolver;
 use crate::os::realtime::Starter;
 use crate::os::thread;
-use crate::resolver::Resolver;
+use crate::script::fence;
 
 pub(super) struct FenceRunner {
     to_loop: mpsc::Sender<LoopEvent>,

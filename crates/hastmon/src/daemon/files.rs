@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hastmon_core::time::Instant;
 
-use super::callers::InboundConnections;
+use super::inbound::InboundConnections;
 use super::workers::Workers;
 use crate::os::clock;
 use crate::os::pidfile::Pidfile;

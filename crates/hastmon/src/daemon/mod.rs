@@ -1,25 +1,26 @@
-//! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::daemon::Daemon`], and
+//! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::node::Daemon`], and
 //! executes the resulting actions. Makes no decisions itself.
 
-mod beginning;
-mod callers;
-mod checks;
 mod control_socket;
 mod events;
 mod feeder;
 mod fences;
 mod files;
-mod forks;
-mod links;
-mod looks;
+mod fork_server;
+mod http;
+mod inbound;
+mod keepalive;
+mod legacy;
 mod metrics;
 mod notify;
-mod originals;
-mod pulse;
+mod outbound;
+mod part_checks;
 mod reload;
 mod roles;
 mod sockets;
-mod starts;
+mod spawn_limit;
+mod startup;
+mod status_runner;
 mod units;
 mod votes;
 mod workers;
@@ -29,39 +30,39 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use hastmon_core::config::Config;
-use hastmon_core::daemon::{Action, Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
-use hastmon_core::guardian::WorkerReport;
+use hastmon_core::node::{Action, Daemon, Input, PeerProtocol, WorkerId};
+use hastmon_core::worker::WorkerReport;
 
 use hastmon_core::lease::FOREVER;
-use hastmon_core::roles::SavedRoles;
-use hastmon_core::succession::RecoveredState;
-use hastmon_core::supervisor::Supervisor;
+use hastmon_core::report::headline::headline;
+use hastmon_core::resource::Supervisor;
+use hastmon_core::resource::recovery::RecoveredState;
+use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::Instant;
-use hastmon_core::told::headline::headline;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-pub use self::beginning::main;
-use self::callers::InboundConnections;
-use self::checks::StatusClient;
 use self::events::EventSink;
 use self::feeder::FeederManager;
 use self::fences::FenceRunner;
 use self::files::RuntimeFiles;
-use self::links::OutboundConnections;
-use self::looks::CheckTarget;
-use self::originals::LegacyConnections;
+use self::inbound::InboundConnections;
+use self::legacy::LegacyConnections;
+use self::outbound::OutboundConnections;
+use self::part_checks::CheckTarget;
 use self::reload::ReloadError;
 use self::sockets::Sockets;
+pub use self::startup::main;
+use self::status_runner::StatusClient;
 use self::votes::VoteStore;
 use self::workers::Workers;
 use crate::config_file::{ConfigSource, LoadError};
+use crate::net::resolver::{REFRESH_INTERVAL, Resolver};
 use crate::os::alarm::Alarm;
 use crate::os::realtime::Starter;
 use crate::os::service::ServiceManager;
 use crate::os::{clock, log};
-use crate::resolver::{REFRESH_INTERVAL, Resolver};
 use crate::store::writer::WriteContent;
 
 /// The capacity of each event queue. A task that finds the queue full waits, and so does its peer.
@@ -77,9 +78,9 @@ enum LoopEvent {
     /// An input for the core.
     Input(Input),
     /// A connection was accepted.
-    Accepted(callers::Accepted),
+    Accepted(inbound::Accepted),
     /// The first message of a connection, or why there is none.
-    FirstMessage(callers::FirstMessage),
+    FirstMessage(inbound::FirstMessage),
     /// A worker's report, with the time at which it was made.
     WorkerReport(WorkerId, Instant, WorkerReport),
     /// An event that a worker has logged.
@@ -331,7 +332,7 @@ impl Shell {
             }
             LoopEvent::ListCheckTargets(reply) => {
                 // The requesting task is waiting, so this cannot fail.
-                let _ = reply.send(looks::check_targets(daemon));
+                let _ = reply.send(part_checks::check_targets(daemon));
                 None
             }
             LoopEvent::GuardedUnits(task) => {
@@ -403,7 +404,7 @@ impl Shell {
         if matches!(event, Event::RoleChanged { .. }) {
             self.housekeeping_due = self.housekeeping_due.min(roles::due(daemon.resources().len()));
         }
-        if looks::may_be_part_fault(&event) {
+        if part_checks::may_be_part_fault(&event) {
             self.parts_changed.notify_one();
         }
         self.events.emit(daemon, resource, event);

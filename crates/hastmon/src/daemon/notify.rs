@@ -20,7 +20,7 @@ use crate::history::HistoryRecord;
 use crate::os::alarm::sleep_until;
 use crate::os::clock;
 use crate::os::realtime::Starter;
-use crate::script::{errand, why_not_started};
+use crate::script::{one_shot, why_not_started};
 
 /// The maximum number of queued events. More would be stale when delivered, so they are dropped and counted.
 const MAX_WAITING: usize = 64;
@@ -168,7 +168,7 @@ impl NotifyTask {
             let _ = async { input?.write_all(text).await.ok() }.await;
             std::future::pending::<()>().await
         };
-        let (ended, stderr) = errand::wait(child, tokio::time::timeout(RUN_TIMEOUT, write_input)).await;
+        let (ended, stderr) = one_shot::wait(child, tokio::time::timeout(RUN_TIMEOUT, write_input)).await;
         (ended.map_or(HookOutcome::TimedOut(RUN_TIMEOUT), HookOutcome::Ended), stderr)
     }
 }

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::rc::Rc;
 
 use hastmon_core::config::{Address, Config, Program, Resource};
-use hastmon_core::daemon::Daemon;
+use hastmon_core::node::Daemon;
 use hastmon_core::types::Role;
 
-use super::looks;
+use super::part_checks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use crate::config_file::{ConfigSource, LoadError};
 use crate::net::why_nobody_reaches;
@@ -40,7 +40,7 @@ pub(super) fn read(
     in_use: Sockets,
     starter: Rc<Starter>,
 ) -> impl Future<Output = Result<(Box<Config>, Sockets), ReloadError>> + use<> {
-    let parts = looks::check_targets(daemon);
+    let parts = part_checks::check_targets(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
     let fences = needed.clone().map(|of| (of.settings().name.clone(), of.settings().fence.clone())).collect();
     let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
@@ -57,7 +57,7 @@ pub(super) fn read(
     };
     async move {
         let (config, listen, mut faults) = thread::run("configuration", load).await??;
-        faults.extend(looks::faults_of_new(&starter, &config, &parts).await);
+        faults.extend(part_checks::faults_of_new(&starter, &config, &parts).await);
         if !faults.is_empty() {
             return Err(ReloadError::Parts(faults));
         }

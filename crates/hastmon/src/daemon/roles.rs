@@ -1,15 +1,15 @@
-//! The state file beside the pidfile in which a daemon leaves its roles for the next one ([`hastmon_core::roles`]). It
+//! The state file beside the pidfile in which a daemon leaves its roles for the next one ([`hastmon_core::resource::recovery::saved_roles`]). It
 //! is kept current because the daemon may die at any moment, and is removed when the daemon is stopped.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::roles::SavedRoles;
+use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::Instant;
 
-use crate::file_name::beside;
-use crate::note;
 use crate::os::clock;
+use crate::store::file_name::beside;
+use crate::store::note;
 
 /// A file older than this is ignored, because the start is then not a restart. The systemd unit allows 90 s to start.
 const MAX_FILE_AGE: Duration = Duration::from_secs(90);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::config::{Address, Config, Host};
-use hastmon_core::names::DnsCache;
+use hastmon_core::transport::dns_cache::DnsCache;
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseport};
 use tokio::net::{TcpListener, TcpSocket};
 

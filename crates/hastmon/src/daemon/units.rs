@@ -5,12 +5,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
+use hastmon_core::node::Daemon;
 use hastmon_parts::unit::{self, Claims, Upkeep};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::{LoopEvent, looks};
+use super::{LoopEvent, part_checks};
 use crate::cli::DEFAULT_PIDFILE;
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -80,7 +80,7 @@ async fn ask_loop(news: &mpsc::Sender<LoopEvent>) -> Option<Guarded> {
 
 async fn run(starter: &Starter, claims: &Claims) -> io::Result<Vec<Upkeep>> {
     let command = unit_upkeep::command(claims)?.into();
-    let output = looks::run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
+    let output = part_checks::run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
     if !output.status.success() {
         return Err(io::Error::other(output.status.to_string()));
     }

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::daemon::Input;
 use hastmon_core::lease::record::{RecordLoadError, VoteRecord};
+use hastmon_core::node::Input;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::LoopEvent;

@@ -1,9 +1,9 @@
 //! Manages the worker processes: finds or starts them, sends them requests, and runs one task per worker that receives
 //! its messages until it exits.
 
-mod life;
-mod line;
-mod search;
+mod adopt;
+mod channel;
+mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -12,28 +12,28 @@ use std::rc::Rc;
 
 use hashbrown::HashMap;
 use hastmon_core::config::{Config, Resource};
-use hastmon_core::daemon::{Daemon, PeerProtocol, WorkerId};
 use hastmon_core::event::Event;
-use hastmon_core::guardian::{WorkerRequest, WorkerSetup};
 use hastmon_core::lease::FOREVER;
-use hastmon_core::succession::{LeftoverResource, RecoveredState};
-use hastmon_core::supervisor::WorkerExit;
+use hastmon_core::node::{Daemon, PeerProtocol, WorkerId};
+use hastmon_core::resource::WorkerExit;
+use hastmon_core::resource::recovery::{LeftoverResource, RecoveredState};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
+use hastmon_core::worker::{WorkerRequest, WorkerSetup};
 use tokio::sync::mpsc;
 
-use self::life::WorkerTask;
-use self::line::WorkerChannel;
-use self::search::{FoundWorker, search};
+use self::adopt::{FoundWorker, search};
+use self::channel::WorkerChannel;
+use self::task::WorkerTask;
 use super::LoopEvent;
-use super::forks::WorkerSpawner;
-use super::pulse::Keepalive;
-use super::starts::SpawnLimiter;
-use crate::file_name::{lock_path, locks_beside};
+use super::fork_server::WorkerSpawner;
+use super::keepalive::Keepalive;
+use super::spawn_limit::SpawnLimiter;
 use crate::ipc::{ProcessOptions, ToWorker, WorkerLaunch, worker_title};
-use crate::leftover;
 use crate::os::pidfile::{self, Pidfile};
 use crate::os::{clock, lease_timer};
+use crate::store::file_name::{lock_path, locks_beside};
+use crate::store::leftover;
 
 /// All workers.
 #[derive(Debug)]

@@ -3,14 +3,14 @@
 use std::fs;
 
 use hastmon_core::lease::record::VoteRecord;
-use hastmon_core::leftover::Leftover;
-use hastmon_core::names::DnsCache;
 use hastmon_core::pause::PauseRecord;
-use hastmon_core::roles::SavedRoles;
+use hastmon_core::resource::recovery::saved_roles::SavedRoles;
+use hastmon_core::transport::dns_cache::DnsCache;
+use hastmon_core::worker::leftover::Leftover;
 use serde_json::Value;
 
 use super::assert_rewritten;
-use crate::guardian::alone;
+use crate::worker::offline_events;
 
 /// The time of day for the samples of pauses: after their start and before their end.
 const UNIX_NOW_S: u64 = 1000;
@@ -19,7 +19,7 @@ fn rewrite_offline_events(old: &str) -> Option<String> {
     let directory = tempfile::tempdir().unwrap();
     let (lock, file) = (directory.path().join("lock"), directory.path().join("lock~alone"));
     fs::write(&file, old).unwrap();
-    alone::take(&lock).iter().for_each(|(_, event)| alone::save(&lock, event));
+    offline_events::take(&lock).iter().for_each(|(_, event)| offline_events::save(&lock, event));
     // The event is written with the current time.
     let new = fs::read_to_string(file).ok()?;
     let time = |line: &str| Some(serde_json::from_str::<Value>(line).ok()?.get("unix_ms")?.to_string());

@@ -7,7 +7,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::assert_rewritten;
-use crate::{checker, feeder, forker, history, ipc};
+use crate::helper::{fork_server, status_runner, watchdog_feeder};
+use crate::{history, ipc};
 
 fn read<T: DeserializeOwned>(old: &Value) -> Result<T, String> {
     serde_json::from_str(&old.to_string()).map_err(|error| error.to_string())
@@ -38,14 +39,14 @@ fn released_json_is_read_and_written() {
         "greeting" => rewrite::<ipc::Greeting>(old),
         "to_worker" => rewrite::<ipc::ToWorker>(old),
         "from_worker" => rewrite::<ipc::FromWorker>(old),
-        "to_fork_server" => rewrite::<forker::ForkRequest>(old),
-        "fork_started" => rewrite::<forker::ForkReply>(old),
-        "fork_ended" => rewrite::<forker::ExitReply>(old),
-        "to_status_runner" => rewrite::<Vec<checker::StatusRequest>>(old),
-        "status_ended" => rewrite::<Vec<checker::RunResult>>(old),
-        "watchdog_setup" => rewrite::<feeder::FeederSetup>(old),
-        "watchdog_armed" => rewrite::<feeder::Armed>(old),
-        "to_watchdog_feeder" => rewrite::<feeder::FeederMessage>(old),
+        "to_fork_server" => rewrite::<fork_server::ForkRequest>(old),
+        "fork_started" => rewrite::<fork_server::ForkReply>(old),
+        "fork_ended" => rewrite::<fork_server::ExitReply>(old),
+        "to_status_runner" => rewrite::<Vec<status_runner::StatusRequest>>(old),
+        "status_ended" => rewrite::<Vec<status_runner::RunResult>>(old),
+        "watchdog_setup" => rewrite::<watchdog_feeder::FeederSetup>(old),
+        "watchdog_armed" => rewrite::<watchdog_feeder::Armed>(old),
+        "to_watchdog_feeder" => rewrite::<watchdog_feeder::FeederMessage>(old),
         _ => Err("unknown kind of sample".to_owned()),
     });
 }

@@ -13,8 +13,8 @@ use hastmon_core::types::{Role, State};
 
 use super::golden;
 use crate::cli::{CtlArgs, DaemonArgs};
-use crate::file_name::file_name;
 use crate::ipc;
+use crate::store::file_name::file_name;
 
 fn add_command(parent: &str, command: &Command, found: &mut BTreeSet<String>) {
     let path = format!("{parent} {}", command.get_name());

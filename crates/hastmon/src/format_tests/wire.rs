@@ -4,15 +4,15 @@
 use std::error::Error;
 
 use hastmon_core::wire::bundle::{self, Bundle};
-use hastmon_core::wire::inquiry::Inquiry;
+use hastmon_core::wire::multipath::{PathHeader, SequenceHeader};
 use hastmon_core::wire::nv::{self, List};
 use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
+use hastmon_core::wire::remote_status::Inquiry;
 use hastmon_core::wire::reply::{
     AboutReply, ExplainReply, PauseReply, ReloadReply, Reply, RoleReply, StatusReply, SwitchoverReply,
 };
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_core::wire::session::{Heartbeat, LegacyReply};
-use hastmon_core::wire::way::{PathHeader, SequenceHeader};
+use hastmon_core::wire::v0_session::{Heartbeat, LegacyReply};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

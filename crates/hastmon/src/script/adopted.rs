@@ -1,8 +1,8 @@
 //! Sanitizes the script output in what a worker reports. A worker of an earlier release, which the daemon may have adopted, passes it on as the
 //! script printed it.
 
-use hastmon_core::guardian::{WorkerEvent, WorkerReport};
 use hastmon_core::hooks::{Exit, HookOutcome};
+use hastmon_core::worker::{WorkerEvent, WorkerReport};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hastmon_core::config::Program;
-use hastmon_core::failures::{is_part_fault, part_names};
 use hastmon_core::hooks::Hook;
+use hastmon_core::hooks::failures::{is_part_fault, part_names};
 use tokio::net::unix::pipe;
 
 use super::printable;

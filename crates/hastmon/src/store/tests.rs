@@ -307,7 +307,7 @@ fn cached_names_are_read_back_and_a_damaged_file_is_ignored() {
     names.insert("b.example".to_string(), vec!["192.0.2.2".parse().unwrap()]);
     store.write_names(&names.to_text()).unwrap();
     assert_eq!(store.read_names(), names);
-    for damaged in ["", "b.example 192.0.2.2\n", "\0", &"x".repeat(2 * names::MAX_TEXT_LEN)] {
+    for damaged in ["", "b.example 192.0.2.2\n", "\0", &"x".repeat(2 * dns_cache::MAX_TEXT_LEN)] {
         fs::write(path.join(NAMES), damaged).unwrap();
         assert_eq!(store.read_names(), DnsCache::default());
     }

@@ -1,13 +1,13 @@
 //! Tests of a daemon under attack: unknown clients, peers that are silent, slow or flooding, and attempts to read
 //! secrets.
 
-mod callers;
+mod admission;
 mod control;
-mod elsewhere;
 mod gateway;
 pub(crate) mod names;
 mod secrets;
 mod slow;
+mod unknown_addresses;
 
 use std::io::{ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};

@@ -9,15 +9,15 @@ mod cuts;
 mod failover;
 mod faults;
 mod fencing;
+mod forecasts;
 mod formats;
 mod killed;
 mod last_release;
 mod operator;
 mod paused;
 mod peers;
-mod promises;
 mod released;
-mod rest;
+mod steady;
 mod upgrade;
 mod votes;
 

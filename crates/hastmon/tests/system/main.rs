@@ -16,6 +16,8 @@ mod command_line;
 #[cfg(test)]
 mod container;
 #[cfg(test)]
+mod docs;
+#[cfg(test)]
 mod drill;
 #[cfg(test)]
 mod examples;
@@ -38,7 +40,7 @@ mod known_faults;
 #[cfg(test)]
 mod lease;
 #[cfg(test)]
-mod lines;
+mod legacy;
 #[cfg(test)]
 mod machine;
 #[cfg(test)]
@@ -48,13 +50,11 @@ mod names;
 #[cfg(test)]
 mod networks;
 #[cfg(test)]
+mod node_lines;
+#[cfg(test)]
 mod notify;
 #[cfg(test)]
 mod operator;
-#[cfg(test)]
-mod originals;
-#[cfg(test)]
-mod pages;
 #[cfg(test)]
 mod parts;
 #[cfg(test)]
@@ -76,7 +76,7 @@ mod service;
 #[cfg(test)]
 mod shutdown;
 #[cfg(test)]
-mod turns;
+mod start_queue;
 #[cfg(test)]
 mod watch;
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use rustix::process::setsid;
 
-use super::lost::RECORD_VARIABLE;
 use super::mark::{self, MARK_VARIABLE};
 use super::record::RecordFile;
+use super::unrecorded::RECORD_VARIABLE;
 
 /// Starts a new session, records this process and executes the program. The arguments are those that
 /// [`Process`](super::Process) added to its launcher. Returns only on failure, with the reason.

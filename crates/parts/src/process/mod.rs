@@ -23,8 +23,7 @@ pub use launch::launch;
 use output::LogFile;
 use record::{ProcessRecord, RecordFile};
 
-mod launch;
-mod lost;
+pub mod launch;
 mod mark;
 mod output;
 #[cfg(any(test, not(target_os = "linux")))]
@@ -32,6 +31,7 @@ mod ps;
 mod record;
 #[cfg(target_os = "linux")]
 mod table;
+mod unrecorded;
 
 #[cfg(not(target_os = "linux"))]
 use ps as table;

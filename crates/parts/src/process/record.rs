@@ -17,7 +17,7 @@ use crate::control_group;
 use crate::names::{file_name, resource_directory, run_directory};
 
 use super::mark::{self, MARK_VARIABLE};
-use super::{Owner, ProcessEntry, lost, numbered, table};
+use super::{Owner, ProcessEntry, numbered, table, unrecorded};
 
 /// The file contents when the program was stopped, or searched for and not found. An empty file means unknown, like a
 /// missing one.
@@ -92,7 +92,7 @@ impl RecordFile {
             RecordContents::Stopped => return Ok(None),
             RecordContents::Nothing => {}
         }
-        let members = lost::members(&self.record, &self.group).map_err(|error| {
+        let members = unrecorded::members(&self.record, &self.group).map_err(|error| {
             format!("{} is gone, and nobody can tell what runs without it: {error}", self.record.display())
         })?;
         let found = self.record_of(&members);

@@ -127,7 +127,7 @@ fn processes(output: &str) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stand_in::{MockPrograms, why};
+    use super::super::mock_programs::{MockPrograms, why};
     use super::*;
 
     /// A mock service(8) for nginx, which runs as a separate process.

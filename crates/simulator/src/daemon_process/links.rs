@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hastmon_core::daemon::{Input, LinkError, LinkId, LinkParams};
+use hastmon_core::node::{Input, LinkError, LinkId, LinkParams};
 use hastmon_core::wire::nv::List;
-use hastmon_core::wire::session::LegacyReply;
+use hastmon_core::wire::v0_session::LegacyReply;
 
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::network::EndpointId;

@@ -1,10 +1,10 @@
 //! How a simulated daemon starts, adopts and kills its worker processes and exchanges messages with them. Makes no
 //! decisions.
 
-use hastmon_core::daemon::{Input, WorkerId};
-use hastmon_core::guardian::{self, WorkerRequest, WorkerSetup};
-use hastmon_core::supervisor::WorkerExit;
+use hastmon_core::node::{Input, WorkerId};
+use hastmon_core::resource::WorkerExit;
 use hastmon_core::time::Instant;
+use hastmon_core::worker::{self, WorkerRequest, WorkerSetup};
 
 use super::DaemonProcess;
 use crate::kernel::ids::ResourceId;
@@ -40,7 +40,7 @@ impl DaemonProcess {
     pub(super) fn send_request(&self, kernel: &mut Kernel, id: WorkerId, request: WorkerRequest) {
         kernel.log_verbose(self.host, "daemon", || format!("{request:?}"));
         if let Some(pid) = self.workers.get(&id) {
-            kernel.send_to_worker(*pid, guardian::Input::Request(request));
+            kernel.send_to_worker(*pid, worker::Input::Request(request));
         }
     }
 

@@ -4,11 +4,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use hastmon_core::daemon::WorkerId;
-use hastmon_core::guardian::{Input, WorkerSetup};
+use hastmon_core::node::WorkerId;
 use hastmon_core::time::Instant;
+use hastmon_core::worker::{Input, WorkerSetup};
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::{FromWorker, Kernel, ProcessEvent, SimEvent};
 

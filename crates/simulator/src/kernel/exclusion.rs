@@ -1,6 +1,6 @@
 //! Checks mutual exclusion: records when and where a resource runs, and whether it ever runs on two hosts at once.
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::ids::HostId;
 
 #[derive(Debug, Default)]

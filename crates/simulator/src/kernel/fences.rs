@@ -11,7 +11,7 @@ use hastmon_core::wire::bundle::{Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::{self, PeerMessage};
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::network::EndpointId;

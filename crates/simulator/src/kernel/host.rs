@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
+use hastmon_core::hooks::started_by::StartedBy;
 use hastmon_core::lease::FOREVER;
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
-use hastmon_core::roles::SavedRoles;
-use hastmon_core::started::StartedBy;
-use hastmon_core::succession::RecoveredState;
+use hastmon_core::resource::recovery::RecoveredState;
+use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::{Instant, slew_safe_wait};
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::SimEvent;
 use crate::kernel::ids::{Pid, ResourceId};
 use crate::kernel::scripts::ScriptProfile;

@@ -10,7 +10,7 @@ use hastmon_core::config::{Address, Host as Name};
 use hastmon_core::wire::frame::{self, HEADER_SIZE, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid};
 use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 

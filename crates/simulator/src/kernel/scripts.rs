@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hastmon_core::hooks::{Exit, Hook, HookRun};
 
-use crate::agenda::Time;
+use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 

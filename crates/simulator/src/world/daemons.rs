@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hastmon_core::guardian::{Input, WaitingWorker};
-use hastmon_core::succession::{LeftoverResource, RecoveredState};
+use hastmon_core::resource::recovery::{LeftoverResource, RecoveredState};
 use hastmon_core::wire::request::Request;
+use hastmon_core::worker::{Input, WaitingWorker};
 
 use super::{Process, World};
 use crate::daemon_process::DaemonProcess;

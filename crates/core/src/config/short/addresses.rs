@@ -6,11 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::super::address::{Address, Host};
+use super::super::format::quote;
 use super::super::params::{Name, Scope};
 use super::super::short_name;
 use super::super::syntax::Section;
 use super::super::value::Value;
-use super::super::words::quote;
 use super::super::{Config, DEFAULT_PRIORITY};
 use super::ResolvedCluster;
 use super::draft::DraftNodeLine;

@@ -11,11 +11,11 @@ use zeroize::Zeroizing;
 
 use super::super::cluster::priority_of;
 use super::super::dump::{top_value, value};
+use super::super::format::{in_quotes, quote};
 use super::super::key::Key;
 use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::words::{in_quotes, quote};
 use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;

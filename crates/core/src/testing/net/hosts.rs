@@ -4,8 +4,8 @@
 use alloc::collections::BTreeSet;
 
 use super::*;
-use crate::daemon::StatusResult;
-use crate::guardian::{self, WaitingWorker, Worker};
+use crate::node::StatusResult;
+use crate::worker::{self, WaitingWorker, Worker};
 
 /// How long a cancelled `status` run of the daemon takes to exit.
 const KILL_DELAY: Duration = ms(20);
@@ -35,7 +35,7 @@ struct NetWorker {
     extended_until: Option<Instant>,
     call: Option<u64>,
     /// If set, the worker is frozen and these inputs are queued for it.
-    unread: Option<Vec<guardian::Input>>,
+    unread: Option<Vec<worker::Input>>,
 }
 
 impl NetWorker {
@@ -88,7 +88,7 @@ impl Net {
     }
 
     /// Delivers an input to a worker.
-    pub(crate) fn send_to_worker(&mut self, at: usize, name: &str, input: guardian::Input) {
+    pub(crate) fn send_to_worker(&mut self, at: usize, name: &str, input: worker::Input) {
         let Some(worker) = self.nodes[at].host.workers.get_mut(name) else { return };
         if let Some(unread) = &mut worker.unread {
             return unread.push(input);
@@ -99,7 +99,7 @@ impl Net {
 
     pub(super) fn wake_workers(&mut self, at: usize) {
         for name in self.nodes[at].host.names(|worker| worker.next_deadline().is_some_and(|due| due <= self.now)) {
-            self.send_to_worker(at, &name, guardian::Input::Timer);
+            self.send_to_worker(at, &name, worker::Input::Timer);
         }
     }
 
@@ -107,7 +107,7 @@ impl Net {
         self.nodes[at].host.checks.clear();
         for name in self.nodes[at].host.names(|worker| worker.id.is_some()) {
             self.worker_mut(at, &name).unwrap().id = None;
-            self.send_to_worker(at, &name, guardian::Input::DaemonGone);
+            self.send_to_worker(at, &name, worker::Input::DaemonGone);
         }
     }
 
@@ -129,7 +129,7 @@ impl Net {
             }
             Action::SendToWorker(id, ref request) => {
                 let name = name_of(id)?;
-                self.send_to_worker(at, &name, guardian::Input::Request(request.clone()));
+                self.send_to_worker(at, &name, worker::Input::Request(request.clone()));
             }
             Action::Deadline(id, until) => {
                 let name = name_of(id)?;
@@ -162,35 +162,33 @@ impl Net {
         }
     }
 
-    fn run_worker_actions(&mut self, at: usize, name: &str, actions: Vec<guardian::Action>) {
+    fn run_worker_actions(&mut self, at: usize, name: &str, actions: Vec<worker::Action>) {
         for action in actions {
             let (host, name) = (&mut self.nodes[at].host, name.to_string());
             match action {
-                guardian::Action::Report(report) => {
+                worker::Action::Report(report) => {
                     let id = host.workers[&name].id.unwrap();
                     self.post(at, s(0), Input::WorkerReport(id, report));
                 }
-                guardian::Action::RunHook(HookRun { id, hook, .. }) => {
+                worker::Action::RunHook(HookRun { id, hook, .. }) => {
                     host.assert_idle(&name);
                     host.workers.get_mut(&name).unwrap().call = Some(id);
                     host.hooks.push(hook);
                     let takes = host.takes(hook);
                     self.after(takes, move |net| net.end_hook(at, &name, id, hook));
                 }
-                guardian::Action::TerminateHook(id) | guardian::Action::KillHook(id) => {
+                worker::Action::TerminateHook(id) | worker::Action::KillHook(id) => {
                     host.workers.get_mut(&name).unwrap().call.take_if(|call| *call == id);
-                    let died = guardian::Input::HookExited { id, exit: Exit::Signal(9), output: Vec::new() };
+                    let died = worker::Input::HookExited { id, exit: Exit::Signal(9), output: Vec::new() };
                     self.after(s(0), move |net| net.send_to_worker(at, &name, died));
                 }
-                guardian::Action::Monitor { .. } => {
+                worker::Action::Monitor { .. } => {
                     let span = host.watches;
-                    self.after(s(0), move |net| net.send_to_worker(at, &name, guardian::Input::Monitoring(span)));
+                    self.after(s(0), move |net| net.send_to_worker(at, &name, worker::Input::Monitoring(span)));
                 }
-                guardian::Action::Event(event) => self.nodes[at].log.push(Action::Event(Some(name), event)),
-                guardian::Action::Exit => {
-                    self.exits(at, &name, WorkerExit::Orderly(guardian::OrderlyExit::Done.into()))
-                }
-                guardian::Action::FenceSelf | guardian::Action::Reboot => panic!("{action:?}"),
+                worker::Action::Event(event) => self.nodes[at].log.push(Action::Event(Some(name), event)),
+                worker::Action::Exit => self.exits(at, &name, WorkerExit::Orderly(worker::OrderlyExit::Done.into())),
+                worker::Action::FenceSelf | worker::Action::Reboot => panic!("{action:?}"),
             }
         }
     }
@@ -201,7 +199,7 @@ impl Net {
             self.send_to_worker(
                 at,
                 name,
-                guardian::Input::HookExited { id, exit, output: self.nodes[at].host.output.clone() },
+                worker::Input::HookExited { id, exit, output: self.nodes[at].host.output.clone() },
             );
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Findings;
-use crate::feeder::TITLE;
+use crate::helper::watchdog_feeder::TITLE;
 use crate::os::watchdog;
 
 /// Checks the device. `reported`: the status from a running daemon. Returns the reset timeout if the watchdog is armed.

@@ -17,10 +17,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::acquaintance::NodeAddresses;
+use hastmon_core::config::reachability::NodeAddresses;
 use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
 use hastmon_core::hooks::Exit;
-use hastmon_core::told::consequences::{Forecast, NodeSettings, forecast};
+use hastmon_core::report::forecast::{Forecast, NodeSettings, forecast};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::TroubleKind;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
-use hastmon_core::acquaintance::{self, NodeAddresses};
+use hastmon_core::config::reachability::{self, NodeAddresses};
 use hastmon_core::config::{Address, Config, Host, Resource};
 use tokio::net::TcpSocket;
 
@@ -150,11 +150,11 @@ pub(super) fn check_outbound(
     names: &mut ResolvedNames,
     found: &mut Findings,
 ) {
-    for sentence in acquaintance::refusal_warnings(nodes) {
+    for sentence in reachability::refusal_warnings(nodes) {
         found.warning(format!("{}: {sentence}", resource.name));
     }
     let bound = names.ips(&config.listen, found).first().copied().filter(|ip| !ip.is_unspecified());
-    let addresses = acquaintance::infer_addresses(nodes);
+    let addresses = reachability::infer_addresses(nodes);
     let known_as = nodes.iter().zip(addresses).find(|(node, _)| node.name == own).and_then(|(_, address)| address);
     let own_ips: Vec<String> = {
         let paths = resource.own_addresses.iter().flat_map(Address::paths);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use hastmon_core::lease::Voters;
-use hastmon_core::lease::change::{MembershipChange, ONE_BY_ONE_HINT};
+use hastmon_core::lease::membership_change::{MembershipChange, ONE_BY_ONE_HINT};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 

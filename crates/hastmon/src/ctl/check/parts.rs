@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 use hastmon_parts::sequence::Named;
 
 use super::{Findings, files, prefix};
-use crate::parts;
+use crate::helper::parts;
 
 /// A database needs at least this long to stop.
 const SHORT_STOP: Duration = Duration::from_secs(5);

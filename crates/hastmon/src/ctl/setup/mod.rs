@@ -11,11 +11,11 @@ use hastmon_core::config::{self, NodeName};
 use zeroize::Zeroizing;
 
 use crate::cli::{CommonArgs, HostSpec, SetupArgs};
+use crate::config_file::text_file;
 use crate::config_file::{ConfigSource, LoadError, shell_quote};
 use crate::ctl::client::ControlError;
 use crate::ctl::upgrade::service::SYSTEMD;
 use crate::os::host;
-use crate::text_file;
 
 /// The alphabet of a secret: 64 characters, so 6 bits each.
 const SECRET_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

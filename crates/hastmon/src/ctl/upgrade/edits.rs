@@ -7,7 +7,7 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::check::reload::{StopCause, stop_cause};
 use crate::ctl::client::ControlError;
-use crate::ctl::others::query_peers;
+use crate::ctl::remote_status::query_peers;
 
 /// Why a restart with this configuration would interrupt a resource. `entries`: the daemon's status of all resources.
 /// `is_edited`: the daemon runs with a different configuration.

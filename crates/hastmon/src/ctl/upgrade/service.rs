@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use crate::file_name::beside;
-use crate::note;
+use crate::store::file_name::beside;
+use crate::store::note;
 
 /// This directory exists if systemd is process 1 (sd_booted(3)).
 pub(crate) const SYSTEMD: &str = "/run/systemd/system";

@@ -1,8 +1,7 @@
 //! The daemon's metrics: counters that events increase, and gauges read at the time of the scrape. Names and units
 //! follow Prometheus conventions and must not change, because dashboards and alerts use them.
 
-pub(in crate::daemon) mod http;
-mod text;
+pub(super) mod text;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,11 +9,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use hastmon_core::daemon::Daemon;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
 use hastmon_core::lease::FOREVER;
-use hastmon_core::supervisor::Supervisor;
+use hastmon_core::node::Daemon;
+use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::types::{Role, State};
 
@@ -318,9 +317,9 @@ fn workers(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
 mod tests {
     use super::*;
     use hastmon_core::config::{NodeName, load};
-    use hastmon_core::daemon::PeerProtocol;
     use hastmon_core::event::RoleReason;
     use hastmon_core::hooks::{Exit, HookOutcome};
+    use hastmon_core::node::PeerProtocol;
 
     fn daemon() -> Daemon {
         let text = "resource web { exec /x on a { remote none } } resource db { exec /x on a { remote none } }";

@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 
 /// The HTTP content type of the format.
-pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(in crate::daemon) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MetricType {
+pub(in crate::daemon) enum MetricType {
     /// A value that goes up and down.
     Gauge,
     /// A value that only grows. Its name ends in `_total`.

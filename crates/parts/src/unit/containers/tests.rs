@@ -1,7 +1,7 @@
 //! Tests with a mock engine. packaging/units runs container units under a real systemd.
 
 use super::super::command::now;
-use super::super::stand_in::{MockPrograms, engine};
+use super::super::mock_programs::{MockPrograms, engine};
 use super::*;
 
 /// A unit with these properties, after a round trip through its record.

@@ -1,7 +1,7 @@
 //! Tests with a mock systemd, for cases that a real one does not show: hangs, no reply, ignored commands and packaged
 //! units. Everything else is tested on real systems by packaging/units.
 
-use super::super::stand_in::{MockPrograms, engine, why};
+use super::super::mock_programs::{MockPrograms, engine, why};
 use super::super::{Claims, Upkeep};
 use super::*;
 

@@ -1,0 +1,210 @@
+//! Builds the output of `explain`: why a resource runs where it does or not at all, what protects it, and what would
+//! change that. The sentences use what the state machines report; this module makes no decisions and recomputes
+//! nothing.
+
+mod change;
+mod paused;
+mod protection;
+mod why;
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::event::RoleReason;
+use crate::pause::TimeOfDay;
+use crate::report::redundancy;
+use crate::resource::Supervisor;
+use crate::resource::inbound::PeerStatus;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+use crate::wire::detail::{LostPath, StatusDetail};
+
+/// The sentences of an explanation, by section.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Explanation {
+    /// Whether the resource is paused, and the consequences.
+    pub(crate) paused: Vec<String>,
+    /// Why the resource runs where it does.
+    pub(crate) why: Vec<String>,
+    /// What prevents the resource from running twice.
+    pub(crate) protection: Vec<String>,
+    /// What would move or start the resource.
+    pub(crate) change: Vec<String>,
+    /// The script's failures, with its last output.
+    pub(crate) script: Vec<String>,
+}
+
+impl Explanation {
+    /// Adds the lost network paths to other nodes. hastmon works without them, but the clients of the resource may need
+    /// them.
+    pub(crate) fn with_lost_paths(mut self, unix_now_s: u64, name: &str, lost: &[LostPath]) -> Self {
+        self.protection.extend(lost.iter().map(|lost| {
+            let LostPath { node, address, lost_for, why } = lost;
+            let since = TimeOfDay(unix_now_s.saturating_sub(lost_for.as_secs()));
+            format!(
+                "{node} has not been reached at {address} since {since}: {why}. It is reached at another address, so that alone does not move {name}. \
+                 But clients in the network of {address} may not reach {name} now: look at the cables and the switch of that network, \
+                 here and on {node}."
+            )
+        }));
+        self
+    }
+
+    /// Adds the state of the hardware watchdog.
+    pub(crate) fn with_hardware_watchdog(mut self, armed: Option<&Result<Duration, String>>) -> Self {
+        self.protection.extend(armed.map(|armed| match armed {
+            Ok(after) => format!(
+                "The hardware resets this host when it stands still for {after:?}: it cannot wake up and run the resource beside another node."
+            ),
+            Err(why) => format!("The hardware watchdog is not armed: {why}."),
+        }));
+        self
+    }
+
+    /// Returns all sentences, each with its section heading.
+    pub(crate) fn into_sentences(self) -> Vec<(String, String)> {
+        let parts = [
+            ("Paused", self.paused),
+            ("Why", self.why),
+            ("Protection", self.protection),
+            ("What would change that", self.change),
+            ("What the script said last", self.script),
+        ];
+        let flat = parts.into_iter().flat_map(|(heading, sentences)| sentences.into_iter().map(move |s| (heading, s)));
+        flat.map(|(heading, sentence)| (heading.to_string(), sentence)).collect()
+    }
+}
+
+/// The resource being explained, with the data collected for it.
+struct Explainer<'a> {
+    now: Instant,
+    supervisor: &'a Supervisor,
+    detail: StatusDetail,
+    /// The secondaries connected to this node.
+    secondaries: Vec<&'a str>,
+    /// A primary connected to this node, if any.
+    primary: Option<&'a str>,
+}
+
+/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says why
+/// a queued resource has not started.
+pub(crate) fn explain(
+    (now, unix_now_s): (Instant, u64),
+    supervisor: &Supervisor,
+    queue_reason: Option<String>,
+) -> Explanation {
+    let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
+    let is_connected = |role: Role, status: &PeerStatus| status.role == role && status.silent_for.is_none();
+    let nodes_with =
+        |role: Role| statuses.iter().filter(move |(_, status)| is_connected(role, status)).map(|(node, _)| *node);
+    let explainer = Explainer {
+        now,
+        supervisor,
+        detail: crate::report::status::detail(now, supervisor, queue_reason),
+        secondaries: nodes_with(Role::Secondary).collect(),
+        primary: nodes_with(Role::Primary).next(),
+    };
+    let mut why = match supervisor.role() {
+        _ if supervisor.is_left_running() => explainer.why_left_running(),
+        Role::Init => explainer.why_init(),
+        Role::Primary => explainer.why_primary(),
+        Role::Secondary | Role::Witness => explainer.why_elsewhere(),
+    };
+    if supervisor.is_left_running() && supervisor.is_leaving() {
+        return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
+    }
+    let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);
+    why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
+    why.extend(supervisor.role_since().map(|(since, reason)| {
+        let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
+        match reason {
+            RoleReason::RunsOn => {
+                format!("hastmon on {} was started again at {time}, and the resource has run on.", explainer.me())
+            }
+            _ => format!("{} became {} at {time}: {reason}.", explainer.me(), supervisor.role()),
+        }
+    }));
+    let worker_problem = supervisor.describe_worker(now).filter(|_| !supervisor.is_left_running());
+    why.extend(worker_problem.map(|what| format!("On {}: {what}.", explainer.me())));
+    let though = if explainer.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
+    why.extend(explainer.detail.part_problems.iter().map(|around| format!("{though} all is well: {around}.")));
+    why.extend(crate::report::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
+    why.extend(explainer.describe_silent_nodes());
+    let mut change = match supervisor.role() {
+        Role::Init => explainer.change_init(),
+        Role::Primary => explainer.change_primary(),
+        Role::Secondary => explainer.change_secondary(),
+        Role::Witness => explainer.change_witness(),
+    };
+    if supervisor.is_paused() {
+        let resume = explainer.resume_command();
+        change.insert(0, format!("The end of the pause ({resume}). Before that nothing of what follows is done."));
+    }
+    let script = explainer.script_failures();
+    Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script }
+}
+
+/// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as
+/// known.
+pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String) -> String {
+    let detail = crate::report::status::detail(now, supervisor, None);
+    let holds = detail.lease_left.is_some() || detail.is_lease_pinned || detail.is_forced;
+    // The holder still connects to this node, but this node no longer connects to the holder.
+    let holder = detail.runs_on.as_ref().or(detail.bound.as_ref().map(|(holder, _)| holder));
+    let unlisted = holder.filter(|node| !supervisor.settings().nodes.contains(node));
+    if let Some(node) = unlisted.filter(|_| supervisor.role() == Role::Secondary) {
+        let (name, me) = (&supervisor.settings().name, &detail.node);
+        return format!(
+            "{node} runs {name}, and is not among its nodes in the file of {me}, which cannot ask it for that reason. On {node}: hastmonctl \
+             switchover {name} {me}"
+        );
+    }
+    if holds || supervisor.role() != Role::Primary || supervisor.is_legacy() {
+        return why;
+    }
+    let (name, me) = (&supervisor.settings().name, &detail.node);
+    let reach = format!("{} of {} nodes are in reach of it", detail.reachable.unwrap_or(0), detail.voters);
+    let next = match holder.filter(|holder| *holder != me) {
+        Some(holder) => format!("{holder} has it, as far as {me} knows: hastmonctl switchover {name} there"),
+        None => format!("who does is not known here: hastmonctl explain {name}, on another node, too"),
+    };
+    format!("{why}: {reach}; {next}")
+}
+
+impl Explainer<'_> {
+    fn me(&self) -> &str {
+        &self.detail.node
+    }
+
+    fn name(&self) -> &str {
+        &self.supervisor.settings().name
+    }
+
+    fn state(&self) -> Option<State> {
+        self.supervisor.state()
+    }
+
+    /// Whether a quorum is reachable; `None` if this node does not know.
+    fn has_quorum(&self) -> Option<bool> {
+        self.detail.reachable.map(|in_reach| in_reach >= redundancy::votes_needed(self.supervisor))
+    }
+
+    fn describe_reach(&self) -> String {
+        let StatusDetail { reachable, voters, .. } = &self.detail;
+        let needed = match redundancy::votes_needed(self.supervisor) {
+            1 => "1 is".to_string(),
+            needed => format!("{needed} are"),
+        };
+        format!("{} of {voters} nodes are in reach, and {needed} needed", reachable.unwrap_or(0))
+    }
+}
+
+/// Capitalizes the first letter.
+fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())
+}
+
+#[cfg(test)]
+mod tests;

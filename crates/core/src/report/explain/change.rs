@@ -1,0 +1,224 @@
+//! Explains, for each role, what would make the resource run elsewhere.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{Explainer, capitalize};
+use crate::event::StaysSecondary;
+use crate::lease::timing;
+use crate::report::redundancy;
+use crate::resource::TakeoverStatus;
+use crate::types::Role;
+use crate::types::State;
+use crate::wire::detail::Protection;
+
+impl Explainer<'_> {
+    /// Returns advice for the case that no quorum is reachable.
+    fn no_quorum_advice(&self) -> String {
+        let (name, me) = (self.name(), self.me());
+        let is_alone =
+            redundancy::redundancy(self.now, self.supervisor).is_some_and(|r| r.is_isolated(self.detail.voters));
+        let first =
+            if is_alone { "Look at the network of this host first: it reaches none of the others. " } else { "" };
+        format!(
+            "{first}Bring a node back: start hastmon there, or mend the network. Only if the others are off for certain, type on {me}: \
+             hastmonctl role --force primary {name}. If one of them runs it after all, it runs twice, and its data may be lost."
+        )
+    }
+
+    /// Two-node cluster: returns the absent peer if its vote is assumed.
+    fn assumed_voter(&self) -> Option<&str> {
+        self.supervisor.quorum()?.assumed_peer()
+    }
+
+    pub(super) fn change_init(&self) -> Vec<String> {
+        let (name, me) = (self.name(), self.me());
+        Vec::from([
+            format!(
+                "A role given by an operator: hastmonctl role secondary {name} lets {me} take over, hastmonctl role primary {name} runs it there when a majority votes for that."
+            ),
+            format!("{me} votes nevertheless, as long as its daemon runs."),
+        ])
+    }
+
+    pub(super) fn change_primary(&self) -> Vec<String> {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let mut change = Vec::new();
+        if self.detail.is_lease_pinned {
+            change.push(format!(
+                "It runs on, renewed or not, while {} nodes keep their votes for {me}.",
+                self.detail.needed
+            ));
+        } else if let Some(off) = redundancy::offline_peer(self.supervisor).filter(|_| self.state() == Some(State::Run))
+        {
+            let is_fenced = self.supervisor.inbound().fence.fenced_node().is_some();
+            let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was stopped in order" };
+            change.push(format!("{off} {how}: {me} runs it without the vote of {off} until that is back."));
+        } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
+            change.push(format!(
+                "{away} is not heard. It keeps its vote for {me} until {me} has been turned off, so {me} runs it without that, also when the fence script \
+                 cannot turn {away} off."
+            ));
+        } else if self.detail.protection != Protection::None && !self.detail.is_forced {
+            change.push(match (self.has_quorum(), self.state()) {
+                (Some(false), Some(State::Run)) => {
+                    format!(
+                        "{}: unless that changes, {me} stops it when its lease ends.",
+                        capitalize(&self.describe_reach())
+                    )
+                }
+                (Some(false), _) => {
+                    format!("More nodes in reach: {}. {}", self.describe_reach(), self.no_quorum_advice())
+                }
+                _ => format!(
+                    "{me} stops it when fewer than {} of {} nodes have renewed the lease for {:?}.",
+                    self.detail.needed, self.detail.voters, settings.lease
+                ),
+            });
+        }
+        let attempts = settings.attempts;
+        change.push(format!(
+            "After {attempts} starts in vain {me} leaves it to another node that can take it, and does not take it again for {:?}, unless \
+             an operator wants it there. On {me}: hastmonctl role primary {}.",
+            settings.complaint_interval,
+            self.name()
+        ));
+        change.extend(self.successors());
+        change
+    }
+
+    /// Returns the nodes that reply to this node and are not in the role `init`, but have no inbound session here.
+    fn outbound_only_peers(&self) -> Vec<&str> {
+        let quorum = self.supervisor.quorum();
+        let statuses = self.supervisor.inbound().peer_statuses(self.now, self.supervisor.settings());
+        let in_reach = quorum.into_iter().flat_map(|quorum| quorum.replies());
+        in_reach
+            .filter(|(node, reply)| reply.role != Role::Init && !statuses.contains_key(node))
+            .map(|(node, _)| node)
+            .collect()
+    }
+
+    /// Explains which secondaries would take over if this primary failed, according to their own reports.
+    fn successors(&self) -> Vec<String> {
+        let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        let outbound_only = self.outbound_only_peers();
+        if self.secondaries.is_empty() && !outbound_only.is_empty() {
+            return Vec::from([format!(
+                "No secondary calls {me}, but {} can be reached. Either the file there does not have {me} any more, or a firewall keeps \
+                 calls from {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
+                outbound_only.join(" and ")
+            )]);
+        }
+        if self.secondaries.is_empty() {
+            return Vec::from([format!("No secondary is connected to {me}: if {me} fails, nobody takes over.")]);
+        }
+        let quorum = self.supervisor.quorum();
+        let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_takeover(node)).is_none();
+        let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
+        let mut sentences = Vec::new();
+        if ready.is_empty() {
+            sentences.push(format!("If {me} fails now, nobody takes over."));
+        } else {
+            sentences.push(format!(
+                "If {me} loses its power, {} takes over after about {:.1} s. An operator can move it now: hastmonctl \
+                 switchover {name}.",
+                ready.join(" or "),
+                timing::takeover_time(settings).as_secs_f64()
+            ));
+        }
+        sentences
+    }
+
+    pub(super) fn change_secondary(&self) -> Vec<String> {
+        let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        let mut change = Vec::new();
+        let limit = timing::silence_limit(settings);
+        let absent = self.absent_holder();
+        change.push(match self.supervisor.takeover_status(self.now) {
+            TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => self.describe_complaints(),
+            _ if absent.is_some() => format!(
+                "{me} takes over only when {} has given back the votes that are kept for it, or is fenced.",
+                absent.unwrap_or_default()
+            ),
+            TakeoverStatus::Manual => format!(
+                "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
+            ),
+            TakeoverStatus::WaitsForSlot => format!("{me} takes over when it has its turn."),
+            TakeoverStatus::Campaigning => format!("No primary is heard: {me} takes over as soon as a majority has free votes."),
+            _ => format!("{me} takes over when it has heard no primary for {limit:?} and a majority has free votes."),
+        });
+        match self.supervisor.why_stay_secondary(self.now) {
+            Some(StaysSecondary::Connected) => {
+                let primary = self.primary.unwrap_or("A node");
+                change.push(format!(
+                    "{primary} is primary and connected to {me}: as long as it is, {me} stays secondary."
+                ));
+            }
+            Some(why) => {
+                change.push(format!("Until then it stays secondary, whatever it hears: {why}."));
+                if matches!(why, StaysSecondary::HoldsOff(_)) {
+                    change.push(format!("To start it there now, type on {me}: hastmonctl role primary {name}."));
+                }
+                if matches!(why, StaysSecondary::NotReady) {
+                    change.push(format!(
+                        "To start it there all the same, and lose what it does not have, type on {me} when no better node will be back: \
+                         hastmonctl role primary {name}."
+                    ));
+                }
+            }
+            None => {}
+        }
+        match (self.has_quorum(), self.detail.takeover_time) {
+            (Some(false), _) => {
+                change.push(format!("No takeover is possible: {}. {}", self.describe_reach(), self.no_quorum_advice()));
+            }
+            (_, Some(after)) if after.is_zero() => {
+                change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}.")));
+            }
+            (_, Some(after)) => change.push(format!(
+                "From the last sign of a primary that loses its power, a takeover begins after about {:.1} s: votes for it are \
+                 bound for {:.1} s. One that stops it in order gives the lease back, and {me} need not wait.",
+                after.as_secs_f64(),
+                timing::votes_free_after(settings).as_secs_f64()
+            )),
+            _ if self.supervisor.is_paused() => {}
+            _ => change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}."))),
+        }
+        change
+    }
+
+    /// Describes the complaint count, which triggers the takeover in legacy mode.
+    fn describe_complaints(&self) -> String {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let count = format_complaints(self.supervisor.complaints(self.now));
+        let needed = timing::complaints_needed(settings);
+        format!("{me} has heard {count} and takes over at {needed} within {:?}.", settings.complaint_interval)
+    }
+
+    pub(super) fn change_witness(&self) -> Vec<String> {
+        let (me, settings) = (self.me(), self.supervisor.settings());
+        let count = self.supervisor.complaints(self.now);
+        let follows = match self.supervisor.is_legacy() {
+            true => format!("a secondary that hears {} takes over", timing::complaints_needed(settings)),
+            false if !settings.auto_takeover => "auto_takeover is off, so an operator has to take over".to_string(),
+            false => "secondaries take over by themselves".to_string(),
+        };
+        let first = format!(
+            "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs it \
+             and no node in reach says that it waits for its turn to start it; {follows}.",
+            format_complaints(count),
+            settings.complaint_interval,
+            settings.heartbeat_interval,
+        );
+        let second = match self.secondaries.as_slice() {
+            [] => format!("No secondary is connected to {me}: nobody would take over."),
+            nodes => format!("Secondaries that are connected to it: {}.", nodes.join(", ")),
+        };
+        Vec::from([first, second])
+    }
+}
+
+fn format_complaints(count: u32) -> String {
+    format!("{count} complaint{}", if count == 1 { "" } else { "s" })
+}

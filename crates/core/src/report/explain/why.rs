@@ -1,0 +1,212 @@
+//! Explains, for each role, why a resource runs where it does or not at all.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Explainer;
+use crate::lease::two_node::pins_votes;
+use crate::report::location::{Location, locate};
+use crate::role::steady_plan::REST_BEATS;
+use crate::types::{Role, State};
+use crate::wire::detail::Protection;
+
+impl Explainer<'_> {
+    /// Explains whether another node runs the resource.
+    fn where_else(&self) -> String {
+        let (name, me) = (self.name(), self.me());
+        let holder = match locate(self.now, self.supervisor, &self.detail) {
+            Location::Running(node) => return format!("{name} runs on {node}, which is primary, as {node} says."),
+            Location::NotRunning(node, state) => {
+                return format!(
+                    "No primary says that it runs {name}: {node} is primary and connected to {me}, and its state there is {state}."
+                );
+            }
+            Location::LeftPaused(node) => {
+                let next = self.detail.is_vote_pinned.then(|| format!(" {}.", self.describe_blocking_vote(&node)));
+                return format!(
+                    "{name} may still run on {node}: it was paused there, and hastmon is off there now, so nobody can tell. Look on {node}.{}",
+                    next.unwrap_or_default()
+                );
+            }
+            Location::Unknown => {
+                return format!(
+                    "{me} does not know whether {name} runs elsewhere: no primary is connected to it, and {}.",
+                    self.describe_reach()
+                );
+            }
+            Location::Nowhere if self.supervisor.may_still_run() => {
+                return format!("No other node runs {name}, as far as {me} knows: no primary is connected to it.");
+            }
+            Location::Nowhere => {
+                return format!("Nobody runs {name}, as far as {me} knows: no primary is connected to it.");
+            }
+            Location::MayRun(holder) => holder,
+        };
+        match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
+            Some(_) if self.detail.is_vote_pinned || self.supervisor.inbound().outlasts_pause(self.now).is_some() => {
+                format!(
+                    "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
+                    if pins_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
+                    self.describe_blocking_vote(&holder)
+                )
+            }
+            Some((_, left)) if self.detail.is_vote_recovered => format!(
+                "{holder} may run {name}, and is not heard by {me} yet. Before its start {me} voted for {holder}, and waits to hear of it \
+                 for another {:.1} s.",
+                left.as_secs_f64()
+            ),
+            Some((_, left)) => format!(
+                "{holder} may run {name}, and is not heard by {me}. It had the lease last: the vote of {me} is bound to it for \
+                 another {:.1} s.",
+                left.as_secs_f64()
+            ),
+            None => format!(
+                "{holder} may run {name}, and is not heard by {me}. It had the lease a moment ago, as other nodes say."
+            ),
+        }
+    }
+
+    /// Describes the silent nodes, for which only their last report is known.
+    pub(super) fn describe_silent_nodes(&self) -> Vec<String> {
+        let idle_interval = self.supervisor.settings().heartbeat_interval * REST_BEATS;
+        let silent = self.detail.nodes.iter().filter_map(|node| Some((&node.node, node.last_report?)));
+        let sentences = silent.map(|(node, (role, state, silent_for))| {
+            // The moment at which the link failed is unknown. The silence is counted from the last message, which came
+            // earlier.
+            let since = match role {
+                Role::Primary => String::new(),
+                _ => format!(" It speaks every {idle_interval:?} when all is well, so it was lost up to {idle_interval:?} after that."),
+            };
+            format!(
+                "{} heard {node} last {:.1} s ago: it was {role} then, state {state}.{since}",
+                self.me(),
+                silent_for.as_secs_f64()
+            )
+        });
+        sentences.collect()
+    }
+
+    /// Lists the failed hooks that prevent the resource from running or stopping, with their last output.
+    pub(super) fn script_failures(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for failure in self.supervisor.failures(self.now) {
+            let printed = match (failure.parts.is_empty(), failure.output.is_empty()) {
+                (false, _) => "",
+                (true, true) => " It printed nothing.",
+                (true, false) => " It printed:",
+            };
+            lines.push(format!("{failure}.{printed}"));
+            lines.extend(failure.extra_output().map(|line| format!("| {line}")));
+        }
+        lines
+    }
+
+    pub(super) fn why_left_running(&self) -> Vec<String> {
+        let (name, me) = (self.name(), self.me());
+        let here = format!(
+            "{name} is not to run on {me}, but stop has failed: it MAY STILL RUN there, also beside another node. Mend the script, or stop it by \
+             hand; {me} tries again every few seconds."
+        );
+        // This node receives no more information about a resource that was removed from the configuration.
+        [here].into_iter().chain((!self.supervisor.is_leaving()).then(|| self.where_else())).collect()
+    }
+
+    pub(super) fn why_init(&self) -> Vec<String> {
+        let here = format!("{} has the role init for it: nothing is run or checked there.", self.me());
+        Vec::from([here, self.where_else()])
+    }
+
+    pub(super) fn why_elsewhere(&self) -> Vec<String> {
+        let (name, me, role) = (self.name(), self.me(), self.supervisor.role());
+        let mut why = Vec::new();
+        match (role, self.state()) {
+            (Role::Witness, Some(State::Run)) if self.detail.runs_on.is_none() => {
+                why.push(format!(
+                    "Some primary runs {name}, as {me}, a watchdog, has heard within the last heartbeat."
+                ));
+            }
+            _ => why.push(self.where_else()),
+        }
+        match (role, self.state()) {
+            (Role::Witness, _) => why.push(format!("{me} is watchdog: it watches, and never runs it.")),
+            (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and it does not run there.")),
+            (_, Some(State::Failed)) => why.push(format!(
+                "{me} is secondary, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
+                 heartbeat."
+            )),
+            (_, Some(state)) => why.push(format!("{me} is secondary, and its state there is {state}.")),
+            (_, None) => why.push(format!("{me} is secondary.")),
+        }
+        if let Some(waits) = self.detail.waiting_for.as_ref().filter(|_| role == Role::Secondary) {
+            why.push(match self.supervisor.is_pending_primary() {
+                true => format!("{me} is to be primary: {waits}."),
+                false => format!("{me} wants to take over: {waits}."),
+            });
+        }
+        why
+    }
+
+    fn describe_lease(&self) -> String {
+        let detail = &self.detail;
+        match detail.lease_left {
+            _ if detail.is_forced => "by the word of an operator (--force), without waiting for votes".to_string(),
+            _ if detail.protection == Protection::None => "without a lease".to_string(),
+            None if detail.is_lease_pinned => {
+                let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned);
+                format!(
+                    "and holds the lease: epoch {}, {pinned} of {} votes are kept for it without end",
+                    detail.epoch, detail.voters
+                )
+            }
+            Some(left) => format!(
+                "and holds the lease: epoch {}, {} of {} votes, for {:.1} s unless it is renewed",
+                detail.epoch,
+                detail.votes.unwrap_or(0),
+                detail.voters,
+                left.as_secs_f64()
+            ),
+            None => "but holds no lease".to_string(),
+        }
+    }
+
+    pub(super) fn why_primary(&self) -> Vec<String> {
+        let (name, me, lease) = (self.name(), self.me(), self.describe_lease());
+        let settings = self.supervisor.settings();
+        let attempts = self.supervisor.role_machine().map_or(0, |machine| machine.attempts());
+        let ended = self.detail.recent_exits.map(|times| {
+            format!(
+                "{name} does not stay up: it has ended by itself {times} times of late, and is started again each time."
+            )
+        });
+        let mut why: Vec<String> = ended.into_iter().collect();
+        why.push(match self.state() {
+            Some(State::Run) => format!("{name} runs on {me}, which is primary, {lease}."),
+            Some(State::Starting) => {
+                format!("{me} is primary, {lease}. It starts {name} now: attempt {attempts} of {}.", settings.attempts)
+            }
+            Some(State::Stopping) => format!("{me} is primary, {lease}. It is stopping {name}."),
+            Some(State::Failed) => {
+                format!("{me} is primary, {lease}. stop has failed: {name} may still run there. Stop it by hand.")
+            }
+            Some(State::Stopped) => format!("{me} is primary, {lease}. {name} does not run there."),
+            Some(State::Unknown) if self.supervisor.failures(self.now).any(|failure| !failure.parts.is_empty()) => {
+                format!("{me} is primary, {lease}. A part of {name} is not as it should be there: see below.")
+            }
+            Some(State::Unknown | State::Ready) | None => {
+                format!("{me} is primary, {lease}. `status` has not said whether {name} runs there.")
+            }
+        });
+        if self.state() != Some(State::Run) {
+            if let Some(waits) = &self.detail.waiting_for {
+                why.push(format!("It is not started: {waits}."));
+            }
+            if let Some(node) = self.detail.runs_on.as_ref().filter(|node| *node != me) {
+                why.push(format!("{node} says that it runs {name}."));
+            } else if self.detail.is_location_uncertain {
+                why.push(self.where_else());
+            }
+        }
+        why
+    }
+}

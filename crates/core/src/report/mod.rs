@@ -1,0 +1,11 @@
+//! Reports for operators: the output of `status`, `explain` and `check`, and the summary line for the service manager.
+//! Everything is read from the state machines and their settings. The state machines never call this module, and it
+//! never modifies them.
+
+pub(crate) mod explain;
+pub mod forecast;
+pub mod headline;
+mod location;
+mod redundancy;
+pub mod status;
+pub mod test_exec;

@@ -1,0 +1,205 @@
+//! Computes how many more nodes may fail, from this node's point of view, and which problems reduce that number. Used
+//! only for reports; no action depends on it.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::Display;
+
+use crate::lease::two_node::{is_fenced_pair, is_pair, pins_votes};
+use crate::reason::{NoContact, Reason};
+use crate::resource::Supervisor;
+use crate::resource::failover::outlook::{self, TakeoverOutlook};
+use crate::time::Instant;
+use crate::types::Role;
+
+/// Why a node that calls refuses connections.
+const LISTENS_ELSEWHERE: &str = "connection refused. Either its file has another address or port for it: copy the file from here, and call \
+                                 hastmonctl reload there; or hastmon does not run there: start it";
+
+const FENCED_ADVICE: &str = "the fence script has turned it off: switch it on when it is mended";
+/// Advice for a node that has a different secret. Only the administrator knows which secret is correct.
+const SECRET_ADVICE: &str = "copy the file with the right one to the other node, and call hastmonctl reload there";
+
+/// Why a node does not contribute to redundancy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProblemKind {
+    /// The node is unreachable.
+    Unreachable,
+    /// The node connects to this one but does not accept connections. Either its resource is running without a daemon,
+    /// or a firewall blocks one direction.
+    NoReply,
+    /// The node replies to this one but cannot connect to it, so its own requests do not arrive.
+    CannotConnect,
+    /// The node has a different secret and is accepted only with the previous one.
+    DifferentSecret,
+    /// The node does not vote.
+    NoVote,
+    /// The node would not take over.
+    NoTakeover,
+    /// The node has the role `init`, and no other node would take over either.
+    RoleInit,
+}
+
+/// A node that does not contribute to redundancy, and the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NodeProblem {
+    pub(crate) node: String,
+    pub(crate) what: ProblemKind,
+    pub(crate) why: String,
+}
+
+impl NodeProblem {
+    /// Describes the problem, for example "is not in reach: Connection refused".
+    pub(crate) fn describe(&self) -> String {
+        let what = match self.what {
+            ProblemKind::Unreachable => "is not in reach",
+            ProblemKind::NoReply => "is heard, but does not answer",
+            ProblemKind::CannotConnect => "answers, but is not heard when it calls",
+            ProblemKind::DifferentSecret => "has another secret",
+            ProblemKind::NoVote => "gives no vote",
+            ProblemKind::NoTakeover => "would not take over",
+            ProblemKind::RoleInit => "has the role init",
+        };
+        format!("{what}: {}", self.why)
+    }
+}
+
+/// The remaining redundancy of a resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Redundancy {
+    /// The number of available votes beyond the quorum; `None` if there is no quorum.
+    pub(crate) spare_votes: Option<u32>,
+    /// The number of node failures tolerated. If any such number of nodes fail, the resource keeps running or fails
+    /// over automatically.
+    pub(crate) may_fail: u32,
+    /// The nodes that do not contribute to redundancy.
+    pub(crate) problems: Vec<NodeProblem>,
+    /// Whether a peer connected and was rejected, which shows that the network works.
+    has_rejected_peer: bool,
+    /// The nodes without a session, each with the kind of reason.
+    missing: Vec<(String, NoContact)>,
+}
+
+impl Redundancy {
+    /// The nodes whose host is up while nothing listens on the daemon's port.
+    pub(crate) fn not_listening(&self) -> impl Iterator<Item = &String> {
+        self.missing.iter().filter(|(_, kind)| *kind == NoContact::NotListening).map(|(node, _)| node)
+    }
+
+    /// Whether no other node responds at all, not even by refusing the connection. It is then more likely that this
+    /// host is isolated than that several others failed at once.
+    pub(crate) fn is_isolated(&self, voters: u32) -> bool {
+        let has_answered =
+            |node: &String| self.missing.iter().any(|(of, kind)| of == node && *kind != NoContact::Other);
+        let is_silent =
+            |problem: &&NodeProblem| problem.what == ProblemKind::Unreachable && !has_answered(&problem.node);
+        let silent = u32::try_from(self.problems.iter().filter(is_silent).count()).unwrap_or(u32::MAX);
+        !self.has_rejected_peer && silent > 1 && silent.saturating_add(1) == voters
+    }
+}
+
+/// Returns the number of votes that a primary needs now. With two nodes, one vote is enough if the peer is off or can
+/// be fenced.
+pub(crate) fn votes_needed(supervisor: &Supervisor) -> u32 {
+    let settings = supervisor.settings();
+    let majority =
+        if is_fenced_pair(settings) || offline_peer(supervisor).is_some() { 1 } else { settings.nodes.len() / 2 + 1 };
+    u32::try_from(majority).unwrap_or(u32::MAX)
+}
+
+/// Two-node cluster: returns the peer while it is off and this node needs no vote from it.
+pub(crate) fn offline_peer(supervisor: &Supervisor) -> Option<&str> {
+    supervisor.assumed_peer().filter(|_| is_pair(supervisor.settings().nodes.len()))
+}
+
+/// Computes the redundancy. Returns `None` if the resource has no role that monitors the other nodes.
+pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redundancy> {
+    let quorum = supervisor.quorum()?;
+    let (peers, settings) = (supervisor.inbound(), supervisor.settings());
+    let mut problems = Vec::new();
+    let mut add_problem = |node: &str, what, why: &dyn Display| {
+        problems.push(NodeProblem { node: node.to_string(), what, why: why.to_string() });
+    };
+    let statuses = peers.peer_statuses(now, settings);
+    let is_heard = |node: &String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
+    let unreached = |node: &String| if is_heard(node) { ProblemKind::NoReply } else { ProblemKind::Unreachable };
+    let missing: Vec<_> = quorum.unreachable(settings).collect();
+    for (node, why) in &missing {
+        match unreached(node) {
+            // The peer's worker is alive, so its daemon usually is too.
+            ProblemKind::NoReply if why.kind == NoContact::NotListening => {
+                add_problem(node, ProblemKind::NoReply, &LISTENS_ELSEWHERE)
+            }
+            ProblemKind::Unreachable if peers.fence.fenced_node() == Some(node) => {
+                add_problem(node, ProblemKind::Unreachable, &FENCED_ADVICE)
+            }
+            what => add_problem(node, what, why),
+        }
+    }
+    if quorum.reachable_voters() < quorum.voters() {
+        let is_known = |node: &String| {
+            let of = |(known, _): &(String, _)| known == node;
+            node == peers.me() || quorum.is_connected(node) || missing.iter().any(of)
+        };
+        // If an unreachable node has no known name, it could be any of the nodes.
+        let are_named = missing.iter().all(|(node, _)| settings.nodes.contains(node));
+        let unheard = settings.nodes.iter().filter(|node| are_named && !is_known(node));
+        unheard.for_each(|node| {
+            let was_heard = statuses.contains_key(node.as_str()) || peers.fence.silent_for(now, node).is_some();
+            let why = if was_heard { "it is not heard any more" } else { "nothing was heard of it yet" };
+            add_problem(node, ProblemKind::Unreachable, &why);
+        });
+    }
+    for (node, _) in quorum.replies().filter(|(node, _)| !statuses.contains_key(node)) {
+        peers.why_rejected(node).into_iter().for_each(|why| add_problem(node, ProblemKind::CannotConnect, &why));
+    }
+    let differ = statuses.keys().filter(|node| supervisor.has_another_secret(node));
+    differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, &SECRET_ADVICE));
+    // A vote that is pinned on purpose is not a problem.
+    let is_pin_expected = supervisor.is_paused() || pins_votes(settings);
+    let holder = peers.bound(now).filter(|_| is_pin_expected).map(|bound| Reason::kept_for(bound.holder));
+    let spare_votes =
+        quorum.readiness().map(|(node, unfit)| (node, unfit.vote)).chain([(peers.me(), peers.why_no_vote(now, true))]);
+    for (node, why) in spare_votes.filter(|(_, why)| *why != holder) {
+        why.iter().for_each(|why| add_problem(node, ProblemKind::NoVote, why));
+    }
+
+    let idle = quorum.replies().filter(|(_, reply)| reply.role == Role::Init).map(|(node, _)| node);
+    let (mut successors, mut idle) = (0_u32, idle.collect::<BTreeSet<_>>());
+    let standby = outlook::takeover_outlook(now, supervisor);
+    successors += u32::from(matches!(standby, Some(TakeoverOutlook::TakesOver(_) | TakeoverOutlook::Fencing(..))));
+    let mut obstacles =
+        Vec::from_iter(standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| (peers.me(), why)));
+    for (node, status) in statuses {
+        match (status.role, quorum.why_no_takeover(node)) {
+            _ if status.silent_for.is_some() => {}
+            (Role::Secondary, None) => successors += 1,
+            (Role::Secondary, Some(why)) => obstacles.push((node, why)),
+            (Role::Init, _) => _ = idle.insert(node),
+            (Role::Primary | Role::Witness, _) => {}
+        }
+    }
+    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why));
+    // Nodes in the role `init` may be intentional if another node can take over.
+    let next = format!("hastmonctl role secondary {} there", settings.name);
+    idle.into_iter().filter(|_| successors == 0).for_each(|node| add_problem(node, ProblemKind::RoleInit, &next));
+    let lost = problems.iter().filter(|problems| problems.what == ProblemKind::NoVote).count();
+    let spare_votes = quorum.reachable_after_restart().saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX));
+    let spare_votes = spare_votes.checked_sub(votes_needed(supervisor));
+    let may_fail = spare_votes.unwrap_or(0).min(successors);
+    let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());
+    let may_fail = if is_running_unpaused(now, supervisor) { may_fail } else { 0 };
+    let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
+    Some(Redundancy { spare_votes, may_fail, problems, has_rejected_peer, missing })
+}
+
+/// Whether the resource is running on some node and is not paused, so that a takeover is possible.
+fn is_running_unpaused(now: Instant, supervisor: &Supervisor) -> bool {
+    !supervisor.is_paused()
+        && (supervisor.runs_here() || supervisor.inbound().runs_on_now(now, supervisor.settings()).is_some())
+}
+
+#[cfg(test)]
+mod tests;

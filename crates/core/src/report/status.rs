@@ -1,0 +1,492 @@
+//! Builds the part of a resource's `status` that goes beyond the legacy fields, as typed values and as text lines. All
+//! data comes from the state machines.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::config::{DIGEST, PARTS};
+use crate::eligibility::is_eligible_peer;
+use crate::hooks::Hook;
+use crate::hooks::failures::Failure;
+use crate::io::path_health;
+use crate::lease::voter::Voter;
+use crate::lease::{FOREVER, Voters};
+use crate::readiness::NoTakeover;
+use crate::report::location::{Location, locate};
+use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
+use crate::resource::Supervisor;
+use crate::resource::failover::outlook::{self, TakeoverOutlook};
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+use crate::wire::detail::{
+    ConfigDifference, LostPath, NodeDetail, Protection, StatusDetail, StatusProblem, TroubleKind,
+};
+
+/// The suffix of the protection line of a forced primary.
+const FORCED_SUFFIX: &str =
+    ": forced by an operator, nobody was asked; the lease protects it again when a majority votes for it";
+
+impl ConfigDifference {
+    /// Returns a description of the setting if its values would mean nothing to a reader. Long values are sent only as
+    /// a digest.
+    pub fn opaque_setting(&self) -> Option<String> {
+        let is_digest = |value: &str| value.starts_with(DIGEST);
+        match self.setting.as_str() {
+            PARTS => Some("what the resource is made of".to_string()),
+            setting => (is_digest(&self.here) || is_digest(&self.there)).then(|| setting.to_string()),
+        }
+    }
+
+    /// Describes the difference for `status` and `check`, with both values or with advice.
+    pub fn describe(&self) -> String {
+        let Self { node, setting, here, there } = self;
+        let lines = if setting == PARTS { " (the lines address, filesystem, unit, ocf and process)" } else { "" };
+        match self.opaque_setting() {
+            Some(what) => format!(
+                "{what}{lines} is not the same here and on {node}: copy the right file to the other node, and type there: hastmonctl reload"
+            ),
+            None => format!("{setting} is {here} here and {there} on {node}"),
+        }
+    }
+
+    /// Describes the difference briefly, for the list of problems.
+    fn describe_briefly(&self) -> String {
+        let Self { node, setting, here, there } = self;
+        match self.opaque_setting() {
+            Some(what) => format!("{what} differs on {node}"),
+            None => format!("{setting} is {here} here, {there} on {node}"),
+        }
+    }
+}
+
+/// Collects the detailed status of a resource. `queue_reason` says why a queued resource has not started.
+pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option<String>) -> StatusDetail {
+    let settings = supervisor.settings();
+    let peers = supervisor.inbound();
+
+    let runs_on = if supervisor.runs_here() { Some(peers.me()) } else { peers.runs_on_now(now, settings) };
+    let mut detail = StatusDetail {
+        node: peers.me().to_string(),
+        runs_on: runs_on.map(ToString::to_string),
+        lateness: supervisor.lateness(now),
+        recent_exits: supervisor.role_machine().and_then(|machine| machine.crash_loop_exits()),
+        ..StatusDetail::default()
+    };
+    if !supervisor.is_legacy() {
+        add_lease(&mut detail, now, supervisor);
+    }
+    detail.waiting_for = queue_reason.or(detail.waiting_for).or_else(|| supervisor.why_primary_deferred(now));
+    detail.nodes = nodes(now, supervisor);
+    detail.script_failures = supervisor.failures(now).map(Failure::with_last_line).collect();
+    detail.part_problems = part_problems(now, supervisor);
+    detail.differences = peers.differences(now, settings);
+    let whereabouts = locate(now, supervisor, &detail);
+    detail.is_location_uncertain = whereabouts.is_uncertain() && !witness_sees_primary(supervisor);
+    detail.problems = collect_problems(now, supervisor, &detail, &whereabouts);
+    detail
+}
+
+/// Adds the addresses at which peers are unreachable. A lost path reduces only the redundancy.
+pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
+    let message = lost.iter().map(|path| format!("{} not reached at {}", path.node, path.address));
+    detail.problems.extend(message.map(|text| StatusProblem::new(false, text)));
+    detail.lost_paths = lost;
+}
+
+/// Adds the state of the hardware watchdog.
+pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Result<Duration, String>>) {
+    detail.hardware_watchdog = armed.cloned();
+    if let Some(Err(_)) = armed {
+        detail.problems.push(StatusProblem::new(false, "the hardware watchdog is not armed".to_string()));
+    }
+}
+
+/// Returns the problems that parts report while the resource is running, on this node or on a peer.
+fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<String> {
+    let quorum = supervisor.quorum();
+    let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
+    let others = others.filter_map(|(node, readiness)| Some(format!("on {node}: {}", readiness.trouble.as_ref()?)));
+    let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
+    supervisor.part_problems(now).chain(network).map(ToString::to_string).chain(others).collect()
+}
+
+/// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
+fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+    let is_unknown = detail.takeover_time.is_some() && supervisor.state() == Some(State::Unknown);
+    let here = supervisor.failures(now).find(|failure| is_unknown && failure.is_status_unknown());
+    let here = here.map(|failure| (detail.node.as_str(), failure.to_string()));
+    let others = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
+    let others = others.filter(|(_, reply)| reply.state == State::Unknown && is_eligible_peer(reply));
+    let others = others.filter_map(|(node, reply)| Some((node, reply.readiness.script.clone()?)));
+    let describe = |(node, why)| format!("state unknown on standby {node}, so a switchover to it is refused ({why})");
+    here.into_iter().chain(others).map(describe).collect()
+}
+
+/// Describes all nodes of the resource: this node from its worker's reports, and the peers from their own reports. The
+/// last report of a silent peer is marked as old, because that peer may be off and another node may be primary by now.
+fn nodes(now: Instant, supervisor: &Supervisor) -> Vec<NodeDetail> {
+    let (settings, peers) = (supervisor.settings(), supervisor.inbound());
+    let statuses = peers.peer_statuses(now, settings);
+    let quorum = supervisor.quorum();
+    let is_idle =
+        |name: &String| quorum.and_then(|quorum| quorum.reply_of(name)).is_some_and(|reply| reply.role == Role::Init);
+    let of = |name: &String| {
+        let node = NodeDetail { node: name.clone(), ..NodeDetail::default() };
+        if name == peers.me() {
+            let state = supervisor.state();
+            return NodeDetail { role: Some(supervisor.role()), state, priority: Some(settings.priority), ..node };
+        }
+        let Some(status) = statuses.get(name.as_str()) else {
+            // A peer in the role `init` replies to this node but opens no session to it.
+            return NodeDetail { role: is_idle(name).then_some(Role::Init), ..node };
+        };
+        if let Some(silent_for) = status.silent_for {
+            return NodeDetail { last_report: Some((status.role, status.state, silent_for)), ..node };
+        }
+        NodeDetail {
+            role: Some(status.role),
+            state: Some(status.state),
+            priority: Some(status.priority),
+            connected_for: Some(status.connected_for),
+            ..node
+        }
+    };
+    settings.nodes.iter().map(of).collect()
+}
+
+fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
+    let settings = supervisor.settings();
+    let quorum = supervisor.quorum();
+    let held = quorum.filter(|quorum| supervisor.role() == Role::Primary && quorum.epoch().is_some());
+    let voters = Voters::of(settings);
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let known = supervisor.inbound().voter().map_or(0, Voter::highest_epoch);
+    detail.epoch = held.and_then(|quorum| quorum.epoch()).unwrap_or(known);
+    detail.is_forced = held.is_some_and(|quorum| quorum.is_forced());
+    detail.protection = match (detail.is_forced, &settings.fence) {
+        // No votes were obtained, so another node may hold the lease.
+        (true, _) => Protection::None,
+        (false, Some(_)) => Protection::LeaseAndFencing,
+        (false, None) => Protection::Lease,
+    };
+    let until = held.and(supervisor.held_until()).filter(|until| now < *until);
+    detail.is_lease_pinned = until == Some(FOREVER);
+    detail.lease_left = until.filter(|until| *until != FOREVER).map(|until| until.since(now));
+    detail.votes = quorum.map(|quorum| quorum.votes());
+    let pinned = supervisor.pinned_votes().map(|(node, votes)| (node.to_string(), votes));
+    detail.pinned_votes = pinned.filter(|(_, votes)| *votes > 0 || supervisor.is_paused());
+    let pause = supervisor.current_pause(now);
+    detail.pause = pause.paused.map(|paused| (pause.node, paused));
+    detail.reachable = quorum.map(|quorum| quorum.reachable_voters());
+    detail.voters = quorum.map_or(count(voters.len()), |quorum| quorum.voters());
+    detail.needed = count(voters.quorum());
+    let bound = supervisor.inbound().bound(now);
+    detail.bound = bound.map(|bound| (bound.holder.to_string(), bound.left));
+    detail.is_vote_pinned = bound.is_some_and(|bound| bound.pinned);
+    detail.is_vote_recovered = bound.is_some_and(|bound| supervisor.inbound().is_from_startup(&bound));
+    detail.renames_first = supervisor.node_to_rename_first(now).map(ToString::to_string);
+    detail.why_no_votes = supervisor.inbound().storage_error().map(ToString::to_string);
+    detail.waiting_for = supervisor.role_machine().and_then(|machine| machine.why_waiting(now));
+    if let Some(reserve) = redundancy(now, supervisor) {
+        detail.not_listening = reserve.not_listening().cloned().collect();
+        detail.may_fail = Some(reserve.may_fail);
+        detail.node_problems =
+            reserve.problems.iter().map(|lacking| (lacking.node.clone(), lacking.describe())).collect();
+    }
+    let standby = outlook::takeover_outlook(now, supervisor);
+    detail.takeover_outlook = standby.as_ref().map(TakeoverOutlook::describe);
+    detail.takeover_time = standby.and_then(|standby| match standby {
+        TakeoverOutlook::TakesOver(after) => Some(after),
+        TakeoverOutlook::Fencing(..) => Some(Duration::ZERO),
+        TakeoverOutlook::Paused
+        | TakeoverOutlook::HoldsOff(..)
+        | TakeoverOutlook::LacksVotes(_)
+        | TakeoverOutlook::Cannot(_) => None,
+    });
+}
+
+/// Whether this node is a witness that learned within the last heartbeat that a primary runs the resource.
+fn witness_sees_primary(supervisor: &Supervisor) -> bool {
+    supervisor.role() == Role::Witness && supervisor.state() == Some(State::Run)
+}
+
+/// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error. These
+/// failures must be fixed first.
+pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+    if detail.runs_on.is_some() || supervisor.role() == Role::Init {
+        return Vec::new();
+    }
+    let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
+    let here = here.map(|failure| format!("on {}: {}", detail.node, failure.with_last_line()));
+    let quorum = supervisor.quorum();
+    let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
+    let others = others.filter_map(|(node, readiness)| {
+        let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
+        let reason = if why.detail.is_empty() { "its start has failed" } else { &why.detail };
+        Some(format!("on {node}: {reason}"))
+    });
+    here.chain(others).collect()
+}
+
+fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
+    let (node, paused) = detail.pause.as_ref()?;
+    let left = paused.left.map(|left| format!("for another {} s", left.as_secs()));
+    let until = left.unwrap_or_else(|| "until it is resumed".to_string());
+    Some(StatusProblem::new(false, format!("paused by {} on {node} {until}", paused.by)))
+}
+
+/// Reports a standby that this primary has failed to fence.
+fn fence_failure(supervisor: &Supervisor) -> Option<String> {
+    let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
+    let name = &supervisor.settings().name;
+    Some(format!("{node} could not be turned off, and that is tried again (hastmonctl history --resource {name})"))
+}
+
+/// Reports that the configuration no longer allows this primary to run the resource.
+pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
+    let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
+    let message =
+        || format!("by the file {me} is not to run it, and keeps it until it is moved: hastmonctl switchover {name}");
+    supervisor.must_move_away().then(message)
+}
+
+/// Reports the consequence of a failed `stop` on this node.
+fn stop_failure(supervisor: &Supervisor) -> Option<String> {
+    if supervisor.may_still_run() {
+        return Some("stop has failed, it may still run here".to_string());
+    }
+    let is_old = "so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
+    supervisor.is_stuck_on_old_program().then(|| format!("stop has failed, {is_old}"))
+}
+
+/// Returns all problems: a pause first, then the severe ones, then the rest.
+fn collect_problems(
+    now: Instant,
+    supervisor: &Supervisor,
+    detail: &StatusDetail,
+    whereabouts: &Location,
+) -> Vec<StatusProblem> {
+    let role = supervisor.role();
+    let paused = paused_by(detail);
+    let mut problems = Vec::from_iter(stop_failure(supervisor).map(|text| StatusProblem {
+        is_severe: true,
+        kind: TroubleKind::StopFailed,
+        text,
+    }));
+    if role == Role::Init {
+        return paused.into_iter().chain(problems).collect();
+    }
+    let state = supervisor.state();
+    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let failed_starts = failed_starts(now, supervisor, detail);
+    failed_starts.iter().for_each(|failed| add(true, failed.clone()));
+    if detail.runs_on.is_none() && role == Role::Primary {
+        add(true, format!("primary, state {}", state.unwrap_or(State::Unknown)));
+    }
+    match whereabouts {
+        _ if witness_sees_primary(supervisor) => {}
+        Location::Running(_) => {}
+        Location::NotRunning(node, state) => add(true, format!("primary {node}, state {state}")),
+        Location::LeftPaused(node) => add(false, format!("may still run on {node}, where hastmon is off")),
+        Location::MayRun(node) => {
+            add(true, format!("may run on {node}, which had the lease last and is not heard here"))
+        }
+        Location::Unknown => add(true, "not known here whether it runs elsewhere".to_string()),
+        Location::Nowhere if role == Role::Primary => {}
+        Location::Nowhere if !supervisor.settings().auto_takeover && detail.voters > 0 => {
+            add(true, "no primary: auto_takeover is off, an operator has to take over".to_string());
+        }
+        Location::Nowhere => add(true, "no primary".to_string()),
+    }
+    if let Some(times) = detail.recent_exits {
+        add(true, format!("does not stay up, it has ended by itself {times} times of late"));
+    }
+    detail.part_problems.iter().for_each(|around| add(true, around.clone()));
+    fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
+    if let Some(why) = &supervisor.inbound().fence.cut_off {
+        add(true, format!("this host is cut off: {why}"));
+    }
+    for StatusProblem { is_severe, text, .. } in redundancy_troubles(now, supervisor, detail, !failed_starts.is_empty())
+    {
+        add(is_severe, text);
+    }
+    if let Some(silent_for) = supervisor.stuck_for(now) {
+        add(true, format!("worker silent for {} s", silent_for.as_secs()));
+    }
+    if detail.why_no_votes.is_some() {
+        add(false, "this node gives no votes".to_string());
+    }
+    move_advice(supervisor).into_iter().for_each(|move_it| add(false, move_it));
+    if detail.is_forced {
+        add(true, "forced by an operator".to_string());
+    }
+    let complaints = supervisor.complaints(now);
+    if complaints > 0 && detail.runs_on.is_none() {
+        add(false, format!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" }));
+    }
+    for other in &detail.differences {
+        add(false, other.describe_briefly());
+    }
+    problems.sort_by_key(|problem| !problem.is_severe);
+    paused.into_iter().chain(problems).collect()
+}
+
+/// Missing votes, and standbys that cannot be counted on. `has_failed_starts`: failed starts are listed already.
+fn redundancy_troubles(
+    now: Instant,
+    supervisor: &Supervisor,
+    detail: &StatusDetail,
+    has_failed_starts: bool,
+) -> Vec<StatusProblem> {
+    let mut problems = Vec::new();
+    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let standby = outlook::takeover_outlook(now, supervisor);
+    let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
+    if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
+        detail.takeover_outlook.iter().for_each(|standby| add(true, standby.clone()));
+    }
+    if let Some(in_reach) = detail.reachable.filter(|in_reach| *in_reach < detail.voters) {
+        add(in_reach < votes_needed(supervisor), describe_votes(now, supervisor, detail, in_reach));
+    }
+    let is_new = |kind: Option<NoTakeover>| !has_failed_starts || kind != Some(NoTakeover::StartsFailed);
+    // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
+    let is_complete = detail.reachable.is_some_and(|in_reach| in_reach >= detail.voters);
+    if is_complete && detail.takeover_time.is_none() && detail.pause.is_none() {
+        detail.takeover_outlook.iter().filter(|_| is_new(obstacle)).for_each(|standby| add(false, standby.clone()));
+    }
+    // During a pause, the votes are pinned on purpose.
+    if is_complete && detail.pause.is_none() {
+        let kind_on = |node: &str| Some(supervisor.quorum()?.why_no_takeover(node)?.kind);
+        let lacking = redundancy(now, supervisor).unwrap_or_default().problems;
+        let others = lacking
+            .iter()
+            .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
+        others.for_each(|of| add(false, format!("{} {}", of.node, of.describe())));
+    }
+    unknown_standbys(now, supervisor, detail).into_iter().for_each(|unknown| add(false, unknown));
+    problems
+}
+
+/// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".
+fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, in_reach: u32) -> String {
+    let reserve = redundancy(now, supervisor).unwrap_or_default();
+    let away = reserve
+        .problems
+        .iter()
+        .filter(|lacking| matches!(lacking.what, ProblemKind::Unreachable | ProblemKind::NoReply));
+    let mut away: Vec<&str> = away.map(|lacking| lacking.node.as_str()).collect();
+    away.sort_unstable();
+    let without = if away.is_empty() { String::new() } else { format!(", without {}", away.join(" and ")) };
+    let follows = match reserve.may_fail {
+        _ if reserve.is_isolated(detail.voters) => ": too few; look at the network of this host first",
+        _ if in_reach < votes_needed(supervisor) => ": too few",
+        0 if detail.runs_on.is_some() && detail.pause.is_none() => ": no other node may fail now",
+        _ => "",
+    };
+    match redundancy::offline_peer(supervisor) {
+        Some(off) => format!("without {off}, which is off{follows}"),
+        None => format!("{in_reach} of {} votes{without}{follows}", detail.voters),
+    }
+}
+
+/// Describes the peers that do not contribute to redundancy. This node's problems are reported elsewhere.
+fn peer_problems(detail: &StatusDetail) -> impl Iterator<Item = String> {
+    let others = detail.node_problems.iter().filter(|(node, _)| *node != detail.node);
+    others.map(|(node, what)| format!("{node} {what}"))
+}
+
+/// Returns the text lines of `status` about the lease, as pairs of name and value.
+pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> {
+    let mut lines = Vec::new();
+    let mut line = |name: &str, value: String| lines.push((name.to_string(), value));
+    if let Some(paused) = paused(role, detail) {
+        line("paused", paused);
+    }
+    // Nodes do not vote in legacy mode.
+    let is_legacy = detail.voters == 0;
+    if is_legacy {
+        line("protection", "none: legacy peers are allowed (--legacy-peers), two primaries are possible".to_string());
+    } else {
+        line("epoch", detail.epoch.to_string());
+        line("lease", lease_line(detail));
+        if let Some(why) = &detail.why_no_votes {
+            line("votes", format!("none are given: {why}"));
+        }
+        let suffix = if detail.is_forced { FORCED_SUFFIX } else { "" };
+        line("protection", format!("{}{suffix}", detail.protection.as_str()));
+        match &detail.hardware_watchdog {
+            Some(Ok(after)) => {
+                line("hardware", format!("watchdog armed: it resets this host when that stands still for {after:?}"));
+            }
+            Some(Err(why)) => line("hardware", format!("watchdog NOT ARMED: {why}")),
+            None => {}
+        }
+        if let Some(standby) = &detail.takeover_outlook {
+            line("standby", standby.clone());
+        }
+        peer_problems(detail).for_each(|lacking| line("lacks", lacking));
+    }
+    if let Some(why) = &detail.waiting_for {
+        line("waits", why.clone());
+    }
+    detail.script_failures.iter().for_each(|failure| line("script", failure.clone()));
+    if let Some(worst) = detail.lateness.filter(|_| !is_legacy) {
+        line("lateness", format!("{} ms at worst in the last minute", worst.as_millis()));
+    }
+    for node in &detail.nodes {
+        if let Some(silent) = node.describe_silence() {
+            line("silent", silent);
+        }
+    }
+    detail.lost_paths.iter().for_each(|lost| line("network", path_health::describe_lost_path(lost)));
+    for other in &detail.differences {
+        line("configuration", other.describe());
+    }
+    lines
+}
+
+/// Describes the pause: by whom, on which node, since when and for how long, and the votes known to be pinned to the
+/// primary.
+fn paused(role: Role, detail: &StatusDetail) -> Option<String> {
+    let (node, paused) = detail.pause.as_ref()?;
+    let message = paused.describe(node);
+    let pinned = match &detail.pinned_votes {
+        Some((_, votes)) if role == Role::Primary => format!("; kept by {votes} of {} votes", detail.voters),
+        Some((primary, votes)) => format!("; kept for {primary} by {votes} of {} votes", detail.voters),
+        None => String::new(),
+    };
+    Some(format!("{message}{pinned}"))
+}
+
+fn lease_line(detail: &StatusDetail) -> String {
+    let votes = detail.votes.unwrap_or(0);
+    let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, votes)| *votes);
+    match (detail.lease_left, &detail.bound) {
+        _ if detail.is_forced => format!("FORCED by an operator, {votes} of {} votes", detail.voters),
+        _ if detail.is_lease_pinned => format!("held here, {pinned} of {} votes are kept", detail.voters),
+        (Some(left), _) => {
+            format!("held here until +{:.1} s, {votes} of {} votes", left.as_secs_f64(), detail.voters)
+        }
+        (None, Some((holder, _))) if detail.is_vote_pinned => {
+            format!("held by node {holder} (its vote here is kept until {holder} gives it back or is fenced)")
+        }
+        (None, Some((holder, left))) if detail.is_vote_recovered && *holder == detail.node => {
+            format!(
+                "none: this node had it before its start, and its own vote is bound for {:.1} s",
+                left.as_secs_f64()
+            )
+        }
+        (None, Some((holder, left))) if detail.is_vote_recovered => format!(
+            "not known yet: before its start this node voted for {holder}, and waits to hear of it for {:.1} s",
+            left.as_secs_f64()
+        ),
+        (None, Some((holder, left))) => {
+            format!("held by node {holder} (its vote here for {:.1} s)", left.as_secs_f64())
+        }
+        (None, None) => "none".to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! Failover of one resource: detecting a failed primary, deciding whether this node may take over, and fencing.
+
+pub(super) mod client_network;
+pub(super) mod detect;
+pub(super) mod eligibility;
+pub(super) mod failback;
+mod fencing;
+pub(crate) mod outlook;
+mod part_checks;
+pub(super) mod start_slot;
+pub(super) mod witness;

@@ -1,0 +1,167 @@
+//! Decides whether a secondary takes over, based on complaints and silence, and what prevents it.
+
+use alloc::string::String;
+
+use crate::config::Program;
+use crate::eligibility::{self, Eligibility, HostFacts};
+use crate::event::{Event, StaysSecondary};
+use crate::lease::timing::complaints_needed;
+use crate::readiness::NoTakeover;
+use crate::resource::context::Context;
+use crate::resource::inbound::PeerStatus;
+use crate::resource::{Supervisor, WorkerProcess};
+use crate::role::{Quorum, RoleMachine};
+use crate::time::{Duration, Instant};
+use crate::types::Role;
+
+/// How close this node is to a takeover, given the primary's silence or, in legacy mode, the complaints. Used for both
+/// the decision and the reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TakeoverStatus {
+    /// This node is not a secondary, and only a secondary takes over.
+    NotSecondary,
+    /// A takeover needs an operator (`auto_takeover off`).
+    Manual,
+    /// Legacy mode: the number of further complaints needed within the interval.
+    NeedsComplaints(u32),
+    /// Lease mode: the time left until the primary counts as silent.
+    NeedsSilence(Duration),
+    /// Something else keeps this node secondary.
+    Blocked(StaysSecondary),
+    /// The node takes over once it gets a start slot.
+    WaitsForSlot,
+    /// The node takes over now. In lease mode, it campaigns for the lease.
+    Campaigning,
+}
+
+impl Supervisor {
+    /// Handles a complaint from a witness. **In legacy mode, the takeover is decided here**: a secondary without a
+    /// connection from a primary becomes primary after more than `complaint_count` complaints within
+    /// `complaint_interval`. In lease mode, complaints are only reported.
+    pub(crate) fn on_complaint(&mut self, cx: &mut Context<'_>, from: String) {
+        self.complaints.add(cx.now);
+        if self.role != Role::Secondary {
+            return;
+        }
+        let count = self.complaints.count_within(cx.now, self.settings.complaint_interval);
+        let (threshold, is_advisory) = (self.settings.complaint_count, !self.is_legacy());
+        let status = self.takeover_status(cx.now);
+        let stays = match status {
+            TakeoverStatus::Blocked(why) => Some(why),
+            _ => None,
+        };
+        self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays });
+        if cx.may_complain() {
+            self.update_active_role(cx, RoleMachine::on_complaint);
+        }
+        if self.is_legacy() && matches!(status, TakeoverStatus::WaitsForSlot | TakeoverStatus::Campaigning) {
+            self.take_over(cx, false);
+        }
+    }
+
+    /// The takeover status that follows from the silence or the complaints.
+    pub(crate) fn takeover_status(&self, now: Instant) -> TakeoverStatus {
+        if self.role != Role::Secondary {
+            return TakeoverStatus::NotSecondary;
+        }
+        match (self.missing_for_takeover(now), self.why_stay_secondary(now)) {
+            (Some(needs @ TakeoverStatus::NeedsComplaints(_)), _) => needs,
+            (_, Some(why)) => TakeoverStatus::Blocked(why),
+            _ if !self.takes_over_automatically() => TakeoverStatus::Manual,
+            (Some(needs_silence), None) => needs_silence,
+            (None, None) if self.waits_for_slot() => TakeoverStatus::WaitsForSlot,
+            (None, None) => TakeoverStatus::Campaigning,
+        }
+    }
+
+    /// The complaints or the silence still needed for a takeover; `None` if there is enough.
+    pub(super) fn missing_for_takeover(&self, now: Instant) -> Option<TakeoverStatus> {
+        if self.is_legacy() {
+            let missing = complaints_needed(&self.settings).saturating_sub(self.complaints(now));
+            return (missing > 0).then_some(TakeoverStatus::NeedsComplaints(missing));
+        }
+        (now < self.silent_at()).then(|| TakeoverStatus::NeedsSilence(self.silent_at().since(now)))
+    }
+
+    /// Drops the complaints received while the primary was connected. They meant that it was not yet running the
+    /// resource, and a slow start must not count as a failure. Those of the last heartbeat stay: they may concern its
+    /// death, which a silent connection reveals late.
+    pub(in crate::resource) fn forget_early_complaints(&mut self, now: Instant) {
+        let heartbeat = self.settings.heartbeat_interval;
+        self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
+    }
+
+    /// Makes a secondary that has won the lease primary, unless something now prevents that.
+    pub(in crate::resource) fn check_election_won(&mut self, cx: &mut Context<'_>) {
+        let Some(grant) = self.role_machine().and_then(RoleMachine::won_lease) else { return };
+        if self.why_stay_secondary(cx.now).is_some() {
+            return self.update_active_role(cx, RoleMachine::stop_campaign);
+        }
+        self.carryover.grant = Some(grant);
+        self.carryover.has_passed_test = self.eligibility(cx.now) == Eligibility::Eligible;
+        let reason = self.why_won(cx.now);
+        self.set_role(cx, Role::Primary, reason);
+    }
+
+    /// The supervisor's inputs to the [eligibility test](crate::eligibility).
+    pub(in crate::resource) fn host_facts(&self, now: Instant) -> HostFacts {
+        let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
+        HostFacts {
+            parts: self.parts_fault.clone(),
+            network: self.carryover.network.fault.clone(),
+            is_checking: awaits_parts || self.carryover.network.is_in_doubt,
+            is_worker_silent: self.stuck_for(now).is_some(),
+            by_operator: self.is_primary_by_operator(),
+        }
+    }
+
+    /// Whether this node may become primary. Legacy peers have no such test.
+    pub(crate) fn eligibility(&self, now: Instant) -> Eligibility {
+        if self.is_legacy() {
+            return Eligibility::Eligible;
+        }
+        let script = self.role_machine().map(|machine| machine.base.script_facts());
+        eligibility::check(&self.host_facts(now), script.unwrap_or_default())
+    }
+
+    /// Why this node alone is cut off from the network of the resource's address.
+    pub(crate) fn network_fault(&self) -> Option<&str> {
+        self.carryover.network.fault.as_deref()
+    }
+
+    /// What prevents a secondary from campaigning, regardless of complaints.
+    pub(crate) fn why_stay_secondary(&self, now: Instant) -> Option<StaysSecondary> {
+        if self.is_paused() {
+            return Some(StaysSecondary::Paused);
+        }
+        if self.primary.is_some() || self.legacy.as_ref().is_some_and(|legacy| legacy.served.is_some()) {
+            return Some(StaysSecondary::Connected);
+        }
+        if matches!(self.worker, WorkerProcess::Exiting { .. }) || self.leaving {
+            return Some(StaysSecondary::Changing);
+        }
+        if let Some(why) = self.eligibility(now).veto(|| self.quorum().is_some_and(Quorum::has_standby)) {
+            return Some(if why.kind == NoTakeover::NotReady {
+                StaysSecondary::NotReady
+            } else {
+                StaysSecondary::Ineligible
+            });
+        }
+        self.holds_off(now).filter(|_| !self.is_last_candidate(now)).map(StaysSecondary::HoldsOff)
+    }
+
+    /// Whether no other node that could run the resource is heard. Holding off would then leave the resource running
+    /// nowhere.
+    fn is_last_candidate(&self, now: Instant) -> bool {
+        let may_run =
+            |status: &PeerStatus| matches!(status.role, Role::Primary | Role::Secondary) && status.silent_for.is_none();
+        !self.is_legacy()
+            && now >= self.silent_at()
+            && !self.inbound.peer_statuses(now, &self.settings).values().any(may_run)
+    }
+
+    /// The remaining time for which this node does not take over, because its own starts have failed.
+    pub(crate) fn holds_off(&self, now: Instant) -> Option<Duration> {
+        self.hold_off_until.filter(|until| now < *until).map(|until| until.since(now))
+    }
+}

@@ -1,0 +1,240 @@
+//! Connects the supervisor to the fencing decisions in [`fence`](crate::fence): requests runs of the fence script, and
+//! logs and applies their results.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::detect::FreedBy;
+use crate::event::Event;
+use crate::fence::{FenceDecision, FenceView};
+use crate::hooks::{Exit, Hook};
+use crate::io::action::Action;
+use crate::lease::Voters;
+use crate::lease::two_node::{is_fenced_pair, is_pair, outgrows_pair};
+use crate::readiness::NoTakeover;
+use crate::reason::Reason;
+use crate::resource::{Context, Supervisor};
+use crate::time::{Duration, Instant};
+use crate::types::Role;
+
+impl Supervisor {
+    pub(in crate::resource) fn fence_deadline(&self) -> Option<Instant> {
+        self.inbound.fence.deadline(&self.settings).filter(|_| !self.is_legacy() && self.inbound.voter().is_some())
+    }
+
+    /// With two nodes: how soon the peer could fence this host if this daemon fell silent now.
+    pub fn fenced_after(&self) -> Option<Duration> {
+        crate::lease::timing::fenced_after(&self.settings, self.role).filter(|_| !self.is_paused() && !self.is_legacy())
+    }
+
+    /// Whether this node may fence. It must be primary, or ready to take over as soon as it can.
+    fn may_fence(&self, now: Instant) -> bool {
+        let is_free = !self.leaving && !self.is_paused() && self.settings.fence.is_some();
+        // With two nodes, the peer may not contact this daemon by itself, and its replies are not recorded in steady
+        // mode.
+        let ignores_replies = self.current.steady.is_some() && is_fenced_pair(&self.settings);
+        // This node may have announced a third node in its configuration, and then must not continue alone.
+        let is_outgrown = self.active_voters().is_some_and(|now| outgrows_pair(now.len(), self.settings.nodes.len()));
+        is_free
+            && !is_outgrown
+            && self.unconfirmed_peer().is_none()
+            && !ignores_replies
+            && match self.role {
+                Role::Primary => true,
+                Role::Secondary => self.detects_failure() && self.why_stay_secondary(now).is_none(),
+                Role::Init | Role::Witness => false,
+            }
+    }
+
+    /// With two nodes: the peer, if it has not confirmed the same two voters. It could return and win with a third
+    /// node, or alone. Its vote is therefore not assumed while it is off, and fencing it would gain nothing.
+    fn unconfirmed_peer(&self) -> Option<&str> {
+        let voters = self.active_voters().filter(|voters| is_pair(voters.len()))?;
+        voters.iter().find(|node| {
+            *node != self.inbound.me() && self.carryover.peer_voters.agrees(node, voters.digest()) != Some(true)
+        })
+    }
+
+    /// Whether two voters are active here and the peer has confirmed the same two. Only then does fencing replace the
+    /// peer's vote.
+    fn is_agreed_pair(&self) -> bool {
+        self.active_voters().is_some_and(|voters| is_pair(voters.len())) && self.unconfirmed_peer().is_none()
+    }
+
+    /// With two nodes: the peer, while it is off and this node assumes its vote.
+    pub(crate) fn assumed_peer(&self) -> Option<&str> {
+        self.inbound.fence.down_node().filter(|_| self.inbound.fence.fenced_node().is_none() || self.is_agreed_pair())
+    }
+
+    /// With two nodes: why the peer would not be fenced if it fell silent.
+    pub(in crate::resource) fn why_not_fence_peer(&self) -> Option<String> {
+        if let Some(node) = self.inbound.fence.never_heard() {
+            return Some(alloc::format!("{node} was not heard since hastmon was started here, and may run it"));
+        }
+        let were_more = |voters: &&Voters| outgrows_pair(self.settings.nodes.len(), voters.len());
+        if let Some(before) = self.active_voters().filter(were_more).filter(|_| self.role == Role::Secondary) {
+            return Some(alloc::format!(
+                "the nodes of before still count here ({before}), so none is turned off as one of two"
+            ));
+        }
+        let node = self.unconfirmed_peer().filter(|_| self.inbound.fence.down_node().is_none())?;
+        Some(alloc::format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off"))
+    }
+
+    /// How many other nodes would take over before this one.
+    fn rank(&self, now: Instant) -> u32 {
+        let ours = (self.settings.priority, self.inbound.me());
+        let statuses = self.inbound.peer_statuses(now, &self.settings);
+        let better =
+            statuses.iter().filter(|(node, status)| status.role == Role::Secondary && (status.priority, **node) < ours);
+        u32::try_from(better.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Which of two nodes holds the lease, determined so that the peer gets the same result. A host that returns after
+    /// being fenced finds an outdated vote for itself on disk.
+    fn holder_of_two(&self, now: Instant) -> Option<&str> {
+        match self.inbound.outdated_own_vote(now) {
+            Some(_) => self.settings.nodes.iter().map(String::as_str).find(|node| *node != self.inbound.me()),
+            None => self.inbound.bound(now).map(|bound| bound.holder),
+        }
+    }
+
+    /// Why this one of two hosts must not fence the other: that one may be healthy, and this one could not replace it.
+    fn why_unfit_to_fence(&self, now: Instant) -> Option<String> {
+        if !is_fenced_pair(&self.settings) || self.runs_here() {
+            return None;
+        }
+        let is_overruled = |why: &Reason<NoTakeover>| why.kind == NoTakeover::NotReady && self.is_primary_by_operator();
+        let ineligible = self.eligibility(now).reason().filter(|why| !is_overruled(why)).map(|why| why.to_string());
+        ineligible
+            .or_else(|| self.current_failures().find(|failure| failure.hook == Hook::Start).map(ToString::to_string))
+    }
+
+    /// Whether a call that is due is made now. Otherwise it is postponed.
+    fn confirm_call(&mut self, cx: &mut Context<'_>, node: &str) -> bool {
+        if let Some(why) = self.why_unfit_to_fence(cx.now) {
+            self.log_fence_skipped(cx, node.to_string(), alloc::format!("this host cannot run the resource: {why}"));
+        } else if let Some(other) = cx.common.failing_primaries.first()
+            && is_fenced_pair(&self.settings)
+            && self.inbound.fence.mark_skip_logged(node)
+        {
+            // Fencing hits the whole host. Only the first slot is given up, because that host may really be dead.
+            let why = alloc::format!("this host cannot run {other}, so the other host may fence first");
+            self.event(cx, Event::FenceSpared { node: node.to_string(), why });
+        } else {
+            return true;
+        }
+        self.inbound.fence.postpone(cx.now, node);
+        false
+    }
+
+    /// Lets the other resources of this host know whether this primary is failing.
+    fn note_failing(&self, cx: &mut Context<'_>) {
+        if self.role == Role::Primary && !self.leaving && self.why_unfit_to_fence(cx.now).is_some() {
+            cx.common.failing_primaries.insert(self.settings.name.clone());
+        } else {
+            cx.common.failing_primaries.remove(&self.settings.name);
+        }
+    }
+
+    /// Checks for silent nodes and fences them when that is due.
+    pub(crate) fn check_fencing(&mut self, cx: &mut Context<'_>) {
+        if self.is_legacy() {
+            return;
+        }
+        self.note_failing(cx);
+        let quorum = self.current.quorum().filter(|_| self.inbound.fence.has_fresh_reports(cx.now, &self.settings));
+        if let Some(lease) = quorum.filter(|_| is_fenced_pair(&self.settings)) {
+            self.inbound.fence.note_refusal(cx.now, |node| lease.is_refused_by(&self.settings, node));
+        }
+        // Many resources shut down one after another. One that is still waiting must not fence the host that stays up.
+        let may_fence = !cx.common.stopping && self.may_fence(cx.now);
+        let rank = if may_fence { self.rank(cx.now) } else { 0 };
+        let is_holder = self.role == Role::Primary && self.lease_until.is_some();
+        let testimony =
+            quorum.filter(|_| self.settings.fence.is_some()).map(|quorum| quorum.testimony(cx.now, &self.settings));
+        let testimony = testimony.as_ref();
+        let settings = &self.settings;
+        let holder = if is_holder { Some(self.inbound.me()) } else { self.holder_of_two(cx.now) };
+        // Both hosts must count the same resources, or each would let the other go first.
+        let peer = settings
+            .nodes
+            .iter()
+            .map(String::as_str)
+            .find(|node| is_fenced_pair(settings) && *node != self.inbound.me());
+        cx.common.shared_fence.set_holder(settings, peer.zip(holder).filter(|_| !self.leaving));
+        let Some((me, voters, fence)) = self.inbound.fence_and_voters() else { return };
+        for node in voters.iter().filter(|node| is_pair(voters.len()) && *node != me) {
+            fence.note_alive(cx.common.shared_fence.listen_for(node), node);
+        }
+        let shared = &cx.common.shared_fence;
+        let FenceDecision { mut to_fence, fenced } = fence.decide(
+            cx.now,
+            &FenceView { me, settings, voters, reports: testimony, may_fence, is_holder, rank, shared },
+        );
+        let back = fence.take_heard_again(settings);
+        let again = testimony.map(|reports| fence.due_announcements(cx.now, settings, reports)).unwrap_or_default();
+        to_fence.retain(|node| self.confirm_call(cx, node));
+        let resource = || self.settings.name.clone();
+        to_fence.iter().for_each(|node| cx.common.shared_fence.begin_run(cx.now, &self.settings, node));
+        cx.out.extend(to_fence.into_iter().map(|node| Action::Fence { resource: resource(), node }));
+        cx.out.extend(back.into_iter().map(|node| Action::CancelFence { resource: resource(), node }));
+        again.into_iter().for_each(|(node, epoch)| self.announce_fenced(cx, node, epoch));
+        fenced.into_iter().for_each(|(node, epoch)| self.on_node_fenced(cx, node, epoch));
+    }
+
+    fn announce_fenced(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
+        let is_one_of_two = self.is_agreed_pair();
+        self.update_active_role(cx, |machine| machine.on_fenced(node, epoch, is_one_of_two));
+    }
+
+    /// Handles a node that is confirmed to be off.
+    fn on_node_fenced(&mut self, cx: &mut Context<'_>, node: String, epoch: u64) {
+        self.event(cx, Event::Fenced { node: node.clone() });
+        self.inbound.free_fenced(cx, &self.settings, &node, epoch);
+        self.announce_fenced(cx, node.clone(), epoch);
+        self.on_freed(cx, FreedBy::Fencing(node), false);
+    }
+
+    /// Handles the check before fencing. The script runs now, unless `cut_off` says why this host itself is cut off.
+    pub(crate) fn on_fence_precheck(&mut self, cx: &mut Context<'_>, node: String, cut_off: Option<String>) {
+        let fence = &mut self.inbound.fence;
+        fence.cut_off.clone_from(&cut_off);
+        if let Some(why) = cut_off {
+            fence.on_exit(cx.now, &node, false);
+            let why = alloc::format!("this host is the one that is cut off: {why}");
+            self.log_fence_skipped(cx, node, why);
+        } else {
+            let is_again = !fence.mark_attempt_logged(&node);
+            self.event(cx, Event::Fencing { node, is_again });
+        }
+    }
+
+    fn log_fence_skipped(&mut self, cx: &mut Context<'_>, node: String, why: String) {
+        if self.inbound.fence.mark_skip_logged(&node) {
+            self.event(cx, Event::FenceSpared { node, why });
+        }
+    }
+
+    /// Handles the exit of the fence script.
+    pub(crate) fn on_fence_exited(&mut self, cx: &mut Context<'_>, node: String, exit: Exit, output: Vec<String>) {
+        let (started_at, had_failed) =
+            (self.inbound.fence.started_at(&node), self.inbound.fence.failing_node().is_some());
+        let Some(epoch) = self.inbound.fence.on_exit(cx.now, &node, exit == Exit::Code(0)) else {
+            match started_at {
+                Some(_) => self.event(cx, Event::FenceFailed { node, exit, output, is_again: had_failed }),
+                None => self.log_fence_skipped(cx, node, "it is heard again".to_string()),
+            }
+            return;
+        };
+        let (took, delay) =
+            (started_at.map_or(Duration::ZERO, |started_at| cx.now.since(started_at)), self.settings.fence_delay);
+        if is_fenced_pair(&self.settings) && took > delay {
+            self.event(cx, Event::FenceSlow { took, delay });
+        }
+        self.on_node_fenced(cx, node, epoch);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,239 @@
+//! Predicts whether this node could vote, and as a secondary take over, if the primary failed now.
+//!
+//! The prediction appears in `status` and `explain` and is reported to the peers. It uses the same state as the real
+//! decision, but never decides whether a takeover happens.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::config::Resource;
+use crate::eligibility::Eligibility;
+use crate::event::{GiveUpReason, RoleReason};
+use crate::lease::timing;
+use crate::lease::two_node::{is_fenced_pair, pins_votes};
+use crate::readiness::{NoTakeover, NoVote, Readiness};
+use crate::reason::Reason;
+use crate::resource::Supervisor;
+use crate::role::Quorum;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+
+/// The text sent to peers after a failed `stop`, because one of them may start a second copy of the resource.
+const NOT_STOPPED: &str = "stop has failed, it may still run there";
+
+/// What a secondary would do if the primary failed now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TakeoverOutlook {
+    /// The node would take over after about this time.
+    TakesOver(Duration),
+    /// The node takes over once the named node is fenced. The fence script has been running for the given time.
+    Fencing(String, Duration),
+    /// No takeover while the resource is paused.
+    Paused,
+    /// No takeover until this time has passed, for the given reason.
+    HoldsOff(Duration, Reason<NoTakeover>),
+    /// No takeover, because the votes without the primary's do not form a quorum.
+    LacksVotes(Reason<NoTakeover>),
+    /// No takeover, for another reason.
+    Cannot(Reason<NoTakeover>),
+}
+
+impl TakeoverOutlook {
+    /// The text for `status`.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::TakesOver(after) => format!("would take over in about {:.1} s", after.as_secs_f64()),
+            Self::Fencing(node, since) => {
+                format!("takes over as soon as {node} is off; the fence script has run for {} s", since.as_secs())
+            }
+            Self::Paused => "takes nothing over: paused".to_string(),
+            Self::HoldsOff(left, why) => format!("takes nothing over for another {} s: {why}", left.as_secs().max(1)),
+            Self::LacksVotes(why) | Self::Cannot(why) => format!("cannot take over: {why}"),
+        }
+    }
+
+    /// Why it would not take over. A pause is left out: all nodes know of it.
+    pub(crate) const fn obstacle(&self) -> Option<&Reason<NoTakeover>> {
+        match self {
+            Self::TakesOver(_) | Self::Fencing(..) | Self::Paused => None,
+            Self::HoldsOff(_, why) | Self::LacksVotes(why) | Self::Cannot(why) => Some(why),
+        }
+    }
+
+    /// The obstacle for other nodes. It must stay the same between heartbeats, which a script's "20 s behind" does not.
+    fn into_peer_reason(self) -> Option<Reason<NoTakeover>> {
+        let why = self.obstacle()?;
+        Some(if why.kind == NoTakeover::NotReady { Reason::new(why.kind, "") } else { why.clone() })
+    }
+}
+
+/// The readiness that this node reports to its peers.
+pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
+    let script = supervisor.current_failures();
+    let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
+    let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.part_problems(now)).collect();
+    let outlook = takeover_outlook(now, supervisor);
+    Readiness {
+        vote: supervisor.inbound().why_no_vote(now, true),
+        needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
+            && takes_over_after_release(now, supervisor),
+        takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
+        script: script.filter(|failure| failure.is_status_unknown()).map(ToString::to_string).next(),
+        parts: supervisor.parts_fault().or(supervisor.network_fault()).map(ToString::to_string),
+        reaches_network: supervisor.carryover.network.is_reached,
+        trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
+    }
+}
+
+/// Whether this node would take over if the primary gave up and made its vote available. This is the case with two
+/// hosts without a fence script, and with three while one is away.
+fn takes_over_after_release(now: Instant, supervisor: &Supervisor) -> bool {
+    supervisor.takes_over_automatically() && why_keep_lease(now, supervisor).is_none()
+}
+
+/// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
+pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<TakeoverOutlook> {
+    if supervisor.role() != Role::Secondary || supervisor.is_legacy() {
+        return None;
+    }
+    if supervisor.is_paused() {
+        return Some(TakeoverOutlook::Paused);
+    }
+    let Some(lease) = supervisor.quorum() else {
+        return Some(TakeoverOutlook::Cannot("its worker has not reported yet".into()));
+    };
+    let eligibility = supervisor.eligibility(now);
+    let is_pending = eligibility == Eligibility::Pending;
+    if let Some(why) = eligibility.reason() {
+        return Some(TakeoverOutlook::Cannot(why));
+    }
+    if let Some(left) = supervisor.holds_off(now) {
+        return Some(TakeoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
+    }
+    if supervisor.inbound().waits_for_peer_config() {
+        let why = "the new nodes of its file count when the other one of two hosts has that file, too";
+        return Some(TakeoverOutlook::Cannot(why.into()));
+    }
+    if let Some(why) = too_few_votes(now, supervisor, lease) {
+        return Some(TakeoverOutlook::LacksVotes(why.into()));
+    }
+    let (fence, settings) = (&supervisor.inbound().fence, supervisor.settings());
+    if let Some(why) = &fence.cut_off {
+        return Some(TakeoverOutlook::Cannot(format!("this host is the one that is cut off: {why}").into()));
+    }
+    let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
+    if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
+        return Some(TakeoverOutlook::Cannot(format!(
+            "{node} has to be fenced first, and that has failed; it is tried again (hastmonctl history --resource {name})"
+        ).into()));
+    }
+    if let Some(node) = holder_with_failed_stop(now, supervisor) {
+        return Some(TakeoverOutlook::Cannot(
+            format!("stop has failed on {node}, which keeps the votes until it is stopped there").into(),
+        ));
+    }
+    if !supervisor.takes_over_automatically() {
+        return Some(TakeoverOutlook::Cannot("auto_takeover is off, an operator has to".into()));
+    }
+    if is_pending {
+        return Some(TakeoverOutlook::Cannot("its first status check has not ended yet".into()));
+    }
+    if let Some((node, started_at)) = fence.in_progress() {
+        return Some(TakeoverOutlook::Fencing(node.to_string(), now.since(started_at)));
+    }
+    // With two nodes, a dead peer is fenced first. That takes long enough for an operator to see it, so subtract the
+    // silence so far.
+    let me = supervisor.inbound().me();
+    let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
+    let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
+    let longer = other.map_or(Duration::ZERO, |other| fence.extra_wait(settings, other));
+    Some(TakeoverOutlook::TakesOver(
+        (timing::takeover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()),
+    ))
+}
+
+/// The holder, if its `stop` has failed and the vote is pinned to it. A holder that is heard is not fenced, and
+/// releases nothing while the resource may run.
+fn holder_with_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str> {
+    let holder = supervisor.inbound().bound(now).filter(|bound| bound.pinned)?.holder;
+    matches!(supervisor.inbound().state_on(holder), Some((_, State::Failed))).then_some(holder)
+}
+
+fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
+    let me = supervisor.inbound().me();
+    match supervisor.role_since() {
+        Some((_, RoleReason::GaveUp(why @ GiveUpReason::EndsOften { .. }))) => format!("{why} on {me}").into(),
+        Some((_, RoleReason::GaveUp(GiveUpReason::ScriptFails(_) | GiveUpReason::NotStopped { .. }))) => {
+            format!("its script could not be started on {me} a moment ago").into()
+        }
+        _ => {
+            let failed = supervisor.failures(now).next().map(ToString::to_string);
+            Reason::new(NoTakeover::StartsFailed, failed.unwrap_or_default())
+        }
+    }
+}
+
+/// Why the votes without the primary's do not form a quorum.
+fn too_few_votes(now: Instant, supervisor: &Supervisor, lease: &Quorum) -> Option<String> {
+    let peers = supervisor.inbound();
+    let holder = peers.bound(now).map(|bound| bound.holder).filter(|holder| *holder != peers.me());
+    let primary = peers.runs_on_now(now, supervisor.settings()).or(holder);
+    why_no_quorum(now, supervisor, lease, primary)
+}
+
+/// Why no node could win the lease if this node released it.
+pub(in crate::resource) fn why_keep_lease(now: Instant, supervisor: &Supervisor) -> Option<String> {
+    let lease = supervisor.quorum()?;
+    why_no_quorum(now, supervisor, lease, None).map(|why| format!("no other node would get the lease: {why}"))
+}
+
+/// The refusal text for a vote that is pinned to `holder` by default. Such a vote becomes free when the holder is
+/// fenced.
+fn default_pin_refusal(settings: &Resource, holder: &str) -> Option<Reason<NoVote>> {
+    pins_votes(settings).then(|| Reason::kept_for(holder))
+}
+
+/// Why the votes of all nodes except `primary` do not form a quorum.
+fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary: Option<&str>) -> Option<String> {
+    let (peers, settings) = (supervisor.inbound(), supervisor.settings());
+    // Avoid building the voter set, which computes a digest. This runs at every heartbeat of a peer.
+    let (of, needed) = (settings.nodes.len(), settings.nodes.len() / 2 + 1);
+    let counts = |node: &str| primary != Some(node);
+    // Pinned votes become free when the holder is fenced or releases them.
+    let holder = primary.or_else(|| Some(peers.bound(now)?.holder));
+    let pinned = holder.and_then(|holder| default_pin_refusal(settings, holder));
+    let is_lost = |why: &&Reason<NoVote>| pinned.as_ref() != Some(why);
+    let mut lost: Vec<String> = lease
+        .readiness()
+        .filter(|(node, _)| counts(node))
+        .filter_map(|(node, peer)| Some(format!("{node}: {}", peer.vote.as_ref().filter(is_lost)?)))
+        .collect();
+    lost.extend(peers.why_no_vote(now, true).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
+    // With two nodes, the vote of a fenced peer is assumed.
+    if lost.is_empty() && is_fenced_pair(settings) {
+        let why = supervisor.why_not_fence_peer()?;
+        return Some(format!("{why}. If it is off for certain: hastmonctl role --force primary {}", settings.name));
+    }
+    let in_reach = usize::try_from(lease.reachable_after_restart()).unwrap_or(usize::MAX);
+    let gone = primary.filter(|primary| lease.is_connected(primary));
+    let is_counted = gone.is_some_and(|gone| lease.unreachable(settings).all(|(node, _)| node != gone));
+    let left = in_reach.saturating_sub(usize::from(is_counted)).saturating_sub(lost.len());
+    if left >= needed {
+        return None;
+    }
+    // Give the reason for peers that are connected only under previous settings. Their configuration differs, and
+    // nothing else shows that.
+    lost.extend(lease.unreachable(settings).filter(|(node, _)| counts(node)).map(|(node, why)| {
+        match lease.is_connected(&node) {
+            true => format!("{node}: {why}"),
+            false => format!("{node} is not in reach"),
+        }
+    }));
+    let without = gone.map_or(String::new(), |primary| format!(" without {primary}"));
+    let lost = if lost.is_empty() { String::new() } else { format!(" ({})", lost.join("; ")) };
+    Some(format!("{left} of {of} votes in reach{without}, needs {needed}{lost}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,29 @@
+//! Tracks the periodic check of whether the parts of the resource can work on this node.
+
+use alloc::string::String;
+
+use crate::event::Event;
+use crate::resource::{Context, Supervisor};
+
+impl Supervisor {
+    /// Why the parts cannot work on this node, according to the latest check.
+    pub(crate) fn parts_fault(&self) -> Option<&str> {
+        self.parts_fault.as_deref()
+    }
+
+    /// Handles the result of a check, and logs it if it has changed.
+    pub(crate) fn on_parts_checked(&mut self, cx: &mut Context<'_>, result: Result<(), String>) {
+        match (&self.parts_fault, &result) {
+            (before, Err(why)) if before.as_ref() != Some(why) => {
+                self.event(cx, Event::PartsFaulty { why: why.clone() });
+            }
+            (Some(_), Ok(())) => {
+                self.event(cx, Event::PartsBack);
+                // Any failed starts were caused by the faulty parts, so stop holding off.
+                self.hold_off_until = None;
+            }
+            _ => {}
+        }
+        (self.parts_fault, self.carryover.has_checked_parts) = (result.err(), true);
+    }
+}

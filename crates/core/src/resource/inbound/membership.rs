@@ -1,0 +1,257 @@
+//! Membership: whether the peers have the same voter set, and whether a change of that set is safe.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Inbound;
+use crate::config::Resource;
+use crate::event::Event;
+use crate::lease::Voters;
+use crate::lease::membership_change::{MembershipChange, ONE_BY_ONE_HINT};
+use crate::lease::two_node::{is_pair, outgrows_pair};
+use crate::lease::voter::Voter;
+use crate::resource::context::Context;
+use crate::role::Quorum;
+use crate::wire::peer::Hello;
+
+/// Why one of two nodes cannot become the only node.
+fn why_not_alone(current: &Voters, new: &Voters, other: &str) -> String {
+    alloc::format!(
+        "its nodes are {current} and would be {new}, but {other} has not been seen to end, and could go on alone as well. Next: stop hastmon on {other} while \
+         it is in reach, and try again. If {other} is gone for good: hastmon(8), the end of \"Changing the nodes\""
+    )
+}
+
+/// The reachable peers, each with the digest of its active voter set.
+fn active_sets(quorum: &Quorum) -> Vec<(&str, u64)> {
+    quorum.replies().map(|(node, reply)| (node, reply.active_voters)).collect()
+}
+
+impl Inbound {
+    /// Logs a peer whose configuration has other voters, once per differing set.
+    pub(super) fn log_voter_mismatch(
+        &mut self,
+        cx: &mut Context<'_>,
+        settings: &Resource,
+        hello: &Hello,
+        here: &Voters,
+    ) {
+        if hello.voters == *here {
+            self.logged_voters.remove(&hello.node);
+        } else if self.logged_voters.get(&hello.node) != Some(&hello.voters) {
+            self.logged_voters.insert(hello.node.clone(), hello.voters.clone());
+            let (there, here) = (hello.voters.to_string(), here.to_string());
+            cx.event(settings, Event::VotersDiffer { node: hello.node.clone(), there, here });
+        }
+    }
+
+    /// Why the voter set cannot change to `new` now; `None` if it can. Quorums of neighbouring sets always share a
+    /// node, but quorums of sets two steps apart may not.
+    ///
+    /// `lease` provides the peers' active sets. Their configured sets alone do not count, because a peer uses its
+    /// previous set as long as its vote is bound.
+    pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&Quorum>) -> Option<String> {
+        let current = self.voters_before(new)?;
+        if let Some(other) = (MembershipChange { active: current, new }).removed_from_pair() {
+            let is_off = self.is_off(other, current) && lease.is_some_and(|lease| lease.assumed_peer() == Some(other));
+            return (!is_off).then(|| why_not_alone(current, new, other));
+        }
+        if let Some(why) = (MembershipChange { active: current, new }).why_not_while_pinned(self.pinned_votes()) {
+            return Some(why);
+        }
+        let active = &lease.map_or_else(Vec::new, active_sets);
+        if let Some(why) = self.why_quorum_would_be_lost(current, new, active) {
+            return Some(why);
+        }
+        let why = self.why_not_step(current, new, active)?;
+        // With two nodes, the lease can continue without a quorum, but a change cannot be based on that.
+        let off = self.fence.down_node().filter(|off| is_pair(current.len()) && current.contains(off));
+        let next = if let Some(off) = off {
+            alloc::format!(
+                "start hastmon on {off}, or on a new host by that name: for that the nodes stay as they are, and a new address of {off} may be reloaded. \
+                 Or take {off} out of the file before you add another node"
+            )
+        } else if current.difference(new).len() > 1 {
+            ONE_BY_ONE_HINT.to_string()
+        } else {
+            self.change_advice(current, new, active)
+        };
+        Some(alloc::format!("{why}. Next: {next}"))
+    }
+
+    /// With two nodes: whether the peer's daemon has ended, and with it all its knowledge of this node. Its next daemon
+    /// gets no reply from here, so it fences no node and makes no membership step of its own.
+    fn is_off(&self, other: &str, current: &Voters) -> bool {
+        self.fence.down_node() == Some(other) && self.voter.as_ref().is_some_and(|voter| voter.voters() == current)
+    }
+
+    /// The voter set from which a change to `new` would start; `None` if `new` is no change.
+    fn voters_before(&self, new: &Voters) -> Option<&Voters> {
+        let voter = self.voter.as_ref()?;
+        if new == voter.configured() {
+            return None;
+        }
+        // Use the set from before the start while the configured set has not been agreed yet.
+        Some(if voter.unproven().is_some() { voter.voters() } else { voter.configured() })
+    }
+
+    /// Whether `node` is known to have activated the current set or the next one. A node with the next set has seen a
+    /// quorum with the current set, or has no older set. Nodes that come late follow.
+    fn is_known_active(&self, node: &str, (current, new): (&Voters, &Voters), active: &[(&str, u64)]) -> bool {
+        self.all_active_sets(active).any(|known| known == (node, current.digest()) || known == (node, new.digest()))
+    }
+
+    /// The active voter sets of the peers and of this node.
+    fn all_active_sets<'a>(&'a self, elsewhere: &'a [(&str, u64)]) -> impl Iterator<Item = (&'a str, u64)> {
+        let here = (self.me.as_str(), self.voter.as_ref().map_or(0, Voter::active_digest));
+        elsewhere.iter().copied().chain([here])
+    }
+
+    /// Advice for the administrator about nodes that have not been seen with the current voter set.
+    fn change_advice(&self, current: &Voters, new: &Voters, active: &[(&str, u64)]) -> String {
+        let unknown: Vec<&str> =
+            current.iter().filter(|node| !self.is_known_active(node, (current, new), active)).collect();
+        // Such a node has loaded the current or the next configuration, and activates it when its vote is free.
+        let has_config = |node: &str| self.has_configured(node, current) || self.has_configured(node, new);
+        let is_there = |node: &str| has_config(node) || active.iter().any(|(known, _)| *known == node);
+        let names = |is: &dyn Fn(&str) -> bool| unknown.iter().copied().filter(|node| is(node)).collect::<Vec<_>>();
+        let (behind, away) = (names(&|node| is_there(node) && !has_config(node)), names(&|node| !is_there(node)));
+        let needed = current.quorum();
+        if current.len() - away.len() < needed {
+            return alloc::format!(
+                "start hastmon on {}, and try again. Where too many are gone for good: hastmon(8), the end of \"Changing the nodes\"",
+                away.join(" and ")
+            );
+        }
+        if current.len() - away.len() - behind.len() < needed {
+            return alloc::format!(
+                "wait a few heartbeats, and try again. If that does not help: hastmonctl reload on {}, while the file there still has the \
+                 present ones",
+                behind.join(" and ")
+            );
+        }
+        "wait a few heartbeats, and try again".to_string()
+    }
+
+    fn why_not_step(&self, current: &Voters, new: &Voters, active: &[(&str, u64)]) -> Option<String> {
+        if current == new {
+            return None;
+        }
+        if let Some(why) = (MembershipChange { active: current, new }).why_not_in_one_step() {
+            return Some(why);
+        }
+        let agree = current.iter().filter(|node| self.is_known_active(node, (current, new), active)).count();
+        (agree < current.quorum()).then(|| {
+            alloc::format!(
+                "its nodes are {current} and would be {new}, but only {agree} of {} have been seen with the present ones, and {} are needed first",
+                current.len(),
+                current.quorum()
+            )
+        })
+    }
+
+    /// Why adding a node would lose the quorum: more votes would be needed while some nodes are missing.
+    fn why_quorum_would_be_lost(&self, current: &Voters, new: &Voters, active: &[(&str, u64)]) -> Option<String> {
+        let (there, away): (Vec<&str>, Vec<&str>) =
+            current.iter().partition(|node| self.is_known_active(node, (current, new), active));
+        // If there is no quorum even now, that is reported instead.
+        let is_lost = there.len() >= current.quorum() && there.len() < new.quorum();
+        // If another node has already activated the new set, only this step can give that set a quorum.
+        let is_begun = self.count_active(new, active) > 0;
+        (is_lost && !is_begun && new.len() > current.len() && !away.is_empty()).then(|| {
+            let away = away.join(" and ");
+            alloc::format!(
+                "its nodes are {current} and would be {new}: {} votes would be needed, and {} nodes are there. Next: start hastmon on {away}, or take {away} \
+                 out of the file before you add another node",
+                new.quorum(),
+                there.len()
+            )
+        })
+    }
+
+    /// How many of `voters` have that set configured or active. A node that alone has a set either has a typo in it or
+    /// is the first with the new configuration. The others still rely on its vote under the previous set.
+    fn count_configured(&self, voters: &Voters, active: &[(&str, u64)]) -> usize {
+        let has_active = |node: &str| self.all_active_sets(active).any(|known| known == (node, voters.digest()));
+        voters.iter().filter(|node| self.has_configured(node, voters) || has_active(node)).count()
+    }
+
+    /// Whether `node` has reported that its configuration has these voters. Always true for this node.
+    fn has_configured(&self, node: &str, voters: &Voters) -> bool {
+        node == self.me
+            || self.connected().any(|peer| peer.is_proven && peer.node == node && peer.voters == voters.digest())
+    }
+
+    /// Whether two voters are active, the configuration has more, and the peer is not known to have that configuration.
+    pub(crate) fn waits_for_peer_config(&self) -> bool {
+        self.voter
+            .as_ref()
+            .is_some_and(|voter| voter.unproven().is_some_and(|goal| outgrows_pair(voter.voters().len(), goal.len())))
+    }
+
+    /// Why a set of two nodes cannot change to `goal`. The peer may continue alone as long as its configuration has two
+    /// nodes.
+    fn why_stay_two(&self, current: &Voters, goal: &Voters) -> Option<String> {
+        if let Some(other) = (MembershipChange { active: current, new: goal }).removed_from_pair() {
+            return Some(alloc::format!(
+                "its nodes were {current} and are {goal} in the file here: of two hosts one is taken out by a reload alone. Put {other} back into the file, and \
+                 type: hastmonctl reload"
+            ));
+        }
+        if !outgrows_pair(current.len(), goal.len()) {
+            return None;
+        }
+        let other = current.iter().find(|node| goal.contains(node) && !self.has_configured(node, goal))?;
+        Some(alloc::format!(
+            "its nodes were {current} and are {goal} in the file here, which {other} is not known to have: copy it there, and type there: hastmonctl reload"
+        ))
+    }
+
+    /// How many of `voters` are known to have activated that set.
+    fn count_active(&self, voters: &Voters, active: &[(&str, u64)]) -> usize {
+        let has_them = |(node, digest): &(&str, u64)| voters.contains(node) && *digest == voters.digest();
+        self.all_active_sets(active).filter(has_them).count()
+    }
+
+    /// Activates the voter set that this node was started with, or the next step towards it, once a quorum of that set
+    /// has the same configuration. If a quorum has already activated the set, every other quorum includes one of those
+    /// nodes, so this node follows at once.
+    pub(crate) fn check_voters(&mut self, cx: &mut Context<'_>, settings: &Resource, lease: &Quorum) {
+        let Some((voter, goal)) = self.voter.as_ref().and_then(|voter| Some((voter, voter.unproven()?))) else {
+            return;
+        };
+        let active = &active_sets(lease);
+        let is_active = self.count_active(goal, active) >= goal.quorum();
+        let next = if is_active { goal.clone() } else { voter.voters().step_to(goal) };
+        let (have, needed) = (self.count_configured(goal, active), goal.quorum());
+        let why_alone = || {
+            alloc::format!(
+                "its nodes were {} and are {goal} in the file here, which {have} of them have, and {needed} must",
+                voter.voters()
+            )
+        };
+        let why_not = (have < needed).then(why_alone).or_else(|| self.why_stay_two(voter.voters(), goal));
+        let why_not = why_not.or_else(|| self.why_not_step(voter.voters(), &next, active));
+        let why_not = why_not.filter(|_| !is_active);
+        let is_as_a_reload = self.why_quorum_would_be_lost(voter.voters(), goal, active).is_none()
+            && self.why_not_step(voter.voters(), goal, active).is_none();
+        match (why_not, &mut self.voter) {
+            (None, Some(voter)) => {
+                voter.observe_epoch(lease.highest_epoch());
+                if is_active || is_as_a_reload {
+                    voter.prove(cx.now);
+                } else {
+                    voter.activate_step(cx.now, next);
+                }
+                self.logged_unproven = None;
+            }
+            (why, _) if why != self.logged_unproven => {
+                if let Some(why) = why.clone() {
+                    cx.event(settings, Event::VotersUnproven { why });
+                }
+                self.logged_unproven = why;
+            }
+            _ => {}
+        }
+    }
+}

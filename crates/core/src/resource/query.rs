@@ -1,0 +1,81 @@
+//! Read-only queries about the resource on this node, for decisions and for reports.
+
+use alloc::string::String;
+
+use super::Supervisor;
+use crate::hooks::failures::Failure;
+use crate::role::{Quorum, RoleMachine};
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+
+impl Supervisor {
+    /// The current role machine, once it has started; `None` in the role init.
+    #[must_use]
+    pub fn role_machine(&self) -> Option<&RoleMachine> {
+        self.current.machine().filter(|_| self.role != Role::Init)
+    }
+
+    /// The state of the resource on this node. On a witness, its state in the cluster.
+    #[must_use]
+    pub fn state(&self) -> Option<State> {
+        self.role_machine().map(RoleMachine::state)
+    }
+
+    /// The lease, and the peers' replies to this node.
+    #[must_use]
+    pub fn quorum(&self) -> Option<&Quorum> {
+        self.role_machine()?.quorum()
+    }
+
+    pub(crate) fn runs_here(&self) -> bool {
+        self.role == Role::Primary && self.state() == Some(State::Run)
+    }
+
+    /// Whether the resource runs here because an operator forced it, without the votes.
+    #[must_use]
+    pub fn runs_by_force(&self) -> bool {
+        self.role == Role::Primary && self.quorum().is_some_and(Quorum::is_forced)
+    }
+
+    /// Whether a `stop` has failed here, and the resource has not been seen stopped since.
+    pub(crate) fn may_still_run(&self) -> bool {
+        self.is_left_running() || self.state() == Some(State::Failed)
+    }
+
+    /// The end of the lease that this node holds by votes.
+    #[must_use]
+    pub fn held_until(&self) -> Option<Instant> {
+        let grant = self.current.quorum().filter(|quorum| !quorum.is_forced())?.grant()?;
+        self.current.steady.as_ref().and(self.lease_until).or(Some(grant.until))
+    }
+
+    /// Whether this node holds the lease, by votes or because an operator forced it.
+    #[must_use]
+    pub fn holds_lease(&self, now: Instant) -> bool {
+        self.held_until().is_some_and(|until| now < until) || self.current.quorum().is_some_and(Quorum::is_forced)
+    }
+
+    /// The worst scheduling delay in the last minute; `None` if it is too small to report.
+    #[must_use]
+    pub fn lateness(&self, now: Instant) -> Option<Duration> {
+        self.role_machine()?.base.lateness.worst(now, self.settings.heartbeat_interval)
+    }
+
+    /// The failed hook runs of the current role machine that are still relevant.
+    pub(super) fn current_failures(&self) -> impl Iterator<Item = &Failure> {
+        self.role_machine().into_iter().flat_map(RoleMachine::failures)
+    }
+
+    /// Like `current_failures`, preceded by the failures that made the previous role machine give up.
+    pub(crate) fn failures(&self, now: Instant) -> impl Iterator<Item = &Failure> {
+        let still_matter =
+            self.holds_off(now).is_some() || (self.is_left_running() && self.current_failures().next().is_none());
+        let matters = move |old: &&Failure| still_matter && self.current_failures().all(|new| new != *old);
+        self.exits.give_up_failures.iter().filter(matters).chain(self.current_failures())
+    }
+
+    /// The problems that working parts report about their environment.
+    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = &str> {
+        self.failures(now).flat_map(Failure::warnings).map(String::as_str)
+    }
+}

@@ -1,0 +1,61 @@
+//! The state that a starting daemon recovers from its predecessor.
+
+pub mod saved_roles;
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::hooks::started_by::StartedBy;
+use crate::pause::PauseRecord;
+use crate::resource::recovery::saved_roles::{SavedRole, SavedRoles};
+use crate::transport::dns_cache::DnsCache;
+use crate::worker::protocol::WaitingWorker;
+
+/// A resource that a worker has recorded as running.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftoverResource {
+    /// The script or parts that started the resource.
+    pub started_by: StartedBy,
+    /// Whether that worker is still alive and stopping the resource. If it succeeds, nothing remains to be done.
+    pub is_being_stopped: bool,
+}
+
+/// Everything that a daemon recovers at startup.
+#[derive(Clone, Debug, Default)]
+pub struct RecoveredState {
+    /// The pause records on disk.
+    pub pauses: Vec<PauseRecord>,
+    /// The primaries' workers that are waiting for adoption, by resource.
+    pub waiting: BTreeMap<String, WaitingWorker>,
+    /// The resources that may be running without a waiting worker, by name.
+    pub leftovers: BTreeMap<String, LeftoverResource>,
+    /// The roles saved by the previous daemon.
+    pub roles: SavedRoles,
+    /// The host name addresses cached by the previous daemon.
+    pub names: DnsCache,
+}
+
+/// The recovered state of one resource.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecoveredResource {
+    pub(crate) pause: Option<PauseRecord>,
+    pub(crate) waiting: Option<WaitingWorker>,
+    pub(crate) leftover: Option<LeftoverResource>,
+    pub(crate) role: Option<SavedRole>,
+}
+
+impl RecoveredState {
+    /// Groups the recovered state by resource.
+    pub(crate) fn by_resource(self) -> BTreeMap<String, RecoveredResource> {
+        let mut all: BTreeMap<String, RecoveredResource> = BTreeMap::new();
+        for record in self.pauses {
+            let earlier = all.entry(record.resource.clone()).or_default();
+            earlier.pause = Some(record);
+        }
+        self.waiting.into_iter().for_each(|(name, waiting)| all.entry(name).or_default().waiting = Some(waiting));
+        self.leftovers.into_iter().for_each(|(name, leftover)| all.entry(name).or_default().leftover = Some(leftover));
+        self.roles.0.into_iter().for_each(|(name, role)| all.entry(name).or_default().role = Some(role));
+        all
+    }
+}

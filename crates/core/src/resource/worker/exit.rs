@@ -1,0 +1,273 @@
+//! Handles the exit of a worker: decides what may still be running, whether the role changes, and when the next worker
+//! starts.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::event::{Event, GiveUpReason, RoleReason, WorkerRecovery};
+use crate::hooks::SignalName;
+use crate::hooks::failures::Failure;
+use crate::hooks::started_by::StartedBy;
+use crate::io::ids::WorkerId;
+use crate::lease::FOREVER;
+use crate::resource::{Context, Supervisor, WorkerProcess};
+use crate::time::Duration;
+use crate::types::{Role, State};
+use crate::worker::exit::{ExitReason, WorkerExit};
+
+/// The delay before a dead worker is replaced, so that a worker that dies immediately does not overload the host.
+pub(in crate::resource) const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// In lease mode, the restart delay is at most a heartbeat divided by this value. The resource must be stopped before
+/// the dead worker's lease is over.
+const RESTARTS_PER_HEARTBEAT: u32 = 4;
+/// The limit of the growing delay for workers that keep dying immediately. What they lack (memory, descriptors) is
+/// usually missing for a while, and each exit is logged.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+/// The limit of the growing delay between attempts of a failing `stop`. It is short because the resource may be running
+/// on two nodes meanwhile.
+const MAX_STOP_RETRY_DELAY: Duration = Duration::from_secs(8);
+/// The exit code with which a worker asks to be restarted (`EX_TEMPFAIL` in sysexits).
+const TEMPORARY_FAILURE: i32 = 75;
+
+/// State left by the exits of earlier workers.
+#[derive(Debug, Default)]
+pub(in crate::resource) struct WorkerExits {
+    /// The number of consecutive workers that exited immediately while no lease was held.
+    quick_exits: u32,
+    /// The logged reason why no worker could be started.
+    pub(in crate::resource) spawn_error: Option<String>,
+    /// The failed starts after which this node last gave up, or the failures of the `stop` that is being retried.
+    pub(in crate::resource) give_up_failures: Vec<Failure>,
+    /// Set if the last worker died or failed to stop the resource, which may still be running. Holds the script that
+    /// can stop it.
+    pub(in crate::resource) left_running: Option<StartedBy>,
+    /// The number of consecutive workers that reported a failure to stop the resource.
+    pub(super) failed_stops: u32,
+    /// The number of workers started to stop the resource since it began leaving.
+    pub(in crate::resource) cleanup_workers: u32,
+    /// The resource may be running here without permission: a `stop` failed, or a primary's worker died that had to
+    /// stop it or had no pinned votes. Stays set until the resource is known to be stopped, or this node holds the
+    /// lease as primary.
+    pub(in crate::resource) must_stop: bool,
+    /// The resource is leaving this node but could not be stopped.
+    pub(in crate::resource) is_abandoned: bool,
+}
+
+impl Supervisor {
+    /// Handles a worker process that has exited or could not be started.
+    pub(crate) fn on_worker_exit(&mut self, cx: &mut Context<'_>, id: WorkerId, exit: WorkerExit) {
+        if self.worker() != Some(id) {
+            return;
+        }
+        self.leave_steady(cx, None);
+        // A worker that was already dismissed had nothing left to do, so the way it exited does not matter.
+        let exit =
+            self.current.machine().and_then(|machine| machine.exit_reason().cloned()).map_or(exit, WorkerExit::Orderly);
+        self.on_primary_gone(cx.now, None);
+        self.record_leftover(&exit);
+        self.check_aborted_handover(cx, &exit);
+        if self.active_worker().is_some() && !matches!(exit, WorkerExit::NotStarted(_)) {
+            self.start_slot.end();
+        }
+        let is_forced = self.runs_by_force();
+        let may_run = self.current.state() == Some(State::Failed);
+        let failures = self.current.machine.take().iter().flat_map(|machine| machine.failures()).cloned().collect();
+        let peer_requested = self.requested_by.take().is_some();
+        let is_over = self.lease_until.is_some_and(|until| cx.now >= until && !may_run);
+        if matches!(exit, WorkerExit::Orderly(_)) && (is_over || (!self.is_paused() && self.is_lease_pinned())) {
+            // The worker has stopped the resource that the votes were given for.
+            self.lease_until = None;
+        }
+        let was_requested = matches!(self.worker, WorkerProcess::Exiting { .. });
+        self.worker = WorkerProcess::None;
+        // A forced start applies to the resource, even if another script starts it now.
+        self.carryover.force |=
+            was_requested && is_forced && self.script_role == Role::Primary && self.role == Role::Primary;
+        if was_requested && self.exits.left_running.is_some() {
+            if matches!(exit, WorkerExit::Orderly(_)) {
+                // The worker itself reported that the resource may still be running.
+                (self.exits.give_up_failures, self.exits.cleanup_workers) = (failures, 0);
+                self.worker = WorkerProcess::RestartAt(cx.now + self.stop_retry_delay());
+            } else {
+                self.restart_worker(cx, "died before its resource was stopped".to_string());
+            }
+            return;
+        }
+        if self.leaving {
+            self.exits.is_abandoned = may_run;
+            self.start_worker(cx);
+            return;
+        }
+        if was_requested {
+            if self.role == Role::Secondary {
+                // Complaints received during the role change were caused by that change.
+                self.complaints.clear();
+            }
+            self.start_worker(cx);
+            self.answer_waiting(cx);
+            return;
+        }
+        self.on_unrequested_exit(cx, exit, failures, (may_run, peer_requested));
+    }
+
+    /// Handles a worker that exited without being asked to. `may_run`: it could not stop the resource. `peer_requested`: a peer
+    /// has requested the resource.
+    fn on_unrequested_exit(
+        &mut self,
+        cx: &mut Context<'_>,
+        exit: WorkerExit,
+        failures: Vec<Failure>,
+        (may_run, peer_requested): (bool, bool),
+    ) {
+        match exit {
+            WorkerExit::Orderly(ExitReason::Requested) if self.role == Role::Init => {}
+            WorkerExit::Orderly(ExitReason::FoundLeftover(_)) => self.start_worker(cx),
+            WorkerExit::Orderly(ExitReason::GaveUp(why)) => {
+                self.exits.give_up_failures = failures;
+                self.on_gave_up(cx, why);
+            }
+            WorkerExit::Orderly(ExitReason::HandedOver(to)) if may_run => {
+                let stop = failures.iter().find(|failure| failure.hook.is_stop());
+                if let Some(mut switchover) = self.switchover.take() {
+                    cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), &to, stop));
+                }
+                // The votes are still bound to this node, so it would win them first. Hold off if the script could not
+                // even be started.
+                if stop.is_some_and(|stop| stop.outcome.failed_to_spawn()) {
+                    self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
+                }
+                self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::NotStopped { to }));
+            }
+            WorkerExit::Orderly(ExitReason::HandedOver(to)) => {
+                if let Some(switchover) = &mut self.switchover {
+                    switchover.on_released(cx.now, &to);
+                }
+                if peer_requested {
+                    self.event(cx, Event::Commanded { command: alloc::format!("switchover {to}"), who: to.clone() });
+                }
+                self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::HandedOver { to }));
+                self.handed_over = true;
+            }
+            WorkerExit::NotStarted(why) => {
+                // The start is retried every second, so log each reason only once.
+                if self.exits.spawn_error.as_ref() != Some(&why) {
+                    self.exits.spawn_error = Some(why.clone());
+                    self.event(cx, Event::WorkerNotStarted { why });
+                }
+                self.worker = WorkerProcess::RestartAt(cx.now + RESTART_DELAY);
+            }
+            WorkerExit::Signal(signal) => {
+                self.restart_worker(cx, alloc::format!("was killed by {}", SignalName(signal)))
+            }
+            WorkerExit::Unknown => self.restart_worker(cx, "has died".to_string()),
+            WorkerExit::Code(TEMPORARY_FAILURE) => {
+                self.restart_worker(cx, "ended with a temporary failure".to_string())
+            }
+            WorkerExit::Orderly(ExitReason::Requested) | WorkerExit::Code(0) => {
+                self.restart_worker(cx, "ended although nobody told it to".to_string());
+            }
+            WorkerExit::Code(code) => {
+                let how = alloc::format!("ended with code {code}");
+                // A failure must never make a node primary.
+                let back = if self.previous == Role::Primary { Role::Secondary } else { self.previous };
+                if back == self.role {
+                    self.restart_worker(cx, how);
+                    return;
+                }
+                self.event(cx, Event::WorkerDied { how, then: WorkerRecovery::Role(back) });
+                self.set_role(cx, back, RoleReason::WorkerFailed);
+            }
+        }
+    }
+
+    /// The delay before the next `stop` attempt. It grows because each attempt logs ten lines, and a script may be
+    /// broken for hours.
+    fn stop_retry_delay(&self) -> Duration {
+        let first = self.settings.heartbeat_interval.max(RESTART_DELAY);
+        let doubled = 2_u32.saturating_pow(self.exits.failed_stops.saturating_sub(1));
+        first.saturating_mul(doubled).min(MAX_STOP_RETRY_DELAY.max(first))
+    }
+
+    fn on_gave_up(&mut self, cx: &mut Context<'_>, why: GiveUpReason) {
+        if matches!(why, GiveUpReason::StartsFailed(_) | GiveUpReason::EndsOften { .. } | GiveUpReason::ScriptFails(_))
+        {
+            self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
+        }
+        let assigned = self.since.as_ref().map(|(_, reason)| reason.clone());
+        let assigned = assigned.filter(|reason| matches!(why, GiveUpReason::Ineligible(_)) && !reason.is_takeover());
+        self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
+        assigned.into_iter().for_each(|reason| self.defer_primary(cx.now, reason));
+    }
+
+    /// Records whether the exited worker may have left the resource running. A worker that died may have. A worker that
+    /// exited in order has stopped the resource or reports that it could not. In that case `stop` is retried if no
+    /// later worker would detect the resource.
+    fn record_leftover(&mut self, exit: &WorkerExit) {
+        let is = |state| self.current.state() == Some(state);
+        let (is_stopped, stop_failed) = (is(State::Stopped), is(State::Failed));
+        let has_found = is(State::Run) || is(State::Stopping);
+        // The script of a removed resource may have been deleted too, and retries would then never end.
+        let script_is_gone = self
+            .current
+            .machine
+            .iter()
+            .flat_map(|machine| machine.failures())
+            .any(|failure| failure.outcome.failed_to_spawn());
+        let has_no_successor =
+            if self.leaving { !self.daemon_stopping && !script_is_gone } else { self.role_runs_nothing() };
+        let was_responsible = match self.script_role {
+            Role::Primary => true,
+            Role::Secondary => !is_stopped,
+            Role::Init | Role::Witness => false,
+        };
+        match exit {
+            WorkerExit::Orderly(ExitReason::FoundLeftover(runs)) => {
+                (self.exits.left_running, self.exits.must_stop) = (Some(runs.clone()), true);
+            }
+            WorkerExit::Orderly(_) => {
+                self.update_old_program();
+                let is_left = was_responsible && stop_failed && has_no_successor;
+                self.exits.left_running = is_left.then(|| self.current.runs.clone());
+                self.exits.failed_stops = if is_left { self.exits.failed_stops.saturating_add(1) } else { 0 };
+            }
+            WorkerExit::NotStarted(_) => self.script_role = self.previous_script_role,
+            // The resource is paused, and the next daemon will find it.
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unknown
+                if self.leaving && self.is_paused() && self.is_lease_pinned() => {}
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unknown if was_responsible => {
+                self.exits.left_running = Some(self.current.runs.clone());
+                // No votes are pinned for a resource that a primary had to stop, even if a pause has begun since.
+                self.exits.must_stop |= self.script_role == Role::Primary && self.role != Role::Primary;
+                // The dead worker may have been the only process that knew of a lease from before this daemon started.
+                self.exits.must_stop |=
+                    has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
+            }
+            WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unknown => {}
+        }
+    }
+
+    fn restart_worker(&mut self, cx: &mut Context<'_>, how: String) {
+        self.event(cx, Event::WorkerDied { how, then: WorkerRecovery::Restart });
+        // In lease mode, a worker that ran for a while is replaced without delay.
+        let lived = cx.now.since(self.current.began);
+        let holds = self.lease_until.is_some_and(|until| cx.now < until);
+        self.exits.quick_exits =
+            if lived < RESTART_DELAY && !holds { self.exits.quick_exits.saturating_add(1) } else { 0 };
+        let doubled = 2_u32.saturating_pow(self.exits.quick_exits.saturating_sub(1));
+        let delay = match lived < RESTART_DELAY {
+            _ if self.is_legacy() => RESTART_DELAY,
+            true => RESTART_DELAY.min(self.settings.heartbeat_interval / RESTARTS_PER_HEARTBEAT) * doubled,
+            false => Duration::ZERO,
+        };
+        // Keep the delay short: nothing else stops the resource here, and another node may already be running it.
+        let may_run = self.script_role == Role::Primary || self.exits.must_stop;
+        let delay = delay.min(if may_run { RESTART_DELAY } else { MAX_RESTART_DELAY });
+        // After the lease ends, the voters wait for one `stop` and allow for no delay. Only workers that keep dying
+        // after that are delayed.
+        let due = self.lease_until.filter(|_| may_run && self.exits.quick_exits <= 1).unwrap_or(FOREVER);
+        self.worker = WorkerProcess::RestartAt((cx.now + delay).min(due.max(cx.now)));
+    }
+}
+
+#[cfg(test)]
+mod tests;

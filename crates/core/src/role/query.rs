@@ -1,0 +1,82 @@
+//! Read-only queries of a role machine. Decisions, `status` and metrics all read its state here, and none keeps a copy.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::quorum::Quorum;
+use super::{RoleMachine, RoleState};
+use crate::hooks::Hook;
+use crate::hooks::failures::Failure;
+use crate::io::session::RemoteReport;
+use crate::lease::Grant;
+use crate::time::Instant;
+use crate::types::{Role, State};
+
+/// The reason shown when a primary has not run `status` yet because the `role` hook is still running.
+const ROLE_HOOK_RUNNING: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
+
+impl RoleMachine {
+    /// The state of the resource on this node. For a witness, its state in the cluster as a whole.
+    #[must_use]
+    pub const fn state(&self) -> State {
+        self.base.state
+    }
+
+    /// The number of start attempts since the resource last ran.
+    #[must_use]
+    pub const fn attempts(&self) -> u32 {
+        self.base.attempts
+    }
+
+    /// The lease and the peers. `None` in legacy mode.
+    #[must_use]
+    pub fn quorum(&self) -> Option<&Quorum> {
+        self.quorum.as_deref()
+    }
+
+    /// The lease that a secondary has won but not yet taken up as primary.
+    #[must_use]
+    pub fn won_lease(&self) -> Option<Grant> {
+        self.quorum().filter(|_| self.role() == Role::Secondary && self.base.shutdown.is_none())?.grant()
+    }
+
+    /// The number of recent unexpected exits, if the resource is in a crash loop.
+    pub(crate) fn crash_loop_exits(&self) -> Option<u32> {
+        if let RoleState::Primary(primary) = &self.role_state { primary.crash_loop_exits(self.now) } else { None }
+    }
+
+    /// The failed hook runs that are still relevant.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &Failure> {
+        self.base.failures.current(self.crash_loop_exits().is_some())
+    }
+
+    /// Why a secondary is not ready to take over, according to its script.
+    pub(crate) fn not_ready(&self) -> Option<&String> {
+        self.base.not_ready.as_ref().filter(|_| self.role() == Role::Secondary && self.quorum.is_some())
+    }
+
+    /// Why this node has not got the lease that it wants, or why a primary that holds the lease has not started the
+    /// resource.
+    pub(crate) fn why_waiting(&self, now: Instant) -> Option<String> {
+        let quorum = self.quorum()?;
+        if quorum.wants_lease() {
+            return Some(quorum.why_no_lease(Some(now)));
+        }
+        let (RoleState::Primary(primary), None) = (&self.role_state, &self.base.shutdown) else { return None };
+        let is_slow = now.since(quorum.began()) >= self.base.heartbeat();
+        let is_in_role_hook = is_slow && matches!(self.base.worker.hooks().next(), Some(Hook::Role { .. }));
+        primary.wait_reason().or(is_in_role_hook.then_some(ROLE_HOOK_RUNNING)).map(ToString::to_string)
+    }
+
+    /// The remotes, in the order of the configuration.
+    #[must_use]
+    pub fn remotes(&self, now: Instant) -> Vec<RemoteReport> {
+        match (&self.quorum, &self.role_state) {
+            (Some(quorum), _) => quorum.remotes(now, &self.base),
+            (None, RoleState::Primary(primary)) => primary.remotes(),
+            (None, RoleState::Secondary(secondary)) => secondary.remotes(&self.base.resource),
+            (None, RoleState::LegacyWitness(polls)) => polls.reports(),
+            (None, RoleState::Witness { .. } | RoleState::Init) => Vec::new(),
+        }
+    }
+}

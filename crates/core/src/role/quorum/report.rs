@@ -1,0 +1,158 @@
+//! Reports on the peers, and on what keeps this node from getting the lease.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Quorum;
+use super::peer::{OTHER_NODES, PeerSession, QuorumPeer};
+use crate::eligibility::is_eligible_peer;
+use crate::io::session::RemoteReport;
+use crate::lease::Refusal;
+use crate::readiness::{NoTakeover, Readiness};
+use crate::role::shared::RoleShared;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+use crate::wire::peer::HeartbeatReply;
+
+impl Quorum {
+    /// One line for each voter that refuses, with its reason. If `now` is given, the remaining times are included.
+    pub(super) fn refusal_lines(&self, now: Option<Instant>) -> Vec<String> {
+        let aged = |why: &Refusal, received: Instant| why.after(now.map_or(Duration::MAX, |now| now.since(received)));
+        self.refusals.iter().map(|(node, (why, received))| format!("{node}: {}", aged(why, *received))).collect()
+    }
+
+    /// Explains why this node does not have the lease. If `now` is given, the remaining times are included; omit it for
+    /// a message that is logged only once.
+    pub(crate) fn why_no_lease(&self, now: Option<Instant>) -> String {
+        let (of, needed) = (self.claim.voters().len(), self.claim.voters().quorum());
+        let in_reach = self.reachable();
+        if !self.can_win() {
+            return format!("waiting for votes: {in_reach} of {of} nodes in reach, needs {needed}");
+        }
+        let refusals = self.refusal_lines(now);
+        let bound = self.peers.iter().find_map(|peer| {
+            let reply = peer.reply.as_ref()?;
+            let holder = reply.bound.as_ref().filter(|holder| *holder != self.claim.me())?;
+            let (holder, left) = (holder.clone(), now.map_or(Duration::ZERO, |_| reply.bound_for));
+            let why = if reply.is_pinned { Refusal::Pinned { holder } } else { Refusal::Bound { holder, left } };
+            Some(format!("{}: {why}", peer.name()))
+        });
+        let why = if refusals.is_empty() { bound.into_iter().collect() } else { refusals };
+        let why = if why.is_empty() { String::new() } else { format!(" ({})", why.join("; ")) };
+        format!("waiting for votes: needs {needed} of {of}{why}")
+    }
+
+    /// A reachable peer that runs the resource, or may be running it.
+    pub(crate) fn running_peer(&self) -> Option<(String, Role, State)> {
+        let may_run = self.peers.iter().filter_map(|peer| {
+            let reply = peer.reply.as_ref()?;
+            let may_run = matches!(reply.state, State::Run | State::Starting | State::Stopping);
+            (may_run && reply.role != Role::Witness).then(|| (peer.name(), reply.role, reply.state))
+        });
+        // Prefer a primary that certainly runs the resource: that is the one to wait for.
+        may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
+    }
+
+    fn peer_named(&self, node: &str) -> Option<&QuorumPeer> {
+        self.peers.iter().find(|peer| peer.node.as_deref() == Some(node))
+    }
+
+    /// Whether a peer has replied on its current session.
+    pub(crate) fn is_connected(&self, node: &str) -> bool {
+        self.reply_of(node).is_some()
+    }
+
+    /// Whether a peer is still being connected, or has just become secondary and is checking whether the resource runs
+    /// there.
+    pub(crate) fn may_be_ready_soon(&self, node: &str) -> bool {
+        let Some(reply) = self.reply_of(node) else {
+            let may_be_it = |peer: &&QuorumPeer| peer.node.as_deref().is_none_or(|named| named == node);
+            let is_connecting =
+                |peer: &QuorumPeer| !matches!(peer.session, PeerSession::Down) && peer.unreachable.why().is_none();
+            return self.claim.voters().contains(node) && self.peers.iter().filter(may_be_it).any(is_connecting);
+        };
+        reply.role == Role::Secondary
+            && matches!(reply.state, State::Unknown | State::Stopping)
+            && reply.readiness.script.is_none()
+    }
+
+    /// Why `node` cannot take over the resource now. `None` if it can.
+    pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
+        match self.reply_of(node) {
+            None => Some(format!("{node} is not connected")),
+            Some(reply) if reply.role != Role::Secondary => Some(format!("{node} is {} and not secondary", reply.role)),
+            Some(reply) if reply.has_other_voters(self.claim.voters().digest()) => {
+                Some(format!("{node} would not get the votes: {OTHER_NODES}"))
+            }
+            Some(HeartbeatReply { readiness: Readiness { parts: Some(why), .. }, .. }) => {
+                Some(format!("{node} cannot run it: {why}"))
+            }
+            Some(HeartbeatReply { readiness: readiness @ Readiness { takeover: Some(why), .. }, .. })
+                if readiness.has(NoTakeover::NotReady) =>
+            {
+                Some(format!("{node} is not to have it: {why}"))
+            }
+            Some(reply) if reply.state == State::Unknown && reply.readiness.script.is_none() => {
+                Some(format!("{node} does not know yet whether the resource runs there: try again in a moment"))
+            }
+            Some(reply) if reply.state != State::Stopped => {
+                let why = reply.readiness.script.as_ref().map_or(String::new(), |why| format!(" ({why})"));
+                Some(format!("the resource is {} on {node}{why}", reply.state))
+            }
+            Some(HeartbeatReply { readiness: Readiness { takeover: Some(why), .. }, .. })
+                if why.kind.fails_eligibility() =>
+            {
+                Some(format!("{node} cannot run it: {why}"))
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// Whether a peer has replied to the last heartbeat.
+    pub(crate) fn has_replied(&self, node: &str) -> bool {
+        self.peer_named(node).is_some_and(|peer| match (&peer.session, &peer.reply) {
+            (PeerSession::Up { seq, .. }, Some(reply)) => reply.seq == *seq,
+            _ => false,
+        })
+    }
+
+    /// Whether a reachable peer would take over the resource if this node gave it up.
+    pub(crate) fn has_standby(&self) -> bool {
+        self.peers.iter().filter_map(|peer| peer.reply.as_ref()).any(is_eligible_peer)
+    }
+
+    /// Whether another node runs the resource, or would take it over.
+    pub(crate) fn has_alternative(&self) -> bool {
+        self.has_standby() || self.last_primary_reply().is_some()
+    }
+
+    /// The secondary to hand the resource over to if the operator names none: the best of those that are ready, or else
+    /// the best of the others.
+    pub(crate) fn best_successor(&self) -> Option<String> {
+        let secondaries = self.peers.iter().filter(|peer| peer.role() == Some(Role::Secondary));
+        let rated = secondaries.filter_map(|peer| {
+            let (node, reply) = (peer.node.clone()?, peer.reply.as_ref()?);
+            let is_ready = self.why_not_ready(&node).is_none();
+            Some((!is_ready, reply.readiness.takeover.is_some(), reply.priority, node))
+        });
+        rated.min().map(|(.., node)| node)
+    }
+
+    pub(crate) fn remotes(&self, now: Instant, base: &RoleShared) -> Vec<RemoteReport> {
+        // A reply takes milliseconds. A peer whose reply is a whole heartbeat overdue is shown as disconnected,
+        // although its session is closed only after `timeout`.
+        let is_overdue = |peer: &QuorumPeer| match peer.session {
+            PeerSession::Up { waits_since, .. } => {
+                waits_since.is_some_and(|since| now.since(since) >= base.heartbeat())
+            }
+            PeerSession::Down | PeerSession::Connecting(_) => false,
+        };
+        let report = |peer: &QuorumPeer| match (self.role, peer.reply.as_ref().filter(|_| !is_overdue(peer))) {
+            (Role::Witness, Some(reply)) => RemoteReport::Polled(Some(reply.role), reply.state),
+            (Role::Witness, None) => RemoteReport::Polled(None, State::Unknown),
+            (_, reply) => RemoteReport::Connected(reply.is_some()),
+        };
+        self.peers.iter().filter(|peer| !peer.is_friend).map(report).collect()
+    }
+}

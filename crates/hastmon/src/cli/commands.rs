@@ -1,0 +1,179 @@
+//! The subcommands of hastmonctl and their arguments.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Parser, Subcommand};
+use hastmon_core::types::Role;
+use hastmon_core::wire::request::ALL_RESOURCES;
+
+use super::help;
+use super::values::{CommonArgs, DrillArgs, HistoryArgs, NameKind, SetupArgs, Shell, pause_duration, role_parser};
+use crate::ctl::man;
+
+/// The command line of `hastmonctl`.
+#[derive(Debug, PartialEq, Eq, Parser)]
+#[command(name = "hastmonctl", version, about = help::CTL_ABOUT, after_help = help::CTL_HELP, override_usage = help::CTL_USAGE)]
+#[command(args_override_self = true)]
+pub struct CtlArgs {
+    /// Options that apply to every command.
+    #[command(flatten)]
+    pub common: CommonArgs,
+    /// Control socket, overriding the configuration
+    #[arg(long, global = true, value_name = "PATH")]
+    pub control: Option<PathBuf>,
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: CtlCommand,
+}
+
+/// A subcommand of `hastmonctl`. A list of resource names is never empty, and "all" is never combined with names.
+#[derive(Debug, PartialEq, Eq, Subcommand)]
+pub enum CtlCommand {
+    /// Give resources a role on this node
+    #[command(after_help = help::ROLE_HELP, override_usage = help::ROLE_USAGE)]
+    Role {
+        /// Do not wait for votes: the other nodes are off
+        #[arg(long)]
+        force: bool,
+        /// With --force: do not ask
+        #[arg(long, requires = "force")]
+        yes: bool,
+        /// The new role
+        #[arg(value_parser = role_parser())]
+        role: Role,
+        /// Resources, or "all"
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Hand a resource that runs here to another node
+    #[command(after_help = help::SWITCHOVER_HELP, override_usage = help::SWITCHOVER_USAGE)]
+    Switchover {
+        /// The resource
+        resource: String,
+        /// The node that is to run it
+        #[arg(value_name = "NODE")]
+        to: Option<String>,
+    },
+    /// Move a resource to another node and back, and measure it
+    #[command(after_help = help::DRILL_HELP, override_usage = help::DRILL_USAGE)]
+    Drill(DrillArgs),
+    /// Suspend starts, stops and takeovers cluster-wide
+    #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
+    Pause {
+        /// Resume automatically after this time
+        #[arg(long = "for", value_name = "DURATION", value_parser = pause_duration)]
+        span: Option<Duration>,
+        /// Resources, or "all"
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// End a pause
+    #[command(after_help = help::RESUME_HELP, override_usage = help::RESUME_USAGE)]
+    Resume {
+        /// Resources, or "all"
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Explain why a resource runs where it does, or nowhere
+    #[command(after_help = help::EXPLAIN_HELP, override_usage = help::EXPLAIN_USAGE)]
+    Explain {
+        /// The resource
+        resource: String,
+    },
+    /// Check the configuration and show its effects
+    #[command(after_help = help::CHECK_HELP, override_usage = help::CHECK_USAGE)]
+    Check {
+        /// Also run each script's status
+        #[arg(long)]
+        run: bool,
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Test the exec script of a stopped resource
+    #[command(after_help = help::TEST_EXEC_HELP, override_usage = help::TEST_EXEC_USAGE)]
+    TestExec {
+        /// Confirm that it runs on no node
+        #[arg(long)]
+        yes: bool,
+        /// The resource
+        resource: String,
+    },
+    /// Switch to the installed version without interruption
+    #[command(after_help = help::UPGRADE_HELP, override_usage = help::UPGRADE_USAGE)]
+    Upgrade {
+        /// Do nothing if a pause would be needed
+        #[arg(long)]
+        no_pause: bool,
+    },
+    /// End the daemon for a restart; resources keep running
+    #[command(after_help = help::LEAVE_HELP, override_usage = help::LEAVE_USAGE)]
+    Leave {
+        /// Only when systemd restarts the unit that calls this
+        #[arg(long, hide = true)]
+        for_service: bool,
+    },
+    /// Show the manual
+    #[command(after_help = help::MAN_HELP, override_usage = help::MAN_USAGE)]
+    Man {
+        /// The page
+        #[arg(default_value = "hastmonctl", hide_possible_values = true, value_parser = PossibleValuesParser::new(man::NAMES))]
+        page: String,
+    },
+    /// Print the completion for a shell
+    #[command(after_help = help::COMPLETION_HELP, override_usage = help::COMPLETION_USAGE)]
+    Completion {
+        /// The shell
+        shell: Shell,
+    },
+    #[command(hide = true)]
+    #[expect(missing_docs, reason = "shells call it, and its help has no words")]
+    CompleteNames { of: NameKind },
+    /// Show resources: role, state, remotes, complaints
+    #[command(after_help = help::STATUS_HELP, override_usage = help::STATUS_USAGE)]
+    Status {
+        /// As JSON
+        #[arg(long, conflicts_with = "watch")]
+        json: bool,
+        /// Show live changes, like the watch command
+        #[arg(short, long)]
+        watch: bool,
+        /// One line and an exit code, for Nagios and the like
+        #[arg(long, conflicts_with_all = ["json", "watch"])]
+        probe: bool,
+        /// Resources; none, or "all", for every one of this node
+        #[arg(value_name = "NAME", default_value = ALL_RESOURCES, hide_default_value = true)]
+        names: Vec<String>,
+    },
+    /// Show resources, nodes and events as they change
+    #[command(after_help = help::WATCH_HELP, override_usage = help::WATCH_USAGE)]
+    Watch {
+        /// State directory, overriding the configuration
+        #[arg(short, long, value_name = "DIR")]
+        statedir: Option<PathBuf>,
+        /// Resources; none, or "all", for every one of this node
+        #[arg(value_name = "NAME", default_value = ALL_RESOURCES, hide_default_value = true)]
+        names: Vec<String>,
+    },
+    /// Show what has happened on this node
+    #[command(after_help = help::HISTORY_HELP, override_usage = help::HISTORY_USAGE)]
+    History(HistoryArgs),
+    /// Make the daemon reload its configuration
+    #[command(after_help = help::RELOAD_HELP, override_usage = help::RELOAD_USAGE)]
+    Reload,
+    /// Check the configuration and print it as understood
+    #[command(after_help = help::DUMP_HELP, override_usage = help::DUMP_USAGE)]
+    Dump {
+        /// Print the shortest equivalent form
+        #[arg(long)]
+        short: bool,
+        /// With --short: write it there, with its secrets
+        #[arg(short, long, value_name = "FILE", requires = "short")]
+        output: Option<PathBuf>,
+    },
+    /// Write the first configuration
+    #[command(after_help = help::SETUP_HELP, override_usage = help::SETUP_USAGE)]
+    Setup(SetupArgs),
+}

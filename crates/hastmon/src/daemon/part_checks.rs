@@ -1,0 +1,246 @@
+//! Checks whether the parts of each resource could work on this node. A standby without the disk, unit or program of
+//! its resource cannot take over, and the operator should know in advance. Also checks that programs running here have
+//! space for their output. Each check is a separate process, so a hanging one blocks nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::{Output, Stdio};
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::config::{Config, Part, Program, Resource};
+use hastmon_core::event::{Event, GiveUpReason, RoleReason};
+use hastmon_core::node::{Daemon, Input};
+use hastmon_core::types::Role;
+use hastmon_parts::address;
+use hastmon_parts::watch::IsUnchanged;
+use rustix::process::{Signal, kill_process_group};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::process::Command;
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use super::LoopEvent;
+use crate::helper::parts::{CHECK, NEW, RESERVE_SPACE};
+use crate::ipc::watched;
+use crate::os::clock;
+use crate::os::realtime::Starter;
+use crate::script::{group_of, prepare, printable};
+
+/// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The check interval after a fault, so that a fix is seen quickly.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay after a check, as a multiple of its duration. The checks then use at most a fiftieth of a CPU.
+const IDLE_FACTOR: u32 = 49;
+/// The timeout of a check, which normally takes milliseconds, or longer if an agent queries its program. A slower check
+/// hangs, and so would a start.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The interval for reserving space for program output. One process does it for all programs, and the space must last
+/// until its next run.
+const RESERVE_INTERVAL: Duration = Duration::from_secs(20);
+/// The delay between workers that recheck, when the file system that all programs write to is full.
+const BETWEEN_WORKERS: Duration = Duration::from_millis(50);
+
+/// A resource whose parts are checked on this node.
+#[derive(Clone, Debug)]
+pub(super) struct CheckTarget {
+    resource: String,
+    exec: Program,
+    node: String,
+    role: Role,
+}
+
+impl CheckTarget {
+    fn has_address(&self) -> bool {
+        matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Address { .. })))
+    }
+}
+
+/// Watches this host's network links. A cable can be pulled at any moment, and a switchover must not stop a service for
+/// a standby without one.
+struct LinkWatch(AsyncFd<OwnedFd>, IsUnchanged);
+
+impl LinkWatch {
+    fn watch() -> Option<Self> {
+        let (descriptor, _, holds) = address::watch_links()?.into_parts();
+        Some(Self(watched(descriptor, Interest::READABLE).ok()?, holds))
+    }
+
+    /// Waits until a link has changed. Returns `None` if links cannot be watched.
+    async fn change(&self) -> Option<()> {
+        while self.1(self.0.get_ref()) {
+            self.0.readable().await.ok()?.clear_ready();
+        }
+        Some(())
+    }
+}
+
+/// All resources that have parts, except those for which this node is a witness.
+pub(super) fn check_targets(daemon: &Daemon) -> Vec<CheckTarget> {
+    daemon.resources().iter().filter_map(|of| check_target(of.settings(), &daemon.config().node, of.role())).collect()
+}
+
+fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarget> {
+    let is_checked = matches!(settings.exec, Program::Parts(_)) && role != Role::Witness;
+    is_checked.then(|| CheckTarget {
+        resource: settings.name.clone(),
+        exec: settings.exec.clone(),
+        node: settings.own_name(node).to_string(),
+        role,
+    })
+}
+
+/// Whether a faulty part may have caused this event. The parts are then checked at once, so that a later fix is noticed
+/// and ends the hold-off.
+pub(super) const fn may_be_part_fault(event: &Event) -> bool {
+    matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUpReason::StartsFailed(_)), .. })
+}
+
+/// Asks the main loop for the current [`check_targets`]. Returns `None` when the daemon exits.
+async fn request_targets(to_loop: &mpsc::Sender<LoopEvent>) -> Option<Vec<CheckTarget>> {
+    let (asks, answer) = oneshot::channel();
+    to_loop.send(LoopEvent::ListCheckTargets(asks)).await.ok()?;
+    answer.await.ok()
+}
+
+/// Checks the parts for the life of the process: all resources until their parts work, and then standbys periodically.
+/// `changed` signals a new configuration or failed starts.
+pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>, changed: Rc<Notify>) {
+    // The resources whose parts passed the check, with those parts.
+    let mut seen: BTreeMap<String, Program> = BTreeMap::new();
+    let mut links = None;
+    // The time of the next full check. Before then, a link change affects only resources with an address.
+    let mut due = None;
+    loop {
+        let Some(targets) = request_targets(&to_loop).await else { return };
+        seen = targets.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
+        links = if targets.iter().any(CheckTarget::has_address) { links.or_else(LinkWatch::watch) } else { None };
+        let (mut pause, is_for_all) = (CHECK_INTERVAL, due.is_none());
+        for subject in targets.into_iter().filter(|subject| is_for_all || subject.has_address()) {
+            if subject.role != Role::Secondary && seen.get(&subject.resource) == Some(&subject.exec) {
+                continue;
+            }
+            let began = clock::now();
+            match check_parts(&starter, &subject, false).await {
+                Ok(result) => {
+                    let resource = subject.resource.clone();
+                    if result.is_ok() {
+                        seen.insert(subject.resource, subject.exec);
+                    } else {
+                        seen.remove(&subject.resource);
+                        pause = RECHECK_INTERVAL;
+                    }
+                    let _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await;
+                }
+                // The system cannot start processes right now, which says nothing about the parts.
+                Err(error) => log::debug!(target: &subject.resource, "its parts were not looked at: {error}"),
+            }
+            tokio::time::sleep((clock::now().since(began) * IDLE_FACTOR).min(CHECK_INTERVAL)).await;
+        }
+        let next = due.into_iter().fold(clock::now() + pause, Ord::min);
+        due = tokio::select! {
+            biased;
+            () = changed.notified() => None,
+            () = tokio::time::sleep(next.since(clock::now())) => None,
+            // The full check must still happen, however often links change.
+            Some(()) = async { links.as_ref()?.change().await } => Some(next).filter(|next| clock::now() < *next),
+        };
+    }
+}
+
+/// Reserves space for the output of this node's programs, for the life of the process. When space runs out or returns,
+/// the affected workers recheck and report it.
+pub(super) async fn reserve_output_space(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) {
+    let mut lacking = BTreeSet::new();
+    loop {
+        tokio::time::sleep(if lacking.is_empty() { RESERVE_INTERVAL } else { RECHECK_INTERVAL }).await;
+        let Some(targets) = request_targets(&to_loop).await else { return };
+        let lack = match lacking_output_space(&starter, &targets).await {
+            Ok(lack) => lack,
+            Err(error) => {
+                log::debug!("no room was kept for what programs print: {error}");
+                continue;
+            }
+        };
+        for resource in lack.symmetric_difference(&lacking) {
+            let _ = to_loop.send(LoopEvent::Recheck(resource.clone())).await;
+            tokio::time::sleep(BETWEEN_WORKERS).await;
+        }
+        lacking = lack;
+    }
+}
+
+/// The resources with a program running here that has no space for its output, or soon will not.
+async fn lacking_output_space(starter: &Starter, targets: &[CheckTarget]) -> io::Result<BTreeSet<String>> {
+    let programs = |target: &CheckTarget| match &target.exec {
+        Program::Parts(parts) => parts.iter().filter(|part| matches!(part, Part::Process(_))).count(),
+        Program::Script(_) => 0,
+    };
+    let here = targets.iter().filter(|target| target.role == Role::Primary);
+    let here = here.map(|target| (target.resource.clone(), programs(target))).filter(|(_, programs)| *programs > 0);
+    let args: Vec<String> = here.flat_map(|(resource, programs)| [resource, programs.to_string()]).collect();
+    if args.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let reason = "hastmon keeps room for what programs print";
+    let mut command =
+        prepare((&Program::Parts([].into()), "", false), "", Role::Primary, (RESERVE_SPACE, CHECK_TIMEOUT), reason)?;
+    command.arg(RESERVE_SPACE).args(args);
+    let output = run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
+    Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+}
+
+/// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
+/// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`].
+pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &[CheckTarget]) -> Vec<String> {
+    let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
+    let of_config = config.resources.iter().filter_map(|of| check_target(of, &config.node, of.role_on_start));
+    let mut faults = Vec::new();
+    let check_all = async {
+        for new in of_config.filter(is_new) {
+            if let Ok(Err(why)) = check_parts(starter, &new, true).await {
+                faults.push(format!("{}: {why}", new.resource));
+            }
+        }
+    };
+    if tokio::time::timeout(CHECK_TIMEOUT, check_all).await.is_err() {
+        log::warn!("it takes too long to see whether all new parts can work here: some were not looked at");
+    }
+    faults
+}
+
+/// Checks the parts of one resource. The inner error lists why they cannot work.
+///
+/// # Errors
+/// Fails if the check itself could not be run.
+async fn check_parts(starter: &Starter, target: &CheckTarget, is_new: bool) -> io::Result<Result<(), String>> {
+    let CheckTarget { resource, exec, node, role } = target;
+    let reason = "hastmon looks whether its parts could work on this node";
+    let mut command = prepare((exec, resource, false), node, *role, (CHECK, CHECK_TIMEOUT), reason)?;
+    command.args([CHECK, resource]).args(is_new.then_some(NEW));
+    let Some(output) = run(starter, command).await? else {
+        return Ok(Err(format!("a look at its parts has not ended after {CHECK_TIMEOUT:?}: does a disk hang?")));
+    };
+    let printed = printable::lines(&output.stdout).join("; ");
+    match output.status.code() {
+        Some(0) => Ok(Ok(())),
+        Some(1) if !printed.is_empty() => Ok(Err(printed)),
+        _ => Err(io::Error::other(format!("{}: {printed}", output.status))),
+    }
+}
+
+/// Runs a check and returns its output; `None` if it timed out and was killed.
+pub(super) async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
+    command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    let child = starter.start(command).await?;
+    let group = group_of(&child);
+    let Ok(output) = tokio::time::timeout(CHECK_TIMEOUT, child.wait_with_output()).await else {
+        // Fails only if the group is already gone.
+        group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
+        return Ok(None);
+    };
+    output.map(Some)
+}

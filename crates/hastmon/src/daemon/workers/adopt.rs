@@ -1,0 +1,131 @@
+//! Finds the workers that earlier daemons left behind. Their leases run out meanwhile, so all are contacted at once,
+//! with a short timeout.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hastmon_core::lease::FOREVER;
+use hastmon_core::worker::WaitingWorker;
+use rustix::process::Pid;
+
+use crate::ipc::adoption_socket;
+use crate::ipc::{Channel, Greeting, ToWorker, VERSION};
+use crate::os::clock;
+use crate::os::pidfile::Pidfile;
+
+/// The search ends after no reply for the shortest permit's remaining time divided by this value.
+const PERMIT_DIVISOR: u32 = 8;
+/// The minimum search timeout, so that one nearly expired permit does not cost all other leases.
+const MIN_SEARCH_TIMEOUT: Duration = Duration::from_millis(30);
+/// The maximum search timeout. Even on a busy host, a worker has noticed the loss of its daemon by then.
+const MAX_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval for polling workers that have not replied.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The interval for polling silent workers after the search has ended.
+const LATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A worker that is connected but has not been sent anything.
+#[derive(Debug)]
+pub(super) struct FoundWorker {
+    pub(super) channel: Channel,
+    pub(super) pid: Pid,
+}
+
+impl FoundWorker {
+    fn connect(lock: &Path, holder: Pid) -> Option<Self> {
+        let (channel, pid) = adoption_socket::connect_to_worker(lock).ok()?;
+        Some(Self { channel, pid: pid.map_or(Some(holder), Pid::from_raw)? })
+    }
+
+    /// Tells the worker that no daemon will adopt it.
+    pub(super) fn dismiss(self) {
+        // Fails only if the worker has exited.
+        let _ = self.channel.try_send(&ToWorker::Dismiss);
+    }
+}
+
+/// The process that holds a lock.
+pub(super) fn holder_of(lock: &Path) -> Option<Pid> {
+    Pid::from_raw(Pidfile::owner(lock).filter(|found| found.is_held)?.pid.try_into().ok()?)
+}
+
+/// Returns the workers that wait for a daemon, by lock path. Workers that reply too late are dismissed.
+pub(super) async fn search(locks: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, (FoundWorker, WaitingWorker)> {
+    let mut silent: Vec<(PathBuf, Option<FoundWorker>)> = locks.into_iter().map(|lock| (lock, None)).collect();
+    let (mut found, mut shortest, mut last_reply) = (BTreeMap::new(), FOREVER, clock::now());
+    loop {
+        let (before, asked_at) = (silent.len(), clock::now());
+        for (lock, worker) in std::mem::take(&mut silent) {
+            match poll_worker(&lock, worker) {
+                PollResult::NotYet(worker) => silent.push((lock, worker)),
+                PollResult::Waits(worker, waiting) => {
+                    shortest = shortest.min(waiting.permit.until);
+                    found.insert(lock, (worker, *waiting));
+                }
+                PollResult::Gone => {}
+            }
+        }
+        if silent.len() < before {
+            last_reply = clock::now();
+        }
+        let timeout = (shortest.since(last_reply) / PERMIT_DIVISOR).clamp(MIN_SEARCH_TIMEOUT, MAX_SEARCH_TIMEOUT);
+        if silent.is_empty() || asked_at >= last_reply + timeout {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    for (lock, _) in silent {
+        holder_of(&lock).map(|holder| tokio::task::spawn_local(dismiss_late(lock, holder)));
+    }
+    found
+}
+
+enum PollResult {
+    NotYet(Option<FoundWorker>),
+    Waits(FoundWorker, Box<WaitingWorker>),
+    /// The worker is exiting or has exited.
+    Gone,
+}
+
+fn poll_worker(lock: &Path, worker: Option<FoundWorker>) -> PollResult {
+    let Some(worker) = worker else {
+        let Some(holder) = holder_of(lock) else {
+            adoption_socket::remove(lock);
+            return PollResult::Gone;
+        };
+        return PollResult::NotYet(FoundWorker::connect(lock, holder));
+    };
+    let why = match worker.channel.try_receive() {
+        Ok(Some((Greeting { waiting: None, .. }, _))) => {
+            // The worker may be retrying a `stop`. The next worker takes that over.
+            worker.dismiss();
+            return PollResult::Gone;
+        }
+        Ok(Some((Greeting { version: VERSION, waiting: Some(waiting) }, _))) => {
+            return PollResult::Waits(worker, waiting);
+        }
+        Ok(Some((Greeting { version, .. }, _))) => format!("it speaks version {version}, and this daemon {VERSION}"),
+        Ok(None) => return PollResult::NotYet(None),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return PollResult::NotYet(Some(worker)),
+        Err(error) => error.to_string(),
+    };
+    log::error!(
+        "the worker that holds {} cannot be taken over: {why}; what it runs is stopped unless it is paused",
+        lock.display()
+    );
+    worker.dismiss();
+    PollResult::Gone
+}
+
+/// Dismisses a worker that replied too late. The worker of a paused resource would otherwise wait forever, and block
+/// the next worker on its lock.
+async fn dismiss_late(lock: PathBuf, holder: Pid) {
+    while holder_of(&lock) == Some(holder) {
+        if let Some(worker) = FoundWorker::connect(&lock, holder) {
+            return worker.dismiss();
+        }
+        tokio::time::sleep(LATE_POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,6 @@
+//! Helper processes. Each is the hastmon binary started under another process title.
+
+pub mod fork_server;
+pub mod parts;
+pub mod status_runner;
+pub mod watchdog_feeder;

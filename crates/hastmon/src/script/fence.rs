@@ -1,0 +1,79 @@
+//! Runs the fence script with a timeout, either in the daemon for another node or in a worker for its own node.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::process::Stdio;
+
+use hastmon_core::config::{Address, Host, Resource};
+use hastmon_core::hooks::Exit;
+use hastmon_parts::address;
+use tokio::process::{Child, Command};
+use tokio::sync::oneshot;
+
+use crate::net::resolver::Resolver;
+use crate::net::source_to;
+use crate::os::thread;
+use crate::script::{locale, one_shot, why_not_started};
+
+/// The command that runs `path` for `node`. It gets its own process group, so that it outlives its parent.
+pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> Command {
+    let mut command = Command::new(path);
+    command
+        .args(["fence", &resource.name, node])
+        .env("HASTMON_RESOURCE", &resource.name)
+        .env("HASTMON_NODE", me)
+        .envs(locale(resource.inherit_locale))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .process_group(0);
+    command
+}
+
+/// Documentation addresses outside all of a host's networks, used to find the default route. Nothing is sent to them.
+const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+const FAR6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
+
+/// Why this host, and not the peer, is cut off: its own interface has no link on every path to the peer and on the path
+/// to the clients. The peer may then be healthy and able to continue. The clients' path counts too, because a direct
+/// cable has no link when the peer is off.
+pub(crate) async fn why_cut_off(paths: &[Address], resolver: &Resolver) -> Option<String> {
+    let mut ips = Vec::new();
+    for path in paths {
+        match &path.host {
+            Host::Ip(ip) => ips.push(*ip),
+            // Use only cached names, because no name service is reachable with the cable unplugged.
+            Host::Name(name) if resolver.knows(name) => ips.extend(resolver.lookup(name).await.ok()?),
+            Host::Name(_) => return None,
+        }
+    }
+    // A host without a route is reached only in its own networks.
+    let trouble = |ip: IpAddr| source_to(ip).map_or_else(|_| address::network_problem(ip), address::interface_problem);
+    let check = move || {
+        let far = if ips.first()?.is_ipv4() { FAR } else { FAR6 };
+        ips.into_iter().chain([far]).map(trouble).collect::<Option<Vec<_>>>()?.into_iter().next()
+    };
+    thread::run("interfaces", check).await.ok()?
+}
+
+/// Waits for the script, at most for `fence_timeout`. Returns its exit and its standard error output. `stop` aborts it.
+pub(crate) async fn wait(
+    path: &str,
+    resource: &Resource,
+    started: io::Result<Child>,
+    stop: oneshot::Receiver<()>,
+) -> (Exit, Vec<String>) {
+    let child = match started {
+        Ok(child) => child,
+        Err(error) => return (Exit::NotStarted(why_not_started(path, &error)), Vec::new()),
+    };
+    let limit = resource.fence_timeout;
+    let cut = async {
+        tokio::select! {
+            () = tokio::time::sleep(limit) => format!("it took longer than {limit:?} and was killed"),
+            Ok(()) = stop => "that node is heard again, and the script was ended".to_string(),
+        }
+    };
+    let (ended, stderr) = one_shot::wait(child, cut).await;
+    (ended.unwrap_or_else(Exit::NotStarted), stderr)
+}

@@ -1,0 +1,130 @@
+//! Runs for `--fair`: everyday operations on a cluster with the defaults of `node` lines. Each operation starts once
+//! `status` reports no problem on any node. Random fault runs check that the resource never runs twice. These runs also
+//! check that there is no more downtime or fencing than the manual allows.
+
+use std::time::Duration;
+
+use hastmon_core::types::Role;
+
+use crate::cluster::{Cluster, Node};
+use crate::event_queue::Time;
+use crate::kernel::ids::HostId;
+use crate::kernel::scripts::ScriptProfile;
+use crate::maintenance::{Admin, AllowedDisruption, Operation};
+use crate::rng::Rng;
+use crate::second_faults::SecondFault;
+use crate::trace::TraceLevel;
+use crate::world::World;
+
+/// The number of operations in one run.
+const OPERATIONS_PER_RUN: usize = 24;
+/// Percentage of operations during which a second fault occurs.
+const SECOND_FAULT_PERCENT: u64 = 30;
+/// After an operation, `status` must stop reporting problems within this many heartbeats.
+const HEALTHY_WITHIN_BEATS: u32 = 100;
+/// `status` shows the effect of an operation within this many heartbeats. A node that receives from the primary sends
+/// only every third heartbeat.
+const REPORTED_WITHIN_BEATS: u32 = 4;
+/// The maximum idle time before the next operation, in heartbeats.
+const IDLE_BEATS: u32 = 16;
+
+/// A cluster of two to five hosts, some of which may join and leave.
+fn random_cluster(rng: &mut Rng) -> Cluster {
+    let more = ["c", "d", "e"].map(|name| Node::new(name, rng.pick(&[Role::Secondary, Role::Witness])));
+    let mut nodes = vec![Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)];
+    nodes.extend(&more[..rng.pick(&[0, 1, 1, 1, 2, 3])]);
+    let stay = 2 + rng.index(nodes.len() - 1);
+    let fence = rng.percent(if stay == 2 { 70 } else { 30 }).then_some(" fence /bin/fence\n");
+    let spare = (stay..nodes.len()).collect();
+    let takes = |most_ms| (Duration::from_millis(5), Duration::from_millis(most_ms));
+    let slow = ScriptProfile {
+        start_takes: takes(4_000),
+        stop_takes: takes(400),
+        status_takes: takes(200),
+        notification_takes: takes(100),
+        ..ScriptProfile::healthy()
+    };
+    let script_profile = if rng.percent(40) { slow } else { ScriptProfile::healthy() };
+    Cluster { uses_node_lines: true, script_profile, fence, spare, drift_ppm: 200, ..Cluster::new(&nodes).with_lease() }
+}
+
+/// Executes one run and returns the violated guarantees. The run ends at the first operation that violates one.
+pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
+    let mut rng = Rng::new(seed ^ 0xda11_da11);
+    let cluster = random_cluster(&mut rng);
+    let voters = (0..cluster.nodes.len()).filter(|at| !cluster.spare.contains(at)).map(HostId).collect();
+    let mut world = cluster.build(seed, detail);
+    world.kernel.fences.reboot_after = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
+    world.skips_unsupported_faults = true;
+    let mut admin = Admin { rng, cluster, voters, config_version: 0 };
+    let mut violations = Vec::from_iter(wait_until_healthy(&mut world, &admin).err());
+    let mut was_pair = false;
+    for _ in 0..OPERATIONS_PER_RUN {
+        let (true, &[runner]) = (violations.is_empty(), world.kernel.exclusion.running()) else { break };
+        let (since, chore) = (world.now(), admin.rng.pick(&Operation::ALL));
+        world.kernel.trace.log(since, "####", || format!("==== {chore:?}"));
+        // Vote records written with two nodes keep the hold that applied then.
+        was_pair |= admin.voters.len() == 2;
+        let mishap =
+            admin.rng.percent(SECOND_FAULT_PERCENT).then(|| SecondFault::schedule(&mut world, &mut admin, runner));
+        let mut allowed = admin.perform(&mut world, chore, runner);
+        if let Some((mishap, ends)) = mishap {
+            world.run_for(ends.saturating_sub(world.now()));
+            admin.finish(&mut world, chore);
+            allowed = mishap.extend_allowance(&world, &admin, allowed, (runner, was_pair));
+        }
+        let problem = wait_until_healthy(&mut world, &admin).err();
+        world.run_for(admin.random_beats(IDLE_BEATS));
+        let with = mishap.map_or(String::new(), |(mishap, _)| format!(" with {mishap:?}"));
+        let what = problem.into_iter().chain(excess_disruption(&world, since, &allowed));
+        violations.extend(what.map(|what| format!("{chore:?}{with} at {:.6}: {what}", since.as_secs_f64())));
+    }
+    violations.extend(world.kernel.exclusion.describe_violations());
+    (world, violations)
+}
+
+/// Describes any disruption after `since` that exceeds the allowed one.
+fn excess_disruption(world: &World, since: Time, allowed: &AllowedDisruption) -> Option<String> {
+    let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
+    if let Some((_, by, whom)) = fenced.find(|(.., whom)| !allowed.fenced.contains(whom)) {
+        return Some(format!("{by:?} has turned {whom:?} off"));
+    }
+    let changes = world.kernel.exclusion.changes.iter().filter(|(at, ..)| *at >= since);
+    let changes: Vec<Time> = changes.map(|(at, ..)| *at).collect();
+    if changes.len() % 2 == 1 || changes.len() > allowed.interruptions * 2 {
+        return Some(format!("it was stopped and started at {changes:.3?}"));
+    }
+    let (took, most) = (changes.chunks(2).map(|span| span[1] - span[0]).sum::<Duration>(), allowed.downtime);
+    (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
+}
+
+/// Waits until `status` reports no problem, as an administrator would. Returns the problem if it lasts too long.
+fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
+    let beat = admin.cluster.heartbeat;
+    world.run_for(beat * REPORTED_WITHIN_BEATS);
+    let mut reported = None;
+    for _ in 0..HEALTHY_WITHIN_BEATS {
+        reported = admin
+            .voters
+            .iter()
+            .find_map(|host| Some(format!("{host:?} says: {}", first_problem(world, admin, *host)?)));
+        if reported.is_none() {
+            break;
+        }
+        world.run_for(beat);
+    }
+    reported.map_or(Ok(()), Err)
+}
+
+/// The first unexpected problem that `status` reports on a host.
+fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
+    let Some(detail) = world.status(host) else { return Some("nothing".to_string()) };
+    // Two nodes without fencing cannot fail over, and `status` always reports that.
+    let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
+    let mut problems = detail.problems.into_iter().map(|problem| problem.text);
+    // A resource that exited often but is running now needs no action.
+    let is_expected =
+        |text: &str| text.contains("does not stay up") || (is_unfenced_pair && text.contains("take over"));
+    let problem = problems.find(|text| !is_expected(text));
+    problem.or_else(|| (!is_unfenced_pair && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
+}
