@@ -3,9 +3,9 @@
 //! whether or not it held the lease.
 //!
 //! Every daemon tracks which node has its vote and when it last heard each node, and lists the nodes that it misses in
-//! every reply (`Fence::missed`). The node that takes over counts these reports ([`MissReports`]) and decides here. This
-//! state belongs to the supervisor, so that a run of the fence script outlives the role machine that needed it. Nothing
-//! is stored on disk.
+//! every reply (`Fence::missed`). The node that takes over counts these reports ([`MissReports`]) and decides here.
+//! This state belongs to the supervisor, so that a run of the fence script outlives the role machine that needed it.
+//! Nothing is stored on disk.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -561,7 +561,8 @@ impl Fence {
         None
     }
 
-    /// A call that is due is not made. It moves to this host's next slot, so that it cannot coincide with the other host's.
+    /// A call that is due is not made. It moves to this host's next slot, so that it cannot coincide with the other
+    /// host's.
     pub(crate) fn postpone(&mut self, now: Instant, node: &str) {
         let Some(job) = self.jobs.get_mut(node) else { return };
         let due = job.slot.as_mut().map_or(now + FIRST_RETRY_DELAY, |slot| next_slot(now, slot));

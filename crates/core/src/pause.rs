@@ -5,8 +5,8 @@
 //! pause means. Safety does not depend on the nodes agreeing about the flag, only on pinned votes ([`crate::lease`]).
 //!
 //! Pinned votes are what allows a worker to exit without `stop`. `Quorum::update_pinning` requests them,
-//! `RoleMachine::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for the
-//! next daemon, whose primary then starts with an unlimited `keep_until`.
+//! `RoleMachine::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for
+//! the next daemon, whose primary then starts with an unlimited `keep_until`.
 
 use alloc::format;
 use alloc::string::{String, ToString};

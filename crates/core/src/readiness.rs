@@ -105,7 +105,8 @@ pub struct Readiness {
     pub parts: Option<String>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<String>,
-    /// It reaches another node on the network of the resource's address. Reported only where nodes have several networks.
+    /// It reaches another node on the network of the resource's address. Reported only where nodes have several
+    /// networks.
     pub reaches_network: bool,
 }
 

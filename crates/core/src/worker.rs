@@ -204,7 +204,8 @@ impl Worker {
         self.runner.hooks().timeouts().defaults
     }
 
-    /// Whether a `stop` that begins now is urgent: another node may start the resource soon, or an earlier `stop` failed.
+    /// Whether a `stop` that begins now is urgent: another node may start the resource soon, or an earlier `stop`
+    /// failed.
     pub const fn is_in_haste(&self) -> bool {
         self.runner.is_in_haste()
     }

@@ -1,6 +1,7 @@
 //! Checks that the formats of the last release are still read and still written. The samples are in `tests/golden`.
 //!
-//! Many formats are derived from Rust names, so a rename can break them without any compiler error. Additions pass these tests.
+//! Many formats are derived from Rust names, so a rename can break them without any compiler error. Additions pass
+//! these tests.
 
 mod files;
 mod json;
@@ -12,7 +13,8 @@ mod golden;
 
 use serde_json::Value;
 
-/// Passes each sample of a golden file (`NAME JSON` on each line) through `rewrite`, and checks that nothing of it is lost or changed.
+/// Passes each sample of a golden file (`NAME JSON` on each line) through `rewrite`, and checks that nothing of it is
+/// lost or changed.
 fn assert_rewritten(file: &str, rewrite: impl Fn(&str, &Value) -> Result<Value, String>) {
     let (mut written, mut faults) = (Vec::new(), Vec::new());
     for (name, old) in samples(file) {

@@ -50,7 +50,8 @@ pub(crate) fn prepare(
     Ok(command)
 }
 
-/// The variable that sets the locale of a script, unless it inherits the daemon's. Scripts parse the output of other programs.
+/// The variable that sets the locale of a script, unless it inherits the daemon's. Scripts parse the output of other
+/// programs.
 pub(crate) fn locale(inherit: bool) -> Option<(&'static str, &'static str)> {
     (!inherit).then_some(("LC_ALL", "C"))
 }

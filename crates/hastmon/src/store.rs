@@ -148,7 +148,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens the directory, creating it when it is not there (not those above it), and locks it. Call it in the process that stays.
+    /// Opens the directory, creating it when it is not there (not those above it), and locks it. Call it in the process
+    /// that stays.
     ///
     /// # Errors
     /// See [`StoreError`].

@@ -1,7 +1,7 @@
 //! The last known condition of a part, kept in a file under /run.
 //!
-//! Each call runs in a new process and may be killed at any point. The file lets the next call see that a `stop` did not finish or that a monitor
-//! failed. A reboot clears it, and also ends whatever the part left running.
+//! Each call runs in a new process and may be killed at any point. The file lets the next call see that a `stop` did
+//! not finish or that a monitor failed. A reboot clears it, and also ends whatever the part left running.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::names::{file_name, resource_directory, run_directory};
 
-/// Entries are padded to this length and overwritten in place. A reader never sees an empty file, and an update needs no free space.
+/// Entries are padded to this length and overwritten in place. A reader never sees an empty file, and an update needs
+/// no free space.
 const ENTRY_BYTES: usize = 16;
 
 /// What earlier calls found out about a part.

@@ -137,7 +137,8 @@ pub trait Part {
         None
     }
 
-    /// Whether it follows the OCF rules: it is started only when it is cleanly stopped, and any failure calls for a stop.
+    /// Whether it follows the OCF rules: it is started only when it is cleanly stopped, and any failure calls for a
+    /// stop.
     fn is_agent(&self) -> bool {
         false
     }

@@ -1,7 +1,9 @@
 //! One part of a resource, with the rules that span several calls:
 //!
-//! - After a failed or unfinished stop, the part counts as stopped only when a stop succeeds. Its status may check less than its stop does.
-//! - An OCF agent that failed is stopped before it is started again, as in Pacemaker. Its `start` may assume that nothing runs.
+//! - After a failed or unfinished stop, the part counts as stopped only when a stop succeeds. Its status may check less
+//!   than its stop does.
+//! - An OCF agent that failed is stopped before it is started again, as in Pacemaker. Its `start` may assume that
+//!   nothing runs.
 
 use std::time::Duration;
 

@@ -68,7 +68,8 @@ pub fn bits(name: &str) -> Option<u64> {
     u64::from_str_radix(bits.trim(), 16).ok()
 }
 
-/// The fields of `/proc/PID/stat` from the third one on: `PID (NAME) STATE PARENT GROUP SESSION...`, where the name may hold anything.
+/// The fields of `/proc/PID/stat` from the third one on: `PID (NAME) STATE PARENT GROUP SESSION...`, where the name may
+/// hold anything.
 pub fn stat_fields(text: &str) -> Option<impl Iterator<Item = &str>> {
     Some(text.rsplit_once(')')?.1.split_whitespace())
 }

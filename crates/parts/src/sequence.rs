@@ -17,8 +17,8 @@ const PROBE_DIVISOR: u32 = 4;
 /// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
 const RECOVERY_SHARE: u32 = 75;
 
-/// Starts all parts, up to the first that fails. A failed agent is stopped first. So are the parts that depend on a failed or missing part: they would
-/// go on using its previous instance.
+/// Starts all parts, up to the first that fails. A failed agent is stopped first. So are the parts that depend on a
+/// failed or missing part: they would go on using its previous instance.
 ///
 /// # Errors
 /// A part did not start, or a stop that had to come first failed. The parts before it keep running.

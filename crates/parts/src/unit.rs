@@ -34,8 +34,8 @@ use rc::RcService as Manager;
 #[cfg(target_os = "linux")]
 use systemd::Systemd as Manager;
 
-/// A unit of the service manager, as `systemctl` or `service` takes it: `nginx`, `nginx@1`, `web.target`. Whoever tries to start it otherwise than by
-/// this resource is led there. `siblings`: all units of the resource.
+/// A unit of the service manager, as `systemctl` or `service` takes it: `nginx`, `nginx@1`, `web.target`. Whoever tries
+/// to start it otherwise than by this resource is led there. `siblings`: all units of the resource.
 #[must_use]
 pub fn new(name: String, resource: String, siblings: Vec<String>) -> impl Part {
     Manager::new(name, resource, siblings)

@@ -24,8 +24,8 @@ use crate::world::World;
 const FAULT_BEATS: u32 = 120;
 /// Heartbeats for the last effects of the faults to show.
 const SETTLE_BEATS: u32 = 20;
-/// The resource must run within this many heartbeats after all faults have ended, plus `RECOVERY_EXTRA` for scripts with
-/// fixed timeouts.
+/// The resource must run within this many heartbeats after all faults have ended, plus `RECOVERY_EXTRA` for scripts
+/// with fixed timeouts.
 const RECOVERY_BEATS: u32 = 60;
 const RECOVERY_EXTRA: Duration = Duration::from_secs(20);
 /// The resource counts as recovered once it has run on one node for this many heartbeats without interruption.

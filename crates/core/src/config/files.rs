@@ -45,7 +45,8 @@ impl core::fmt::Debug for SourceFile {
 /// An `include` statement whose files have not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Include {
-    /// The path as written. A relative path starts at the directory of `included_from`, and `*` matches any part of a name.
+    /// The path as written. A relative path starts at the directory of `included_from`, and `*` matches any part of a
+    /// name.
     pub path: String,
     /// The name of the file that contains the statement.
     pub included_from: String,
@@ -66,7 +67,8 @@ impl ConfigFiles {
         files
     }
 
-    /// The next `include` to resolve. Report the result with [`add_included`](Self::add_included) or [`fail_include`](Self::fail_include).
+    /// The next `include` to resolve. Report the result with [`add_included`](Self::add_included) or
+    /// [`fail_include`](Self::fail_include).
     pub fn next_include(&mut self) -> Option<Include> {
         self.pending.pop_front()
     }

@@ -1,5 +1,5 @@
-//! Hints for errors that come from the syntax of other formats: keepalived, Pacemaker, ini, YAML, nginx, fstab and `ip address`. A hint never
-//! repeats text of the file, so it cannot reveal a secret.
+//! Hints for errors that come from the syntax of other formats: keepalived, Pacemaker, ini, YAML, nginx, fstab and `ip
+//! address`. A hint never repeats text of the file, so it cannot reveal a secret.
 
 use alloc::vec::Vec;
 

@@ -6,7 +6,8 @@ use core::ops::Range;
 
 use super::secret::MASK;
 
-/// A shorter value is masked only together with its name or its `@`. By itself it is too likely to be a part of other words.
+/// A shorter value is masked only together with its name or its `@`. By itself it is too likely to be a part of other
+/// words.
 const MIN_BARE_LEN: usize = 4;
 
 /// Whether a parameter or option of this name holds a secret.
@@ -59,7 +60,8 @@ pub(super) fn secrets(word: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The secret in the option whose `=` is at `equals`: `password=SECRET`, or `username=NAME%SECRET` as mount.cifs takes it.
+/// The secret in the option whose `=` is at `equals`: `password=SECRET`, or `username=NAME%SECRET` as mount.cifs takes
+/// it.
 fn option_value(word: &str, equals: usize) -> Option<Range<usize>> {
     let is_in_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     let name = word.get(..equals)?.rsplit(|c| !is_in_name(c)).next()?.to_ascii_lowercase();

@@ -230,7 +230,8 @@ impl Config {
     }
 
     /// The resolved configuration as text that loads as the same [`Config`] on the same node. Exceptions: secrets are
-    /// masked, and [`Resource::shared`], [`Resource::own_addresses`] and [`Resource::peer_names`] depend on the original file.
+    /// masked, and [`Resource::shared`], [`Resource::own_addresses`] and [`Resource::peer_names`] depend on the
+    /// original file.
     pub fn dump(&self) -> String {
         dump::dump(self)
     }

@@ -96,7 +96,8 @@ impl ValueKind {
         matches!(self, Self::Addresses { .. } | Self::Names)
     }
 
-    /// Whether `keyword`, normally a keyword, is a valid value of this kind. It must be on the same line as the parameter.
+    /// Whether `keyword`, normally a keyword, is a valid value of this kind. It must be on the same line as the
+    /// parameter.
     pub(super) fn takes_keyword(self, word: &str) -> bool {
         matches!((self, word), (Self::Switch | Self::Device, "on") | (Self::StopFailure, "fence"))
     }

@@ -329,8 +329,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
     let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
     let stop_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
-    // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one witness can send that many.
-    // Such a file was written for 0.3, where the complaints of several witnesses added up.
+    // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one
+    // witness can send that many. Such a file was written for 0.3, where the complaints of several witnesses added up.
     let complaint_interval = layers.duration(Name::ComplaintInterval, DEFAULT_COMPLAINT_INTERVAL);
     let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
     let witnesses = if file.has_lines || needs_several { count_witnesses(section, file) } else { 1 };
@@ -378,7 +378,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         fence_required: layers.switch(Name::FenceRequired, false),
         fence_shared: layers.switch(Name::FenceShared, file.has_lines && layers.find(Name::Fence).is_some()),
         on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
-        // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's locale.
+        // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's
+        // locale.
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
         notify: layers.path(Name::Notify),
         key: layers.key(),

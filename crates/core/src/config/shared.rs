@@ -30,8 +30,9 @@ pub(crate) const DIGEST: &str = "digest ";
 /// The name under which all parts of a resource are compared as one value.
 pub(crate) const PARTS: &str = "parts";
 
-/// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps that release's value, so
-/// that a mixed cluster reports no false difference. Nodes that both send the revised name compare it instead.
+/// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps
+/// that release's value, so that a mixed cluster reports no false difference. Nodes that both send the revised name
+/// compare it instead.
 const REVISED: &str = ".2";
 
 /// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
@@ -48,8 +49,8 @@ impl SharedSettings {
         Self(fields.collect::<String>().into())
     }
 
-    /// The settings of a resource that was resolved without `on NODE` sections. `is_derived` selects settings that differ
-    /// per node and are not compared. `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
+    /// The settings of a resource that was resolved without `on NODE` sections. `is_derived` selects settings that
+    /// differ per node and are not compared. `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
     pub(super) fn of(resource: &Resource, beta_lease: Duration, is_derived: impl Fn(Name) -> bool) -> Self {
         let compared = PARAMETERS.iter().filter(|parameter| is_compared(parameter) && !is_derived(parameter.name));
         let mut pairs: Vec<(String, String)> = compared

@@ -1,6 +1,7 @@
 //! The time limits of `stop` and `kill`, and their defaults.
 //!
-//! A planned stop runs while the lease is renewed, so it can take long. Only the time to end a resource after its lease is over delays a takeover.
+//! A planned stop runs while the lease is renewed, so it can take long. Only the time to end a resource after its lease
+//! is over delays a takeover.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,16 +10,19 @@ use super::limits::{CLEAN_STOP_TIMEOUT, KILL_TIMEOUT_DIVISOR, MIN_DEFAULT_KILL_T
 use super::program::{Part, Program};
 use crate::time::Duration;
 
-/// The longest `stop` of a resource whose agents set their own limits. Twice the longest advice in the resource-agents package.
+/// The longest `stop` of a resource whose agents set their own limits. Twice the longest advice in the resource-agents
+/// package.
 pub(crate) const LONGEST_ADVISED_STOP: Duration = Duration::from_secs(3600);
 
-/// Defaults for a resource made of parts that has no `stop_timeout`. Workers of earlier releases ignore them, and use the limits beside them.
+/// Defaults for a resource made of parts that has no `stop_timeout`. Workers of earlier releases ignore them, and use
+/// the limits beside them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopDefaults {
-    /// The time limit of `kill` where no `kill_timeout` is set and some part cannot be ended at once. Scripts among the parts have not
-    /// declared that they know `kill`, so they are called with `stop`.
+    /// The time limit of `kill` where no `kill_timeout` is set and some part cannot be ended at once. Scripts among the
+    /// parts have not declared that they know `kill`, so they are called with `stop`.
     pub kill: Option<Duration>,
-    /// Set if each OCF agent gets the stop timeout from its metadata, but at least this long. Each other part then gets `stop_timeout`.
+    /// Set if each OCF agent gets the stop timeout from its metadata, but at least this long. Each other part then gets
+    /// `stop_timeout`.
     pub least_for_agent: Option<Duration>,
 }
 
@@ -67,7 +71,8 @@ impl Resource {
         self.kill_timeout.or(self.stop_defaults.kill)
     }
 
-    /// Whether the resource is known to end within the time limit of `kill`: the file says so, or all parts can be ended at once.
+    /// Whether the resource is known to end within the time limit of `kill`: the file says so, or all parts can be
+    /// ended at once.
     pub const fn promises_kill(&self) -> bool {
         self.kill_timeout.is_some() && self.stop_defaults.kill.is_none()
     }
@@ -77,7 +82,8 @@ impl Resource {
         if self.stop_defaults.least_for_agent.is_some() { LONGEST_ADVISED_STOP } else { self.stop_timeout }
     }
 
-    /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same [`stop_budget`](Self::stop_budget).
+    /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same
+    /// [`stop_budget`](Self::stop_budget).
     pub(crate) fn without_stop_defaults(&self) -> Self {
         Self {
             stop_timeout: self.stop_defaults.kill.unwrap_or(self.stop_timeout),

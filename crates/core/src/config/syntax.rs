@@ -320,8 +320,8 @@ impl<'t> Parser<'t, '_> {
         self.set(Setting { parameter, span: token.span.clone(), value });
     }
 
-    /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if `should_report` is
-    /// set.
+    /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if
+    /// `should_report` is set.
     fn extra_values(&mut self, parameter: &'static Parameter, mut should_report: bool) {
         let scope = self.scope();
         let mut found = false;

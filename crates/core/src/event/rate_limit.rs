@@ -1,7 +1,7 @@
 //! Prevents peers from flooding the log. For each category of event that peers can trigger at will, a short burst is
 //! logged event by event, and a flood is logged as one line per second with a count. An identical refusal, such as that
-//! of a node that keeps retrying with the wrong key, is logged once a minute. [`Event::flood_kind`] determines which events
-//! are limited.
+//! of a node that keeps retrying with the wrong key, is logged once a minute. [`Event::flood_kind`] determines which
+//! events are limited.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

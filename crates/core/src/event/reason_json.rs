@@ -1,5 +1,5 @@
-//! The JSON form of the reason for a change of role. After the death of a primary, readers written for 1.0.0-alpha.1 look for the member
-//! `takeover`, and later ones for `no_primary` or `fenced`. The reason has both members.
+//! The JSON form of the reason for a change of role. After the death of a primary, readers written for 1.0.0-alpha.1
+//! look for the member `takeover`, and later ones for `no_primary` or `fenced`. The reason has both members.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

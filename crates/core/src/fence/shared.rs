@@ -89,8 +89,8 @@ impl SharedFence {
         (ours + theirs > 0).then(|| ours > theirs || (ours == theirs && me < other))
     }
 
-    /// Records a message from `node`, for any resource. `is_stopping` is whether its daemon is shutting down, if the message
-    /// says so. Nodes that no resource listens for are not stored.
+    /// Records a message from `node`, for any resource. `is_stopping` is whether its daemon is shutting down, if the
+    /// message says so. Nodes that no resource listens for are not stored.
     pub(crate) fn note_heard(&mut self, now: Instant, node: &str, is_stopping: Option<bool>) {
         self.heard.get_mut(node).into_iter().for_each(|heard| *heard = (now, is_stopping.unwrap_or(heard.1)));
     }

@@ -32,9 +32,9 @@ impl StartedBy {
         Self { exec: resource.exec.clone(), timeouts: Some(HookTimeouts::of(resource)) }
     }
 
-    /// The configuration to use for this program: `current`, but with the recorded program and timeouts if `current` names
-    /// a different program. The stop budget is at least that of `current`, because the hardware watchdog's timeout is
-    /// based on it.
+    /// The configuration to use for this program: `current`, but with the recorded program and timeouts if `current`
+    /// names a different program. The stop budget is at least that of `current`, because the hardware watchdog's
+    /// timeout is based on it.
     pub(crate) fn settings<'a>(&self, current: &'a Resource) -> Cow<'a, Resource> {
         if self.exec == current.exec {
             return Cow::Borrowed(current);
@@ -80,7 +80,8 @@ impl StartedBy {
         let Some(HookTimeouts { start, stop, kill, status, other, defaults }) = self.timeouts else {
             return Some(exec);
         };
-        // The format cannot express a `kill` that scripts do not know. Their `stop` must then fit into the time for that.
+        // The format cannot express a `kill` that scripts do not know. Their `stop` must then fit into the time for
+        // that.
         let stop = defaults.kill.filter(|_| kill.is_none()).unwrap_or(stop);
         let all = [start, stop, status, other].into_iter().chain(kill);
         Some(all.fold(exec + TIMEOUTS_PREFIX, |text, limit| format!("{text} {}", limit.as_nanos().div_ceil(1_000_000))))

@@ -53,8 +53,8 @@ pub enum Action {
     /// Loads this node's vote record for a resource. The result arrives as
     /// [`Input::VoteRecordLoaded`](crate::node::Input::VoteRecordLoaded).
     LoadVoteRecord(String),
-    /// Writes this node's vote record. The result arrives as [`Input::VoteRecorded`](crate::node::Input::VoteRecorded). The records
-    /// of one resource are written in order.
+    /// Writes this node's vote record. The result arrives as [`Input::VoteRecorded`](crate::node::Input::VoteRecorded).
+    /// The records of one resource are written in order.
     RecordVote {
         /// An increasing ID for this write.
         id: u64,
@@ -63,8 +63,8 @@ pub enum Action {
         /// The record to write.
         record: VoteRecord,
     },
-    /// Writes a pause record. The result arrives as [`Input::PauseRecorded`](crate::node::Input::PauseRecorded). The records
-    /// of one resource are written in order.
+    /// Writes a pause record. The result arrives as [`Input::PauseRecorded`](crate::node::Input::PauseRecorded). The
+    /// records of one resource are written in order.
     RecordPause {
         /// An increasing ID for this write.
         id: u64,
@@ -75,8 +75,8 @@ pub enum Action {
     /// [`Input::DnsCacheSaved`](crate::node::Input::DnsCacheSaved).
     SaveDnsCache(String),
     /// Runs the fence script of a resource for a node, limited by `fence_timeout`, unless this host is itself cut off.
-    /// The result of that network check arrives as [`Input::FencePrechecked`](crate::node::Input::FencePrechecked), and the script's
-    /// exit as [`Input::FenceExited`](crate::node::Input::FenceExited).
+    /// The result of that network check arrives as [`Input::FencePrechecked`](crate::node::Input::FencePrechecked), and
+    /// the script's exit as [`Input::FenceExited`](crate::node::Input::FenceExited).
     Fence {
         /// The name of the resource.
         resource: String,
@@ -123,7 +123,8 @@ pub enum Action {
     RunStatus(u64, Arc<StatusProbe>),
     /// Terminates the `status` run with this ID immediately.
     CancelStatus(u64),
-    /// Delivers all pending messages from a worker, followed by [`Input::WorkerDrained`](crate::node::Input::WorkerDrained).
+    /// Delivers all pending messages from a worker, followed by
+    /// [`Input::WorkerDrained`](crate::node::Input::WorkerDrained).
     DrainWorker(WorkerId),
     /// Kills a worker process that does not exit by itself.
     KillWorker(WorkerId),

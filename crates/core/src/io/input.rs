@@ -103,7 +103,8 @@ pub enum Input {
     WorkerReport(WorkerId, WorkerReport),
     /// An input from a legacy node, for the resource of this worker.
     Legacy(WorkerId, LegacyInput),
-    /// All pending messages of this worker have been read, as requested by [`Action::DrainWorker`](crate::node::Action::DrainWorker).
+    /// All pending messages of this worker have been read, as requested by
+    /// [`Action::DrainWorker`](crate::node::Action::DrainWorker).
     WorkerDrained(WorkerId),
     /// The result of checking this host's own network before running the fence script.
     FencePrechecked {
@@ -142,7 +143,8 @@ pub enum Input {
     WorkerExited(WorkerId, WorkerExit),
     /// The result of looking up a configured host name.
     Resolved(String, Result<Vec<IpAddr>, String>),
-    /// A connection was refused because [`Daemon::is_known_address`](crate::node::Daemon::is_known_address) does not know its address.
+    /// A connection was refused because [`Daemon::is_known_address`](crate::node::Daemon::is_known_address) does not
+    /// know its address.
     UnknownClient(IpAddr),
     /// A connection from a known address was refused before its message was processed.
     Refused(IpAddr, String),

@@ -254,8 +254,9 @@ impl Claim {
         }
     }
 
-    /// Keeps renewing the epoch that is held, instead of asking for a higher one with new terms. Returns false if the terms have not
-    /// changed, or if a higher epoch was already requested: voters that got that request refuse to renew the old epoch.
+    /// Keeps renewing the epoch that is held, instead of asking for a higher one with new terms. Returns false if the
+    /// terms have not changed, or if a higher epoch was already requested: voters that got that request refuse to renew
+    /// the old epoch.
     pub fn postpone_new_terms(&mut self) -> bool {
         let is_change = self.terms != self.configured_terms && !self.is_forced();
         match &mut self.phase {
@@ -378,8 +379,8 @@ impl Claim {
     }
 
     /// Extends the lease to `new_until`, because the steady path has obtained the votes of a quorum on the holder's
-    /// behalf. This applies only if `renewed_epoch` is the current epoch: for another epoch, the voters may have promised other
-    /// terms.
+    /// behalf. This applies only if `renewed_epoch` is the current epoch: for another epoch, the voters may have
+    /// promised other terms.
     pub fn extend_from_steady(&mut self, now: Instant, renewed_epoch: u64, new_until: Instant) {
         if let ClaimPhase::Holding { epoch, until, next_epoch: None } = &mut self.phase
             && *epoch == renewed_epoch
@@ -435,8 +436,8 @@ impl Claim {
         holds_all && self.assumed_peer.is_none()
     }
 
-    /// How long a vote requested on the terms `requested` supports the lease. The voter is bound for the requested hold,
-    /// but stopping takes the stop budget that is still in effect.
+    /// How long a vote requested on the terms `requested` supports the lease. The voter is bound for the requested
+    /// hold, but stopping takes the stop budget that is still in effect.
     fn support_time(&self, requested: LeaseTerms) -> Duration {
         self.terms.lease.min(requested.hold().saturating_sub(self.terms.budget.span))
     }

@@ -15,8 +15,8 @@ use crate::wire::peer::HeartbeatReply;
 pub struct PeerVoterSets(BTreeMap<String, Option<u64>>);
 
 impl PeerVoterSets {
-    /// Handles a peer's heartbeat reply. `announced` is the digest of this node's voter set, if the peer knew that set when
-    /// it replied. A peer that has learned of a third node from here may add it at any time, even if the local
+    /// Handles a peer's heartbeat reply. `announced` is the digest of this node's voter set, if the peer knew that set
+    /// when it replied. A peer that has learned of a third node from here may add it at any time, even if the local
     /// configuration has two nodes again.
     pub(crate) fn on_reply(&mut self, node: &str, announced: Option<u64>, reply: &HeartbeatReply) {
         let is_accepted = announced == Some(reply.voters);
@@ -44,8 +44,8 @@ impl PeerVoterSets {
         }
     }
 
-    /// Records that this node announces the voter set `announced` from now on. Agreements on other sets become invalid, even
-    /// if the configuration later returns to them.
+    /// Records that this node announces the voter set `announced` from now on. Agreements on other sets become invalid,
+    /// even if the configuration later returns to them.
     pub(crate) fn announce(&mut self, announced: u64) {
         self.0.values_mut().for_each(|voters| _ = voters.take_if(|voters| *voters != announced));
     }

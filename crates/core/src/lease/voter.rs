@@ -105,8 +105,8 @@ struct Reservation {
 
 impl Vote {
     /// The record of this vote. After a restart the vote must stay bound at least as long as it would now, which is
-    /// longer than its hold if an earlier promise to the same node was longer. The record stores the `highest_epoch` epoch,
-    /// which must survive a restart even if others have voted for a later epoch than this vote's.
+    /// longer than its hold if an earlier promise to the same node was longer. The record stores the `highest_epoch`
+    /// epoch, which must survive a restart even if others have voted for a later epoch than this vote's.
     fn record(&self, now: Instant, highest: u64, voters: &Voters) -> VoteRecord {
         let left = self.until.since(now);
         let hold = if left > with_drift(self.hold) { left } else { self.hold };

@@ -87,8 +87,8 @@ struct Explainer<'a> {
     primary: Option<&'a str>,
 }
 
-/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says why
-/// a queued resource has not started.
+/// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says
+/// why a queued resource has not started.
 pub(crate) fn explain(
     (now, unix_now_s): (Instant, u64),
     supervisor: &Supervisor,

@@ -1,5 +1,5 @@
-//! Drives the [`RoleMachine`]: passes inputs to it at once, then routes the resulting actions to the worker, the peer links
-//! and the local voter.
+//! Drives the [`RoleMachine`]: passes inputs to it at once, then routes the resulting actions to the worker, the peer
+//! links and the local voter.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;

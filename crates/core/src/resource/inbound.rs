@@ -429,8 +429,8 @@ impl Inbound {
         if release.was_held { PeerEvent::Released { to_us, reserve } } else { PeerEvent::Nothing }
     }
 
-    /// Returns the peer's last heartbeat, which it is repeating. [`take_repeat_outcome`](Self::take_repeat_outcome) then returns the
-    /// outcome.
+    /// Returns the peer's last heartbeat, which it is repeating. [`take_repeat_outcome`](Self::take_repeat_outcome)
+    /// then returns the outcome.
     pub(crate) fn begin_repeat(&mut self, conn: ConnId) -> Option<PeerMessage> {
         let peer = self.sessions.get_mut(&conn).filter(|peer| peer.is_proven && peer.handover_refusal.is_none())?;
         let message = peer.last_heartbeat.clone()?;

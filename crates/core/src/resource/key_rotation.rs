@@ -26,7 +26,8 @@ enum PeerSecret {
 }
 
 impl KeyRotation {
-    /// Updates the state after this node's secret has changed. `is_rollback` means that it returned to its previous secret.
+    /// Updates the state after this node's secret has changed. `is_rollback` means that it returned to its previous
+    /// secret.
     fn change<'a>(&mut self, others: impl Iterator<Item = &'a String>, is_rollback: bool) {
         let before = core::mem::take(&mut self.0);
         self.0.extend(others.filter_map(|node| {

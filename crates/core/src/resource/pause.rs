@@ -226,8 +226,8 @@ impl Supervisor {
         matches!(self.role, Role::Primary) || self.detects_failure()
     }
 
-    /// The reply to an operator's pause or resume; `None` while there is still something to wait for. `is_last_candidate` means
-    /// that the wait is over and a reply is due now.
+    /// The reply to an operator's pause or resume; `None` while there is still something to wait for.
+    /// `is_last_candidate` means that the wait is over and a reply is due now.
     pub(crate) fn pause_reply(&self, now: Instant, is_last: bool) -> Option<Result<String, String>> {
         let (name, me) = (&self.settings.name, self.inbound.me());
         let is_recorded = self.pause_state.recorded.as_ref().is_some_and(|(id, _)| *id == self.pause_state.written_id);

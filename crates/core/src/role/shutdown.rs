@@ -26,8 +26,8 @@ impl RoleMachine {
         self.shut_down(ExitReason::Requested, reason, mode);
     }
 
-    /// Shuts down quickly, with no role machine following that would find a running resource. If `daemon_returns` is set, a
-    /// daemon will return, so a paused resource is left as it is.
+    /// Shuts down quickly, with no role machine following that would find a running resource. If `daemon_returns` is
+    /// set, a daemon will return, so a paused resource is left as it is.
     pub fn shut_down_final(&mut self, reason: String, daemon_returns: bool) {
         // The lease was to be kept for the next role machine, but none follows now.
         self.base.successor.take_if(|successor| *successor == self.base.node);

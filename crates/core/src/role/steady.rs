@@ -1,5 +1,5 @@
-//! Decides whether the next heartbeats would only repeat the last one ([`SteadyPlan`]), and how the role machine resumes
-//! after the steady path.
+//! Decides whether the next heartbeats would only repeat the last one ([`SteadyPlan`]), and how the role machine
+//! resumes after the steady path.
 
 use super::{RoleMachine, RoleState, SessionEvent};
 use crate::hooks::Hook;
@@ -87,8 +87,8 @@ impl RoleMachine {
         self.base.worker.record_deadline(until);
     }
 
-    /// Leaves the steady path, and sends this node's state to the peers at once. `status_exit` is a changed result of `status`
-    /// that has already been logged. `is_status_running` means that a `status` is still running.
+    /// Leaves the steady path, and sends this node's state to the peers at once. `status_exit` is a changed result of
+    /// `status` that has already been logged. `is_status_running` means that a `status` is still running.
     pub(crate) fn wake(
         &mut self,
         now: Instant,

@@ -158,7 +158,8 @@ impl List {
         if is_set { self.with_u8(name, 1) } else { self }
     }
 
-    /// Appends a string. The wire cannot carry a NUL, so that is replaced: a missing text could hide a failure from the receiver.
+    /// Appends a string. The wire cannot carry a NUL, so that is replaced: a missing text could hide a failure from the
+    /// receiver.
     #[must_use]
     pub fn with_str(self, name: &str, text: &str) -> Self {
         let text = if text.contains('\0') { text.replace('\0', "\u{fffd}").into() } else { text.into() };

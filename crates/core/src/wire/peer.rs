@@ -1,9 +1,9 @@
 //! Protocol 1: the messages that nodes exchange over a persistent connection.
 //!
 //! Each resource has a session with each peer, usually within a shared link (`bundle.rs`). A session begins with
-//! [`Hello`] and [`Welcome`]. The connecting node then sends [`PeerMessage`] messages, and the receiver answers those that
-//! need a reply with a [`HeartbeatReply`]. Unknown fields are ignored, so that later versions can add fields.
-//! This module defines the format, not when to send.
+//! [`Hello`] and [`Welcome`]. The connecting node then sends [`PeerMessage`] messages, and the receiver answers those
+//! that need a reply with a [`HeartbeatReply`]. Unknown fields are ignored, so that later versions can add fields. This
+//! module defines the format, not when to send.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -49,8 +49,8 @@ pub struct Hello {
     pub priority: i32,
     /// The sender's voter set.
     pub voters: Voters,
-    /// Whether the sender explicitly asks a holder to hand over the lease ([`PeerMessage::Outranks`]). A sender without this
-    /// flag expects its heartbeats to trigger the handover.
+    /// Whether the sender explicitly asks a holder to hand over the lease ([`PeerMessage::Outranks`]). A sender without
+    /// this flag expects its heartbeats to trigger the handover.
     pub asks_holder: bool,
     /// An arbitrary number that identifies the sending daemon process and is the same in all its sessions. Earlier
     /// versions do not send it.
@@ -116,8 +116,8 @@ pub enum PeerMessage {
     /// An operator wants the resource on the sender, so the primary should hand it over.
     RequestHandover,
     /// The sender was given the primary role, and only the receiver's lease keeps a quorum from voting for it. The
-    /// receiver should hand over unless its own priority is better. Older nodes read this as [`RequestHandover`](Self::RequestHandover),
-    /// which they refuse from a primary.
+    /// receiver should hand over unless its own priority is better. Older nodes read this as
+    /// [`RequestHandover`](Self::RequestHandover), which they refuse from a primary.
     Outranks,
 }
 

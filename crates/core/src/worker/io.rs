@@ -48,7 +48,8 @@ pub enum Action {
     TerminateHook(u64),
     /// Send KILL to the process group of a hook run.
     KillHook(u64),
-    /// Monitor the resource, if possible, until the next `start` or `stop`. Report a change with [`Input::ChangeDetected`].
+    /// Monitor the resource, if possible, until the next `start` or `stop`. Report a change with
+    /// [`Input::ChangeDetected`].
     Monitor {
         /// Whether the resource is running now.
         runs: bool,

@@ -171,7 +171,8 @@ impl Runner {
         self.steps.extend((!self.has_failed).then_some(RunnerStep::Stopping));
         let is_late = self.expired(now).is_some();
         self.is_urgent |= is_late;
-        // Nobody promised that a disk or an agent ends within the default time for `kill`. If it needs longer, only a `stop` can succeed.
+        // Nobody promised that a disk or an agent ends within the default time for `kill`. If it needs longer, only a
+        // `stop` can succeed.
         let needs_time = self.kill_failed && self.timeouts.defaults.kill.is_some();
         let hook = if self.is_urgent && self.may_kill() && !needs_time { Hook::Kill } else { Hook::Stop };
         self.with_queue(now, |hooks, out| {

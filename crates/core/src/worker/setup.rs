@@ -58,9 +58,9 @@ impl WorkerSetup {
     }
 
     /// Decides whether to skip starting, after a worker of the previous daemon has exited that was to stop its
-    /// resource. `leftover` is what that worker recorded as possibly still running. This worker does not start if its only
-    /// task was to stop a resource that has stopped, or if its own script is a different one and would not find what is
-    /// still running.
+    /// resource. `leftover` is what that worker recorded as possibly still running. This worker does not start if its
+    /// only task was to stop a resource that has stopped, or if its own script is a different one and would not find
+    /// what is still running.
     pub fn early_exit(&self, leftover: Option<StartedBy>) -> Option<OrderlyExit> {
         match leftover {
             None => self.is_stop_only.then_some(OrderlyExit::Done),

@@ -143,7 +143,8 @@ pub(crate) fn ms_since(start_ns: u64) -> f64 {
     crate::support::time::seconds(now_ns() - start_ns) * 1e3
 }
 
-/// The number of a node's resources whose status matches `matches`. Waits first, because each query costs the node time.
+/// The number of a node's resources whose status matches `matches`. Waits first, because each query costs the node
+/// time.
 pub(crate) fn resources(lab: &Lab, node: &str, matches: impl Fn(&serde_json::Value) -> bool) -> usize {
     pause(Duration::from_millis(500));
     let output = lab.ctl(node, &["status", "--json"]);

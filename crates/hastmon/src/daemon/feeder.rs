@@ -1,5 +1,5 @@
-//! The daemon's side of the hardware watchdog feeder ([`feeder`](crate::helper::watchdog_feeder)). Starts the process when it is
-//! configured, and restarts it after a crash before the watchdog resets the host.
+//! The daemon's side of the hardware watchdog feeder ([`feeder`](crate::helper::watchdog_feeder)). Starts the process
+//! when it is configured, and restarts it after a crash before the watchdog resets the host.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! The processes of workers, as far as the main daemon is concerned: each is forked by a process of its own ([`server`](crate::server)). That one is
-//! started when it is first needed. If it dies, its workers live on. It is replaced at once if it watches over the daemon, and otherwise when
-//! the next worker is started.
+//! The processes of workers, as far as the main daemon is concerned: each is forked by a process of its own
+//! ([`server`](crate::server)). That one is started when it is first needed. If it dies, its workers live on. It is
+//! replaced at once if it watches over the daemon, and otherwise when the next worker is started.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -25,7 +25,8 @@ use crate::os::{heap, title};
 /// A fork server that has not replied within this time is killed and replaced, because it blocks every takeover. It
 /// normally replies within a millisecond, or a second or two on an overloaded host.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// A fork server is not replaced sooner than this after its start, so that one that cannot run does not keep the daemon busy.
+/// A fork server is not replaced sooner than this after its start, so that one that cannot run does not keep the daemon
+/// busy.
 const RESTART_SPACING: Duration = Duration::from_secs(1);
 /// The first interval for polling a worker that has closed its channel. It normally exits at once.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -208,8 +209,8 @@ impl ForkServerHandle {
 }
 
 impl ForkedWorker {
-    /// Kills the worker. Its pid cannot have been reused: only [`wait`](Self::wait) makes the fork server reap it. If the
-    /// fork server has died, the worker's channel stays open as long as it lives.
+    /// Kills the worker. Its pid cannot have been reused: only [`wait`](Self::wait) makes the fork server reap it. If
+    /// the fork server has died, the worker's channel stays open as long as it lives.
     fn kill(&self) {
         // Fails only if the worker has already exited.
         let _ = kill_process(self.pid, Signal::KILL);

@@ -1,5 +1,6 @@
-//! The state file beside the pidfile in which a daemon leaves its roles for the next one ([`hastmon_core::resource::recovery::saved_roles`]). It
-//! is kept current because the daemon may die at any moment, and is removed when the daemon is stopped.
+//! The state file beside the pidfile in which a daemon leaves its roles for the next one
+//! ([`hastmon_core::resource::recovery::saved_roles`]). It is kept current because the daemon may die at any moment,
+//! and is removed when the daemon is stopped.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! JSON between the daemon, its workers and its helper processes, and in the history. The samples have every variant and every field.
+//! JSON between the daemon, its workers and its helper processes, and in the history. The samples have every variant
+//! and every field.
 
 use hastmon_core::config::{Config, Part};
 use hastmon_core::event::Event;

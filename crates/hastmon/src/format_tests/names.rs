@@ -69,8 +69,8 @@ fn add_code(path: &Path, code: &mut String) {
     }
 }
 
-/// A weaker check than the others, for formats that only show under faults, with root or with systemd: it finds a literal that was
-/// reworded, but not one that is no longer used for its purpose.
+/// A weaker check than the others, for formats that only show under faults, with root or with systemd: it finds a
+/// literal that was reworded, but not one that is no longer used for its purpose.
 #[test]
 fn released_literals_are_still_in_the_code() {
     let (crates, mut code) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), String::new());

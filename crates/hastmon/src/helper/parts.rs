@@ -183,7 +183,8 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     parts.iter().enumerate().map(named).collect()
 }
 
-/// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of another.
+/// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of
+/// another.
 fn journal_key(at: usize, line: &str) -> String {
     let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(line));
     format!("{}-{:08x}", at + 1, u32::from_be_bytes([a, b, c, d]))
@@ -293,8 +294,8 @@ fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
     }
 }
 
-/// Masks the passwords of all parts in a message, since mount(8) and agents repeat their arguments in errors. The name of a part at its start is
-/// masked already, and stays as it is so that the worker recognizes it.
+/// Masks the passwords of all parts in a message, since mount(8) and agents repeat their arguments in errors. The name
+/// of a part at its start is masked already, and stays as it is so that the worker recognizes it.
 pub(crate) fn without_secrets(parts: &[Part], message: &str) -> String {
     let name = parts.iter().map(Part::to_string).find(|name| message.starts_with(name)).unwrap_or_default();
     let rest = message.strip_prefix(&name).unwrap_or(message).to_string();

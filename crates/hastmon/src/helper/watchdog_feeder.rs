@@ -1,6 +1,6 @@
 //! The process that feeds the hardware watchdog (`hardware_watchdog`). It keeps running without the daemon, and acts on
-//! the workers' stop promises ([`hastmon_core::fence::hardware_watchdog`]). Killing it resets the host, unless another feeder
-//! takes over.
+//! the workers' stop promises ([`hastmon_core::fence::hardware_watchdog`]). Killing it resets the host, unless another
+//! feeder takes over.
 //!
 //! It receives the promises on a socket beside the pidfile. The next feeder takes over both socket and device. If the
 //! device cannot be stopped (`nowayout`), the feeder stays after hastmon has stopped.
@@ -32,7 +32,8 @@ pub const TITLE: &str = "hastmon hardware watchdog";
 const FEEDS_PER_TIMEOUT: u32 = 4;
 /// Watchdogs count in seconds, so a device with an unknown timeout waits at least this long.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of a device that cannot be stopped, once it guards nothing. A shutdown kills the feeder, and has this long to finish.
+/// The timeout of a device that cannot be stopped, once it guards nothing. A shutdown kills the feeder, and has this
+/// long to finish.
 const UNGUARDED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The reset warning is logged when the remaining time is the timeout divided by this value.
 const WARNING_DIVISOR: u32 = 4;

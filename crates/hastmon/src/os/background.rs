@@ -147,7 +147,8 @@ mod tests {
 
     const HELPER: &str = "os::background::tests::helper_that_goes_to_the_background";
 
-    /// Runs only as a process of its own, started by the tests below: first as the command, then as the child in the background.
+    /// Runs only as a process of its own, started by the tests below: first as the command, then as the child in the
+    /// background.
     #[test]
     #[ignore = "helper process of other tests"]
     fn helper_that_goes_to_the_background() {

@@ -1,5 +1,5 @@
-//! Reads the clocks: the one that all decisions use, and the time of day, for signatures of protocol 0 and for the history.
-//! Never sleeps, and never sets anything.
+//! Reads the clocks: the one that all decisions use, and the time of day, for signatures of protocol 0 and for the
+//! history. Never sleeps, and never sets anything.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

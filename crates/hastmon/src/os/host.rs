@@ -2,7 +2,8 @@
 
 use rustix::system::uname;
 
-/// The host name as the kernel has it (what `uname -n` prints); bytes that are not UTF-8 become U+FFFD, which matches no node.
+/// The host name as the kernel has it (what `uname -n` prints); bytes that are not UTF-8 become U+FFFD, which matches
+/// no node.
 pub fn host_name() -> String {
     uname().nodename().to_string_lossy().into_owned()
 }

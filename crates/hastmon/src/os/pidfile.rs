@@ -18,7 +18,8 @@ use crate::os::sysexits;
 /// Only the owner reads or locks it: a lock by anyone else would keep the daemon from starting.
 const MODE: u32 = 0o600;
 
-/// How often the file may be replaced between opening and locking it. Each time means that another daemon has just ended.
+/// How often the file may be replaced between opening and locking it. Each time means that another daemon has just
+/// ended.
 const TRIES: u32 = 5;
 
 /// A pid has at most ten digits. A file with more bytes is not a pidfile.
@@ -162,7 +163,8 @@ impl Pidfile {
         self.stays = self.file.write_all_at(&[b' '; CONTENT_BYTES_MAX], 0).is_ok();
     }
 
-    /// Removes the file, if the file under that name is still the one that we locked, and was not passed on. The lock ends.
+    /// Removes the file, if the file under that name is still the one that we locked, and was not passed on. The lock
+    /// ends.
     ///
     /// # Errors
     /// The file cannot be removed. It does no harm: the next daemon takes it over.
@@ -226,7 +228,8 @@ fn read_content(file: &File) -> Vec<u8> {
     buffer.get(..count).unwrap_or_default().to_vec()
 }
 
-/// Keeps `-P /usr/local/etc/hastmon.conf` from wiping the configuration. Zero bytes are what some file systems show after a power loss.
+/// Keeps `-P /usr/local/etc/hastmon.conf` from wiping the configuration. Zero bytes are what some file systems show
+/// after a power loss.
 fn holds_nothing_but_a_pid(file: &File) -> bool {
     let content = read_content(file);
     content.len() <= CONTENT_BYTES_MAX

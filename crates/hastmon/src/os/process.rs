@@ -43,14 +43,16 @@ pub fn self_program() -> io::Result<PathBuf> {
 /// The limit on open descriptors before and after raising it. `None` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DescriptorLimit {
-    /// The soft limit that this process was started with. A worker goes back to it ([`set_descriptor_limit`]), so that hooks and the
-    /// services that they start have the limit that the administrator gave: some programs size their tables by it.
+    /// The soft limit that this process was started with. A worker goes back to it ([`set_descriptor_limit`]), so that
+    /// hooks and the services that they start have the limit that the administrator gave: some programs size their
+    /// tables by it.
     pub inherited: Option<u64>,
     /// The soft limit now.
     pub now: Option<u64>,
 }
 
-/// Raises the limit on open descriptors of this process as far as it is allowed to. The main daemon calls it once at its start.
+/// Raises the limit on open descriptors of this process as far as it is allowed to. The main daemon calls it once at
+/// its start.
 ///
 /// # Errors
 /// The system refuses; the limit is what it was.
@@ -60,7 +62,8 @@ pub fn raise_descriptor_limit() -> io::Result<DescriptorLimit> {
     Ok(DescriptorLimit { inherited, now: getrlimit(Resource::Nofile).current })
 }
 
-/// Sets the soft limit on open descriptors of this process, at most to the hard limit. `None` is "as many as the hard limit allows".
+/// Sets the soft limit on open descriptors of this process, at most to the hard limit. `None` is "as many as the hard
+/// limit allows".
 ///
 /// # Errors
 /// The system refuses; the limit is what it was.
@@ -245,7 +248,8 @@ pub fn session() -> io::Result<i32> {
 /// The living processes whose environment has one of these entries (`NAME=value`): all, or those of one session.
 ///
 /// # Errors
-/// [`io::ErrorKind::Unsupported`]: FreeBSD shows the environment of a process only through an interface that needs unsafe code.
+/// [`io::ErrorKind::Unsupported`]: FreeBSD shows the environment of a process only through an interface that needs
+/// unsafe code.
 #[cfg(not(target_os = "linux"))]
 pub fn marked(_entries: &[String], _session: Option<i32>) -> io::Result<Vec<MarkedProcess>> {
     Err(io::ErrorKind::Unsupported.into())

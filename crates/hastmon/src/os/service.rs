@@ -22,7 +22,8 @@ const KEEPALIVES_PER_PERIOD: u32 = 3;
 /// The interval at which the status is sent, if it has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// While the daemon stops, the manager is asked again and again to wait this much longer. A daemon that hangs stops asking.
+/// While the daemon stops, the manager is asked again and again to wait this much longer. A daemon that hangs stops
+/// asking.
 const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
 /// The connection to the service manager, if there is one.
@@ -89,8 +90,8 @@ impl ServiceManager {
         }
     }
 
-    /// Asks for more time to stop, if a call of [`keepalive`](Self::keepalive) is due; call this first. A clean stop of a database may outlast `TimeoutStopSec=`,
-    /// and the daemon must renew the lease until it is done.
+    /// Asks for more time to stop, if a call of [`keepalive`](Self::keepalive) is due; call this first. A clean stop of
+    /// a database may outlast `TimeoutStopSec=`, and the daemon must renew the lease until it is done.
     pub fn extend_stop(&self, now: Instant) {
         if self.due().is_some_and(|due| now >= due) {
             self.send(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));

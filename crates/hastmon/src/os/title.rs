@@ -13,8 +13,8 @@ use hastmon_parts::proc::stat_fields;
 #[cfg(target_os = "linux")]
 const NAME_OF_A_SELF_START: &str = "exe";
 
-/// Gives a process that was started through `/proc/self/exe` (what the daemon starts, and the daemon in the background) the name `hastmon` instead
-/// of `exe`. Other processes keep theirs.
+/// Gives a process that was started through `/proc/self/exe` (what the daemon starts, and the daemon in the background)
+/// the name `hastmon` instead of `exe`. Other processes keep theirs.
 #[cfg(target_os = "linux")]
 pub fn set_short_name() {
     const COMM: &str = "/proc/self/comm";
@@ -69,7 +69,8 @@ impl Title {
             return;
         };
         let mut text = title.as_bytes().to_vec();
-        // The system shows what comes before the first NUL when the line does not end with one (get_mm_cmdline, fs/proc/base.c).
+        // The system shows what comes before the first NUL when the line does not end with one (get_mm_cmdline,
+        // fs/proc/base.c).
         text.resize(length - 1, 0);
         text.push(b' ');
         let memory = std::fs::OpenOptions::new().write(true).open("/proc/self/mem");

@@ -1,4 +1,5 @@
-//! The settings of a hardware watchdog: its timeout, and whether it can be stopped. They are read from sysfs and set with wdctl(8).
+//! The settings of a hardware watchdog: its timeout, and whether it can be stopped. They are read from sysfs and set
+//! with wdctl(8).
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -17,7 +18,8 @@ pub(crate) struct Timeout {
     pub(crate) error: Option<String>,
 }
 
-/// Sets the timeout of a device that is not open, unless it has that already, and reads it back. The device is not armed for that moment.
+/// Sets the timeout of a device that is not open, unless it has that already, and reads it back. The device is not
+/// armed for that moment.
 pub(crate) fn set_timeout(device: &Path, wanted: Duration) -> Timeout {
     let current = timeout(device);
     // An ordinary file stands in for the device in tests, and has no timeout of its own.

@@ -1,5 +1,5 @@
-//! Sanitizes the script output in what a worker reports. A worker of an earlier release, which the daemon may have adopted, passes it on as the
-//! script printed it.
+//! Sanitizes the script output in what a worker reports. A worker of an earlier release, which the daemon may have
+//! adopted, passes it on as the script printed it.
 
 use hastmon_core::hooks::{Exit, HookOutcome};
 use hastmon_core::worker::{WorkerEvent, WorkerReport};

@@ -13,7 +13,8 @@ use super::{exit_of_wait, group_of, printable};
 /// The number of bytes of standard error that are reported with a failure.
 const MAX_STDERR: usize = 1024;
 
-/// Waits for the script, and returns its exit and its standard error output. The script is killed when `abort` completes.
+/// Waits for the script, and returns its exit and its standard error output. The script is killed when `abort`
+/// completes.
 pub(crate) async fn wait<Why>(mut child: Child, abort: impl Future<Output = Why>) -> (Result<Exit, Why>, Vec<String>) {
     let (mut errors, mut output) = (child.stderr.take(), Vec::new());
     let ended = tokio::select! {

@@ -1,5 +1,5 @@
-//! Makes the output of scripts and agents safe for messages, logs and terminals. Terminal escape sequences are removed, and other control
-//! characters are written as escapes such as `\u{0}`. Sanitizing a text twice changes nothing.
+//! Makes the output of scripts and agents safe for messages, logs and terminals. Terminal escape sequences are removed,
+//! and other control characters are written as escapes such as `\u{0}`. Sanitizing a text twice changes nothing.
 
 use std::iter::Peekable;
 use std::str::Chars;

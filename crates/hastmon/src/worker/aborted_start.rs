@@ -128,8 +128,8 @@ impl AbortedStarts {
         Ok(())
     }
 
-    /// Verifies a hook's result: if it says that nothing runs, the leftovers are killed first. `last_signal` returns the last
-    /// signal meant for the hook, and any signal aborts the wait.
+    /// Verifies a hook's result: if it says that nothing runs, the leftovers are killed first. `last_signal` returns
+    /// the last signal meant for the hook, and any signal aborts the wait.
     pub(super) async fn check(&self, hook: Hook, exit: Exit, last_signal: impl Fn() -> Option<Signal>) -> Exit {
         let stop_not_started = hook.is_stop() && matches!(exit, Exit::NotStarted(_));
         if stop_not_started {

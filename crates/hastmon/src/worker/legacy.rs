@@ -41,8 +41,8 @@ impl Secondaries {
         self.0.push(Secondary { asks, answers, due: clock::now() + interval + interval / LATE_DIVISOR });
     }
 
-    /// Sends the heartbeats that are due, and returns when the next one is. Unless `is_exclusive`, replies are left for the
-    /// daemon.
+    /// Sends the heartbeats that are due, and returns when the next one is. Unless `is_exclusive`, replies are left for
+    /// the daemon.
     #[inline(never)]
     pub(super) fn beat(&mut self, worker: &Worker, is_alone: bool) -> Option<Instant> {
         // Once no `stop` is attempted any more, another node must take over.

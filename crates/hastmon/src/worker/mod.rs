@@ -188,7 +188,8 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<WorkerShell>>> {
     })))
 }
 
-/// Runs in its own stack frame, see [`boxed_step`]. The clone drops the spare capacity that deserializing left in the setup.
+/// Runs in its own stack frame, see [`boxed_step`]. The clone drops the spare capacity that deserializing left in the
+/// setup.
 #[inline(never)]
 fn new_worker(
     now: Instant,

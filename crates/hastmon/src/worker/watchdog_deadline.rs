@@ -1,5 +1,5 @@
-//! Sends this worker's promise to the hardware watchdog feeder ([`feeder`](crate::helper::watchdog_feeder)): the time by which its
-//! resource will have stopped.
+//! Sends this worker's promise to the hardware watchdog feeder ([`feeder`](crate::helper::watchdog_feeder)): the time
+//! by which its resource will have stopped.
 
 use std::path::PathBuf;
 

@@ -1,8 +1,9 @@
-//! Reads the golden files in this directory. Never edit those of a release to make a test pass: its programs are still in use.
+//! Reads the golden files in this directory. Never edit those of a release to make a test pass: its programs are still
+//! in use.
 //!
-//! With `HASTMON_TEST_RECORD=DIRECTORY` the tests also write what the current build produces into that directory. The files of a release
-//! are that output at its commit, less the lines of `observed.txt` that depend on timing or on the laboratory.
-//! To pin a new release, first add an input line for each new variant, field or literal.
+//! With `HASTMON_TEST_RECORD=DIRECTORY` the tests also write what the current build produces into that directory. The
+//! files of a release are that output at its commit, less the lines of `observed.txt` that depend on timing or on the
+//! laboratory. To pin a new release, first add an input line for each new variant, field or literal.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -400,7 +400,8 @@ fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
     let lab = in_background(plan());
     let mut dead = find_by_title(&lab, FORK_SERVER_TITLE);
     let mut delays = Vec::new();
-    // The first kill aligns the others with the periodic check, which comes every 5 s. One quick replacement is enough on a busy machine.
+    // The first kill aligns the others with the periodic check, which comes every 5 s. One quick replacement is enough
+    // on a busy machine.
     for _ in 0..4 {
         // A fork server that dies young is replaced after a pause.
         pause(Duration::from_secs(1));

@@ -10,7 +10,8 @@ use crate::support::lab::{Lab, hastmon, hastmonctl};
 use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
-/// Logs each start and stop. A file NODE.ACTION holds shell code that runs before the action. `validate-all` always fails.
+/// Logs each start and stop. A file NODE.ACTION holds shell code that runs before the action. `validate-all` always
+/// fails.
 const AGENT: &str = r#"#!/bin/sh
 at=$OCF_RESKEY_dir/${HASTMON_NODE%%.*}
 case $1 in

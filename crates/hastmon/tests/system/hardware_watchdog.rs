@@ -102,7 +102,8 @@ fn reload_arms_and_disarms_the_device() {
     assert_eq!(lab.count("a", "start res"), 1);
 }
 
-/// A wrapper that runs `prepare` in a mount namespace with an empty /sys/class/watchdog. `None` without the right to mount.
+/// A wrapper that runs `prepare` in a mount namespace with an empty /sys/class/watchdog. `None` without the right to
+/// mount.
 fn with_sysfs(prepare: &str) -> Option<Vec<String>> {
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success()) {
         writeln!(std::io::stderr(), "NOT CHECKED: the settings of a hardware watchdog: this needs `unshare --mount`")

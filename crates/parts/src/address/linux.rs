@@ -41,7 +41,8 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
     let keeps_marks = keeps_marks(&rustix::system::uname().release().to_string_lossy());
     let mut links = Vec::new();
     for entry in nix::ifaddrs::getifaddrs()? {
-        // Each interface has one entry with its hardware address, or with no address if it has none. The other entries are IP addresses.
+        // Each interface has one entry with its hardware address, or with no address if it has none. The other entries
+        // are IP addresses.
         let hardware = entry.address.and_then(|address| address.as_link_addr().copied());
         let index = match (hardware, entry.address) {
             (Some(hardware), _) => u32::try_from(hardware.ifindex()).ok(),

@@ -176,7 +176,8 @@ impl Call {
         self.split().0.into_iter().rfind(|(name, _)| names.contains(name)).map(|(_, value)| value)
     }
 
-    /// Options with their values, and the other arguments. Those of `run` end at the image: the rest is the container's.
+    /// Options with their values, and the other arguments. Those of `run` end at the image: the rest is the
+    /// container's.
     fn split(&self) -> (Vec<(&str, &str)>, Vec<&str>) {
         let (mut options, mut others) = (Vec::new(), Vec::new());
         let is_run = self.command == "run";

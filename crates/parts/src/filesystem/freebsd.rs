@@ -126,7 +126,8 @@ pub(super) fn is_shut_down(_mount: &Mount) -> bool {
     false
 }
 
-/// Repairs a UFS that a failed node has left dirty: the kernel refuses to mount it for writing. `fsck -p` skips a clean one.
+/// Repairs a UFS that a failed node has left dirty: the kernel refuses to mount it for writing. `fsck -p` skips a clean
+/// one.
 pub(super) fn repair(device: &str, kind: Option<&str>) -> Result<(), String> {
     // `mount` assumes UFS if no type is given.
     if kind.is_some_and(|kind| kind != "ufs") || !device.starts_with("/dev/") || mounted_here(device).is_some() {

@@ -22,7 +22,8 @@ pub(super) use super::users::unfinished_command;
 const MAX_LISTED: usize = 5;
 /// The major number of loop devices.
 const LOOP_MAJOR: u32 = 7;
-/// Local file systems that the kernel shuts down after an error. Network and cluster file systems are left out: asking them can hang.
+/// Local file systems that the kernel shuts down after an error. Network and cluster file systems are left out: asking
+/// them can hang.
 const SHUTDOWN_TYPES: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "f2fs"];
 
 /// All mounts that this process sees.
@@ -207,7 +208,8 @@ pub(super) fn hidden_users(device: &str, recorded: &RecordedMount) -> Vec<(Pid, 
     users::to_end(|file| file.disk == Some(recorded.disk))
 }
 
-/// Keeps unmounts inside a tree from reaching the originals of its bind mounts: after `mount --rbind /dev`, they would unmount the host's /dev/pts.
+/// Keeps unmounts inside a tree from reaching the originals of its bind mounts: after `mount --rbind /dev`, they would
+/// unmount the host's /dev/pts.
 pub(super) fn isolate(tree: &[Mount], table: &[Mount]) -> Result<(), String> {
     let has_children = |mount: &Mount| tree.iter().any(|child| child.parent == mount.id && child.id != mount.id);
     let has_original = |mount: &Mount| table.iter().any(|other| other.disk == mount.disk && !tree.contains(other));
@@ -231,8 +233,9 @@ pub(super) fn can_shut_down(mount: &Mount) -> bool {
     SHUTDOWN_TYPES.contains(&mount.kind.as_str())
 }
 
-/// Whether the kernel has shut a mounted file system down. XFS never shows that in the table of mounts, and ext4 only since Linux 6.15. Both refuse
-/// to read an extended attribute then. The root inode is in memory, so the question writes nothing and normally reads nothing.
+/// Whether the kernel has shut a mounted file system down. XFS never shows that in the table of mounts, and ext4 only
+/// since Linux 6.15. Both refuse to read an extended attribute then. The root inode is in memory, so the question
+/// writes nothing and normally reads nothing.
 pub(super) fn is_shut_down(mount: &Mount) -> bool {
     can_shut_down(mount) && getxattr(&mount.directory, "user.hastmon", &mut [0_u8; 1][..]) == Err(Errno::IO)
 }
@@ -283,7 +286,8 @@ pub(super) fn still_used(device: &str, recorded: Option<&RecordedMount>) -> Opti
 
 /// Whether a file system or another exclusive user has a disk.
 fn is_claimed(node: &Path) -> bool {
-    // The kernel lists these file systems until they are closed. Reading the list works even if the disk cannot be opened.
+    // The kernel lists these file systems until they are closed. Reading the list works even if the disk cannot be
+    // opened.
     let name = fs::canonicalize(node).ok().and_then(|node| node.file_name().map(PathBuf::from));
     let is_listed =
         |name: PathBuf| SHUTDOWN_TYPES.iter().any(|kind| Path::new("/sys/fs").join(kind).join(&name).exists());

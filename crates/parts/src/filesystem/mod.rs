@@ -41,11 +41,13 @@ mod users;
 const WRITE_CHECK: &str = "x-hastmon.write";
 /// The temporary file for the write check.
 const WRITE_CHECK_FILE: &str = ".hastmon-writes";
-/// The mount option that keeps a stop from signalling the users of the file system and from unmounting mounts inside it.
+/// The mount option that keeps a stop from signalling the users of the file system and from unmounting mounts inside
+/// it.
 const KEEP_USERS: &str = "x-hastmon.keep-users";
 /// Mount options with this prefix are for hastmon, and are not passed to `mount`.
 const OWN_OPTIONS: &str = "x-hastmon.";
-/// The time that `start` has to unmount a file system which the kernel has shut down. Nothing is written back, so users take most of it.
+/// The time that `start` has to unmount a file system which the kernel has shut down. Nothing is written back, so users
+/// take most of it.
 const UNMOUNT_BEFORE_START: Duration = Duration::from_secs(10);
 /// The kernel sends no event when it shuts a file system down, so one that can be shut down is checked this often.
 #[cfg(target_os = "linux")]
@@ -155,7 +157,8 @@ impl Filesystem {
         }
     }
 
-    /// Whether an earlier part of the resource has the same device mounted. That part stops later, and waits for the device then.
+    /// Whether an earlier part of the resource has the same device mounted. That part stops later, and waits for the
+    /// device then.
     fn is_held_by_earlier_part(&self) -> bool {
         let matches = |directory: &PathBuf| {
             let table = system::table().unwrap_or_default();

@@ -60,8 +60,8 @@ pub(super) struct RecordedMount {
     pub(super) root: PathBuf,
 }
 
-/// A file that exists from before a node mounts a file system until the kernel is seen to have released it. It outlives a killed `stop` and a
-/// restart of hastmon, and spares all other nodes the search for hidden users.
+/// A file that exists from before a node mounts a file system until the kernel is seen to have released it. It outlives
+/// a killed `stop` and a restart of hastmon, and spares all other nodes the search for hidden users.
 pub(super) struct InUse(PathBuf);
 
 impl InUse {

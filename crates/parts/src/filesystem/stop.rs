@@ -1,4 +1,5 @@
-//! Stops a file system: ends the processes that use it, unmounts it, and waits until the kernel has released the device.
+//! Stops a file system: ends the processes that use it, unmounts it, and waits until the kernel has released the
+//! device.
 
 use std::collections::HashSet;
 use std::io::Write as _;
@@ -13,11 +14,13 @@ use super::table::{innermost, subtree};
 use super::{Filesystem, KEEP_USERS, system};
 use crate::program::{PATH, now, run, sleep};
 
-/// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it busy.
+/// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it
+/// busy.
 const TRYING_PERCENT: u32 = 80;
 /// The time between two tries: a process that is about to end delays a failover by no more.
 const BETWEEN_TRIES: Duration = Duration::from_millis(100);
-/// The longest time between TERM and KILL. An interactive shell ignores TERM, and the service is down while we wait for it.
+/// The longest time between TERM and KILL. An interactive shell ignores TERM, and the service is down while we wait for
+/// it.
 const LONGEST_GRACE: Duration = Duration::from_secs(5);
 /// A short stop spends at most this fraction of its time between TERM and KILL. The rest is for writing back.
 const GRACE_DIVISOR: u32 = 4;

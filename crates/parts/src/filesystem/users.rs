@@ -47,7 +47,8 @@ fn held(process: &Path, matches: impl Fn(&HeldFile) -> bool) -> Option<PathBuf> 
     all.find(|link| HeldFile::behind(link).is_some_and(|file| matches(&file))).and_then(|link| fs::read_link(link).ok())
 }
 
-/// Names each process that holds a matching file, with one such file. It takes some 40 ms on a host with many processes.
+/// Names each process that holds a matching file, with one such file. It takes some 40 ms on a host with many
+/// processes.
 pub(super) fn describe(matches: impl Fn(&HeldFile) -> bool) -> Vec<String> {
     let with_path =
         |process: PathBuf| Some(format!("process {} has {}", name(&process), held(&process, &matches)?.display()));
@@ -73,14 +74,15 @@ fn is_hastmon(process: &Path) -> bool {
         || program(process).is_some_and(|other| Some(other) == program(Path::new("/proc/self")))
 }
 
-/// A `mount` or `umount` of this directory that has not returned. A killed one stays in the kernel until its write-back is done, which is the only
-/// trace of a network file system at that time.
+/// A `mount` or `umount` of this directory that has not returned. A killed one stays in the kernel until its write-back
+/// is done, which is the only trace of a network file system at that time.
 pub(super) fn unfinished_command(directory: &Path) -> Option<String> {
     let namespace = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
     let ours = namespace(Path::new("/proc/self"));
     let works_on_it = |process: &PathBuf| {
         let command = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        // Helpers have names such as umount.nfs. FUSE servers keep the name of their mount helper, so those are left out.
+        // Helpers have names such as umount.nfs. FUSE servers keep the name of their mount helper, so those are left
+        // out.
         if !matches!(command.trim_end().split_once('.'), Some(("umount", _)))
             && !["mount\n", "umount\n"].contains(&&*command)
         {

@@ -26,11 +26,13 @@ const AGENT_STATE_DIR: &str =
 const REASON_PREFIX: &str = "ocf-exit-reason:";
 /// The agent's share of the stop time, in percent. The rest is for reporting a timeout.
 const STOP_PERCENT: u32 = 95;
-/// Agents reserve up to 10 s of their stop timeout for a forced stop, and round down to seconds. With less than this, pgsql skips the clean shutdown.
+/// Agents reserve up to 10 s of their stop timeout for a forced stop, and round down to seconds. With less than this,
+/// pgsql skips the clean shutdown.
 const FORCE_RESERVE: Duration = Duration::from_secs(11);
 /// The time limit of `meta-data`, which takes a second at most unless the agent hangs.
 const METADATA_LIMIT: Duration = Duration::from_secs(8);
-/// The time limit of `validate-all`, and of the probe that confirms its result. Both fit into the 10 s that the daemon allows for a check.
+/// The time limit of `validate-all`, and of the probe that confirms its result. Both fit into the 10 s that the daemon
+/// allows for a check.
 const QUERY_LIMIT: Duration = Duration::from_secs(4);
 /// Reading the metadata may take the stop time divided by this.
 const QUERY_DIVISOR: u32 = 4;
@@ -269,8 +271,8 @@ impl Part for Ocf {
         self.not_installed().map_or(Ok(()), |why| Err(format!("{why} (it may start all the same: try it)")))
     }
 
-    /// Pacemaker neither runs `validate-all` nor enforces the metadata, so agents that work can fail both. The proof is a missing agent, or missing
-    /// software that a probe confirms.
+    /// Pacemaker neither runs `validate-all` nor enforces the metadata, so agents that work can fail both. The proof is
+    /// a missing agent, or missing software that a probe confirms.
     fn check_can_start(&self) -> Result<(), String> {
         self.check_installed()?;
         let Some(why) = self.not_installed() else { return Ok(()) };

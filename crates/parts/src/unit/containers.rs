@@ -11,7 +11,8 @@ use crate::container::{self, Call, Kind};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";
-/// Prefix of the recorded lines that hold an `ExecStop=` command. Workers of earlier releases read and write only these.
+/// Prefix of the recorded lines that hold an `ExecStop=` command. Workers of earlier releases read and write only
+/// these.
 const COMMAND: &str = "end ";
 /// A noted line: the engine has answered a query during this run, so it may have started containers.
 const ENGINE_WORKS: &str = "engine works";

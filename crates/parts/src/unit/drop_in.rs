@@ -60,7 +60,8 @@ impl UnitGuard {
         Self::at(run, resource_directory(run, resource), &file_name(unit), resource)
     }
 
-    /// The files that belong to a permission file. The resource's name is unknown, so [`write`](Self::write) must not be used.
+    /// The files that belong to a permission file. The resource's name is unknown, so [`write`](Self::write) must not
+    /// be used.
     pub(super) fn of_permission(run: &Path, permission: &Path) -> Option<Self> {
         let key = permission.file_name()?.to_str()?.strip_prefix(PERMISSION)?;
         let directory = permission.parent().filter(|directory| directory.parent() == Some(&run.join("hastmon")))?;

@@ -38,7 +38,8 @@ const MAX_DEPTH: usize = 8;
 const MAX_NAME_LEN: usize = 255;
 /// A program that cannot work exits within this time, although systemd has already reported it as started.
 const STARTUP_GRACE: Duration = Duration::from_millis(100);
-/// The time that an engine has to say whether a container runs, outside of a stop. It is half the default `status_timeout`.
+/// The time that an engine has to say whether a container runs, outside of a stop. It is half the default
+/// `status_timeout`.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];

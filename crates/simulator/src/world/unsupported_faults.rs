@@ -29,7 +29,8 @@ impl World {
         }
     }
 
-    /// Whether a fault would leave a resource, or a script that may start it, with neither daemon nor worker able to act.
+    /// Whether a fault would leave a resource, or a script that may start it, with neither daemon nor worker able to
+    /// act.
     pub(super) fn is_unsupported(&self, fault: &Fault) -> bool {
         self.kernel.resources().any(|resource| self.is_unsupported_for(fault, resource))
     }

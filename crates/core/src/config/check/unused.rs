@@ -1,5 +1,5 @@
-//! Warns of sections and settings that are valid but can have no effect where they stand. A default that every resource overrides is not
-//! reported, because it is there for the next resource.
+//! Warns of sections and settings that are valid but can have no effect where they stand. A default that every resource
+//! overrides is not reported, because it is there for the next resource.
 
 use alloc::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Files of 1.0.0-alpha.1 may name hosts like parameters that were added later. Such a file is read with that release's keywords if it has errors
-//! otherwise and uses nothing newer. Each such host gets a warning.
+//! Files of 1.0.0-alpha.1 may name hosts like parameters that were added later. Such a file is read with that release's
+//! keywords if it has errors otherwise and uses nothing newer. Each such host gets a warning.
 
 use core::net::IpAddr;
 

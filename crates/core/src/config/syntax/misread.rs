@@ -1,4 +1,5 @@
-//! Warnings about text that is valid, but probably does not mean what its author thinks. Released versions accept it, so it cannot be an error.
+//! Warnings about text that is valid, but probably does not mean what its author thinks. Released versions accept it,
+//! so it cannot be an error.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -30,7 +31,8 @@ impl<'t> Parser<'t, '_> {
         (after.starts_with('#') && !before.ends_with('"')).then(|| value.end..value.end + 1)
     }
 
-    /// Warns if the comment after the last word of a part looks like more of the part: `a=b#c`, `a="b"#c` or `--color #fff`.
+    /// Warns if the comment after the last word of a part looks like more of the part: `a=b#c`, `a="b"#c` or `--color
+    /// #fff`.
     pub(super) fn warn_if_part_is_cut(&mut self, last: &Range<usize>) {
         let word = self.text.get(last.clone()).unwrap_or_default();
         let rest = self.text.get(last.end..self.problems.line_end(last.end)).unwrap_or_default();
@@ -97,7 +99,8 @@ impl<'t> Parser<'t, '_> {
         doubts
     }
 
-    /// The parameter that a word in a list of hosts may have been meant as: `friends a unit nginx`, or `witnes w ADDRESS` in the next line.
+    /// The parameter that a word in a list of hosts may have been meant as: `friends a unit nginx`, or `witnes w
+    /// ADDRESS` in the next line.
     fn parameter_meant(&self, word: &Word<'_>, next: Option<&Word<'_>>) -> Option<&'static Parameter> {
         // With its quotes, if it has any: a quoted word is a host.
         let text = self.text.get(word.span.clone())?;

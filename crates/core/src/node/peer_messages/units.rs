@@ -10,7 +10,8 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::peer::Hello;
 
-/// A node that has a resource calls its peers at each heartbeat. It has dropped the resource after so many without a call.
+/// A node that has a resource calls its peers at each heartbeat. It has dropped the resource after so many without a
+/// call.
 const QUIET_BEATS: u32 = 3;
 /// The lower limit of that time. The heartbeat of a removed resource is no longer known.
 const MIN_QUIET: Duration = Duration::from_secs(5);

@@ -206,8 +206,8 @@ impl Supervisor {
         }
     }
 
-    /// Handles a lease that became free before it expired. `is_successor` means that this node is meant to get it, and does
-    /// not wait for a start slot.
+    /// Handles a lease that became free before it expired. `is_successor` means that this node is meant to get it, and
+    /// does not wait for a start slot.
     pub(in crate::resource) fn on_freed(&mut self, cx: &mut Context<'_>, why: FreedBy, is_successor: bool) {
         self.detector.free(cx.now, self.settings.heartbeat_interval, why);
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);

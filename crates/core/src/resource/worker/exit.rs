@@ -110,8 +110,8 @@ impl Supervisor {
         self.on_unrequested_exit(cx, exit, failures, (may_run, peer_requested));
     }
 
-    /// Handles a worker that exited without being asked to. `may_run`: it could not stop the resource. `peer_requested`: a peer
-    /// has requested the resource.
+    /// Handles a worker that exited without being asked to. `may_run`: it could not stop the resource.
+    /// `peer_requested`: a peer has requested the resource.
     fn on_unrequested_exit(
         &mut self,
         cx: &mut Context<'_>,

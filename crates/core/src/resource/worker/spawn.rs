@@ -189,8 +189,8 @@ impl Supervisor {
         }
     }
 
-    /// Asks a worker to exit that has no successor to stop what it leaves running. `keep_running` means that the resource
-    /// may keep running because it is paused.
+    /// Asks a worker to exit that has no successor to stop what it leaves running. `keep_running` means that the
+    /// resource may keep running because it is paused.
     pub(in crate::resource) fn retire_last_worker(
         &mut self,
         cx: &mut Context<'_>,

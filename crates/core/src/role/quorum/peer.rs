@@ -33,7 +33,8 @@ pub(super) struct QuorumPeer {
     pub(super) reply: Option<HeartbeatReply>,
     /// When the latest reply arrived.
     pub(super) replied_at: Instant,
-    /// A lease was released after its last reply. It may be shutting down or have failed, so it does not count until it replies again.
+    /// A lease was released after its last reply. It may be shutting down or have failed, so it does not count until it
+    /// replies again.
     pub(super) may_leave: bool,
     pub(super) unreachable: Unreachable,
     /// The script has been notified of the connection.

@@ -21,8 +21,9 @@ impl Quorum {
     pub(crate) fn record_release(&mut self, now: Instant, lease: Option<ReleasedLease>) {
         let is_known = |lease: &ReleasedLease| self.last_release.as_ref().is_some_and(|known| known.lease == *lease);
         if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
-            // The holder may be shutting down, and another voter may have failed without a timeout yet. A vote request that relies on them
-            // uses up an epoch, and the holder waits a whole lease after its restart because of that gap. So only new replies count.
+            // The holder may be shutting down, and another voter may have failed without a timeout yet. A vote request
+            // that relies on them uses up an epoch, and the holder waits a whole lease after its restart because of
+            // that gap. So only new replies count.
             self.peers.iter_mut().for_each(|peer| peer.may_leave = true);
             self.last_release = Some(RelayedRelease { lease, sent_to: BTreeSet::new() });
             if !self.has_staying_quorum() {

@@ -1,16 +1,16 @@
 //! Decides when a holder asks for the reloaded terms of its lease.
 //!
-//! New terms need a new epoch, and each voter must write that to disk. A voter that was asked for the new epoch no longer renews the old
-//! one, even if the write fails. Asking while a majority cannot vote would therefore end a lease that renewals, which write nothing, could
-//! keep. Postponing is safe: for the voters it is the same as a later reload.
+//! New terms need a new epoch, and each voter must write that to disk. A voter that was asked for the new epoch no
+//! longer renews the old one, even if the write fails. Asking while a majority cannot vote would therefore end a lease
+//! that renewals, which write nothing, could keep. Postponing is safe: for the voters it is the same as a later reload.
 
 use super::Quorum;
 use crate::event::Event;
 use crate::role::shared::RoleShared;
 use crate::time::Instant;
 
-/// While new terms are postponed, the old lease is renewed at least this many times within its duration. The reloaded heartbeat interval
-/// may be too long for it.
+/// While new terms are postponed, the old lease is renewed at least this many times within its duration. The reloaded
+/// heartbeat interval may be too long for it.
 const RENEWALS_PER_LEASE: u32 = 3;
 
 impl Quorum {
@@ -19,7 +19,8 @@ impl Quorum {
         self.own_vote_fails = fails;
     }
 
-    /// Postpones new terms while no majority could vote for them, and resumes the change when one can. Call it before each renewal.
+    /// Postpones new terms while no majority could vote for them, and resumes the change when one can. Call it before
+    /// each renewal.
     pub(super) fn check_new_terms(&mut self, now: Instant, base: &mut RoleShared) {
         let was_postponed = self.are_terms_postponed;
         if was_postponed {

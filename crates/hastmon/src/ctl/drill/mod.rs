@@ -28,7 +28,8 @@ use crate::os::{clock, sysexits, thread};
 
 /// The polling interval while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A leg waits this many heartbeats, plus `SETTLE_TIMEOUT`, for the nodes to learn the result of the previous switchover.
+/// A leg waits this many heartbeats, plus `SETTLE_TIMEOUT`, for the nodes to learn the result of the previous
+/// switchover.
 const SETTLE_BEATS: u32 = 4;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// In the first round, the resource stays on the other node for this many heartbeats. This catches a service that exits

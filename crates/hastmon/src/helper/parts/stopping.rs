@@ -43,7 +43,8 @@ pub(super) fn stop(parts: &[Named], within: Duration, options: StopOptions) -> R
     sequence::stop_each(parts, &limits)
 }
 
-/// Kills this call and its children after `limit`. The worker does not know what the agents advise, and would wait much longer for a part that hangs.
+/// Kills this call and its children after `limit`. The worker does not know what the agents advise, and would wait much
+/// longer for a part that hangs.
 fn abort_after(limit: Duration) {
     let abort = move || {
         // Nothing is ever sent, so this waits for the whole limit.
@@ -56,7 +57,8 @@ fn abort_after(limit: Duration) {
     let _ = crate::os::thread::spawn("stop limit", abort);
 }
 
-/// Whether a stop of this part must succeed before it counts as stopped. The status of an address or a process checks all that its stop does.
+/// Whether a stop of this part must succeed before it counts as stopped. The status of an address or a process checks
+/// all that its stop does.
 pub(super) const fn needs_journal(part: &Part) -> bool {
     !matches!(part, Part::Address { .. } | Part::Process(_))
 }

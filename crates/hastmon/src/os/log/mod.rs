@@ -45,8 +45,8 @@ struct Logger {
 
 static LOGGER: Logger = Logger { sink: Mutex::new(Sink::Stderr) };
 
-/// Starts logging, to stderr, each line written at once: for start-up and for `hastmonctl`. `debug` is the number of `-d`: 1 adds DEBUG,
-/// 2 and more TRACE. A panic is logged as an error from now on.
+/// Starts logging, to stderr, each line written at once: for start-up and for `hastmonctl`. `debug` is the number of
+/// `-d`: 1 adds DEBUG, 2 and more TRACE. A panic is logged as an error from now on.
 pub fn init(debug: u8) {
     if log::set_logger(&LOGGER).is_ok() {
         log_panics();
@@ -186,7 +186,8 @@ fn is_wanted(record: &Record<'_>) -> bool {
     record.level() <= Level::Warn || record.module_path().is_some_and(|module| module.starts_with(OWN_MODULES))
 }
 
-/// The resource that a record is about: its target, when one was given. The macros put the path of the module there otherwise.
+/// The resource that a record is about: its target, when one was given. The macros put the path of the module there
+/// otherwise.
 fn resource_of<'a>(record: &Record<'a>) -> Option<&'a str> {
     (record.module_path() != Some(record.target())).then(|| record.target())
 }

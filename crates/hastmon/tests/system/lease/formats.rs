@@ -1,5 +1,6 @@
-//! Checks that a running cluster shows all the names that the last release showed: process titles, files, arguments and environment of
-//! scripts, `status` keys and metrics. The unit tests in `src/format_tests` cover messages and the contents of files.
+//! Checks that a running cluster shows all the names that the last release showed: process titles, files, arguments and
+//! environment of scripts, `status` keys and metrics. The unit tests in `src/format_tests` cover messages and the
+//! contents of files.
 
 #[path = "../../golden/golden.rs"]
 mod golden;

@@ -1,4 +1,5 @@
-//! Upgrades from the last release, 53ab386, whose workers can be adopted, and clusters that mix it with the current build.
+//! Upgrades from the last release, 53ab386, whose workers can be adopted, and clusters that mix it with the current
+//! build.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,8 +24,8 @@ fn start(lab: &Lab, node: &str, is_old: bool, wrapper: &[&str]) {
     lab.start_under(node, &[wrapper, if is_old { &old } else { &[] }].concat());
 }
 
-/// Replaces the daemons of a cluster of the release one by one, and checks that the primary's worker and service are not disturbed.
-/// `service` finds the process of the service on a node. `replace` ends a daemon.
+/// Replaces the daemons of a cluster of the release one by one, and checks that the primary's worker and service are
+/// not disturbed. `service` finds the process of the service on a node. `replace` ends a daemon.
 fn upgrade(lab: &Lab, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, replace: impl Fn(&str)) {
     lab.nodes().for_each(|node| start(lab, node, true, wrapper));
     lab.standard_roles();

@@ -1,5 +1,5 @@
-//! Upgrades from the release 4d2dd63, and clusters that mix it with the current build. `tests/run` builds the programs of the releases
-//! first, and names their directory in `HASTMON_TEST_RELEASED`.
+//! Upgrades from the release 4d2dd63, and clusters that mix it with the current build. `tests/run` builds the programs
+//! of the releases first, and names their directory in `HASTMON_TEST_RELEASED`.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -275,8 +275,8 @@ fn a_reloaded_lease_waits_while_the_primary_and_another_node_cannot_write_votes(
     reload_lease_with_full_disks(["a", "b"]);
 }
 
-/// A vote request that cannot succeed uses up an epoch. The restarted voter would take the gap as a sign of an outdated record, and
-/// would not vote for a whole lease, which is longer here than the test waits.
+/// A vote request that cannot succeed uses up an epoch. The restarted voter would take the gap as a sign of an outdated
+/// record, and would not vote for a whole lease, which is longer here than the test waits.
 #[test]
 fn restarting_the_primary_just_after_the_witness_fell_silent_costs_no_lease() {
     let lab = plan(&["a", "b", "w"]).set("lease", "100").set("timeout", "5").loopback();

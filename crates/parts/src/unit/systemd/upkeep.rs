@@ -75,7 +75,8 @@ impl Systemd {
         Ok(units.into_iter().map(Upkeep::Released).collect())
     }
 
-    /// Exists while systemd has to reload. The process that has changed a drop-in may be killed before it gets that far.
+    /// Exists while systemd has to reload. The process that has changed a drop-in may be killed before it gets that
+    /// far.
     fn reload_marker(&self) -> PathBuf {
         self.run.join("hastmon/reload.pending")
     }
