@@ -1,0 +1,10 @@
+//! Links, processes and units on Linux, where the kernel reports their changes.
+
+mod events;
+mod link;
+mod process;
+mod unit;
+
+pub(crate) use link::Link;
+pub(crate) use process::Process;
+pub(crate) use unit::Unit;

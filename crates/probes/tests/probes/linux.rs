@@ -1,0 +1,162 @@
+//! Processes, and in private namespaces links, ping and units. Units are tested against a stand-in for `systemctl`.
+
+use std::io::Write;
+use std::os::unix::fs::symlink;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use std::{env, fs};
+
+use hastmon_probes::{Outcome, Probe, Target};
+use rustix::process::Signal;
+
+use crate::support::{Helper, Owned, SHORT, failed, passed, probe, run, signal, wait_until};
+
+/// Runs the test again in new network and mount namespaces. Returns true in that run.
+fn in_namespaces(test: &str) -> bool {
+    const INSIDE: &str = "HASTMON_TEST_IS_APART";
+    if env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    if !Command::new("unshare").args(["--net", "--mount", "true"]).status().is_ok_and(|status| status.success()) {
+        writeln!(std::io::stderr(), "NOT CHECKED: {test}: this needs root and `unshare --net --mount`").unwrap();
+        return false;
+    }
+    let mut again = Command::new("unshare");
+    again.args(["--net", "--mount"]).arg(env::current_exe().unwrap()).args(["--exact", test]).env(INSIDE, "1");
+    let output = again.output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && text.contains("1 passed"), "{text}");
+    false
+}
+
+fn sh(script: &str) {
+    assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
+}
+
+#[test]
+fn a_process_counts_until_it_is_stopped_or_a_zombie() {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, is_script) in [("p", false), ("a-long-program-name", false), ("a-long-script-name", true)] {
+        let name = format!("{name}{}", std::process::id());
+        let path = directory.path().join(&name);
+        if is_script {
+            sh(&format!("printf '#!/bin/sh\nread line\n' >{0}; chmod +x {0}", path.display()));
+        } else {
+            symlink("/bin/sh", &path).unwrap();
+        }
+        let target = probe(Target::Process(name.clone()));
+        failed(run(&target), "no running process");
+        let child = Owned(Command::new(&path).stdin(Stdio::piped()).spawn().unwrap());
+        wait_until(|| matches!(run(&target), Outcome::Passed(_)));
+        failed(run(&probe(Target::Process(format!("{name}x")))), "no running process");
+        signal(&child.0, Signal::STOP);
+        wait_until(|| matches!(run(&target), Outcome::Failed(text) if text.contains("is stopped")));
+        signal(&child.0, Signal::CONT);
+        let mut helper = Helper::new();
+        helper.start(1, target);
+        passed(helper.outcome(), &format!("pid {}", child.0.id()));
+        signal(&child.0, Signal::KILL);
+        failed(helper.outcome(), "no running process");
+    }
+}
+
+#[test]
+fn a_link_is_reported_when_it_changes_and_only_then() {
+    if !in_namespaces("linux::a_link_is_reported_when_it_changes_and_only_then") {
+        return;
+    }
+    let link = probe(Target::Link("eth1".into()));
+    failed(run(&link), "eth1 does not exist");
+    sh("ip link add eth1 type veth peer name peer");
+    let mut helper = Helper::new();
+    helper.start(1, link);
+    failed(helper.outcome(), "eth1 is down");
+    sh("ip link set eth1 up; ip link set peer up");
+    passed(helper.outcome(), "eth1 is up");
+    sh("ip link set lo up; ip link set eth1 mtu 1400; sleep 0.2; ip link set peer down");
+    failed(helper.outcome(), "eth1 has no carrier");
+    sh("ip link set peer up");
+    passed(helper.outcome(), "eth1 is up");
+}
+
+#[test]
+fn ping_passes_when_any_host_answers() {
+    if !in_namespaces("linux::ping_passes_when_any_host_answers") {
+        return;
+    }
+    sh("ip link set lo up; ip link add eth1 type veth peer name eth2; ip link set eth1 up; ip link set eth2 up
+        ip address add 192.0.2.1/24 dev eth1; ip neighbour add 192.0.2.2 lladdr 02:00:00:00:00:02 dev eth1");
+    let ping = |hosts: &str| probe(Target::Ping(hosts.split(' ').map(String::from).collect()));
+    // The first range allows no datagram sockets, which leaves raw ones.
+    for groups in ["1 0", "0 0"] {
+        fs::write("/proc/sys/net/ipv4/ping_group_range", groups).unwrap();
+        passed(run(&ping("::1")), "::1 answered");
+        passed(run(&ping("localhost")), "localhost answered");
+        passed(run(&ping("192.0.2.2 198.51.100.1 127.0.0.1")), "127.0.0.1 answered");
+        failed(run(&Probe { timeout: SHORT, ..ping("192.0.2.2") }), "no answer within 300 ms");
+        failed(run(&ping("198.51.100.1")), "198.51.100.1: network is unreachable");
+    }
+    // A raw socket on loopback receives its own request.
+    sh("echo 1 0 >/proc/sys/net/ipv4/ping_group_range; echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all");
+    failed(run(&Probe { timeout: SHORT, ..ping("127.0.0.1") }), "no answer");
+}
+
+/// Sets what the stand-in for `systemctl` prints.
+fn set_unit(properties: &str, job: &str) {
+    fs::write("/run/jobs", format!("6 other.service stop running\n7 web.service {job} running\n")).unwrap();
+    fs::write("/run/new", format!("Id=web.service {properties}").replace(' ', "\n")).unwrap();
+    fs::rename("/run/new", "/run/show").unwrap();
+}
+
+#[test]
+fn a_unit_is_watched_without_processes_and_may_restart() {
+    if !in_namespaces("linux::a_unit_is_watched_without_processes_and_may_restart") {
+        return;
+    }
+    sh(r#"mount -t tmpfs tmpfs /run; mkdir /run/bin
+        printf '#!/bin/sh\necho >>/run/calls\ncase $3 in show) cat /run/show;; *) cat /run/jobs;; esac' >/run/bin/systemctl
+        chmod +x /run/bin/systemctl"#);
+    let unit = probe(Target::Unit("web".into()));
+    let mut helper = Helper::with(|command| _ = command.env("PATH", "/run/bin:/usr/bin:/bin"));
+    let mut first = |probe: Probe| {
+        helper.start(1, probe);
+        helper.outcome()
+    };
+    failed(first(unit.clone()), "systemd does not run this host");
+    sh("mkdir -p /run/systemd/system /run/systemd/units");
+    set_unit("LoadState=not-found ActiveState=inactive", "");
+    failed(first(unit.clone()), "there is no unit web.service");
+    set_unit("ActiveState=deactivating Job=7", "stop");
+    failed(first(unit.clone()), "is deactivating");
+    set_unit("ActiveState=activating Job=7", "start");
+    failed(first(unit.clone()), "is activating");
+    set_unit("ActiveState=activating SubState=auto-restart Job=7", "restart");
+    failed(first(unit.clone()), "auto-restart");
+    set_unit("ActiveState=reloading Job=7", "reload");
+    passed(first(unit.clone()), "is reloading");
+
+    let main = Owned(Command::new("sleep").arg("200").spawn().unwrap());
+    set_unit(&format!("ActiveState=active NRestarts=0 MainPID={}", main.0.id()), "");
+    passed(first(unit.clone()), "web.service is active");
+    set_unit("ActiveState=deactivating NRestarts=0 Job=7", "restart");
+    drop(main);
+    passed(helper.outcome(), "is restarting");
+    for (run, properties, text) in [
+        (1, "ActiveState=activating NRestarts=0 Job=7", "Passed(\"web.service is restarting"),
+        (2, "ActiveState=activating NRestarts=1 Job=7", "Failed(\"web.service is activating"),
+        (3, "ActiveState=active MainPID=0", "Passed(\"web.service is active"),
+    ] {
+        set_unit(properties, "start");
+        sh(&format!("ln -sfn {run} /run/systemd/units/invocation:web.service"));
+        let outcome = format!("{:?}", helper.outcome());
+        assert!(outcome.starts_with(text), "{outcome}");
+    }
+
+    fs::write("/run/calls", "").unwrap();
+    helper.start(1, Probe { interval: Duration::from_millis(20), ..unit });
+    (0..10).for_each(|_| passed(helper.outcome(), "is active"));
+    assert_eq!(fs::read_to_string("/run/calls").unwrap(), "\n");
+    set_unit("ActiveState=failed Result=exit-code", "");
+    fs::remove_file("/run/systemd/units/invocation:web.service").unwrap();
+    wait_until(|| helper.outcome() == Outcome::Failed("web.service has failed (exit-code)".into()));
+}
