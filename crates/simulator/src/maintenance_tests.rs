@@ -306,7 +306,7 @@ fn old_script_stays_in_use_if_stop_fails_during_a_script_change() {
         apply_in_order(&mut world, [Fault::Reload(A)]);
         world.run_for(BEAT * 20);
         assert_eq!((starts(&world), script(&world, A)), (vec![A], "/bin/web".to_string()), "seed {seed}");
-        assert!(problems(&mut world, A).contains("goes on with the script or parts of before"), "seed {seed}");
+        assert!(problems(&mut world, A).contains("the previous script or parts stay in use"), "seed {seed}");
         set_stop(&mut world, A, Behaviour::Works);
         apply_in_order(&mut world, [retry]);
         assert_eq!((starts(&world).len(), script(&world, A)), (2, "/bin/web.new".to_string()), "seed {seed}");

@@ -1,6 +1,7 @@
 //! Builds the part of a resource's `status` that goes beyond the legacy fields, as typed values and as text lines. All
 //! data comes from the state machines.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -25,7 +26,7 @@ use crate::wire::detail::{
 
 /// The suffix of the protection line of a forced primary.
 const FORCED_SUFFIX: &str =
-    ": forced by an operator, nobody was asked; the lease protects it again when a majority votes for it";
+    ": forced by an operator without a vote; the lease applies again once a quorum votes for this node";
 
 impl ConfigDifference {
     /// Returns a description of the setting if its values would mean nothing to a reader. Long values are sent only as
@@ -33,7 +34,7 @@ impl ConfigDifference {
     pub fn opaque_setting(&self) -> Option<String> {
         let is_digest = |value: &str| value.starts_with(DIGEST);
         match self.setting.as_str() {
-            PARTS => Some("what the resource is made of".to_string()),
+            PARTS => Some("the list of parts".to_string()),
             setting => (is_digest(&self.here) || is_digest(&self.there)).then(|| setting.to_string()),
         }
     }
@@ -44,18 +45,18 @@ impl ConfigDifference {
         let lines = if setting == PARTS { " (the lines address, filesystem, unit, ocf and process)" } else { "" };
         match self.opaque_setting() {
             Some(what) => format!(
-                "{what}{lines} is not the same here and on {node}: copy the right file to the other node, and type there: hastmonctl reload"
+                "{what}{lines} differs between this node and {node}: copy the correct configuration to the other node, then run hastmonctl reload there"
             ),
             None => format!("{setting} is {here} here and {there} on {node}"),
         }
     }
 
-    /// Describes the difference briefly, for the list of problems.
+    /// Describes the difference briefly, for the list of problems. The caller appends the names of the peers.
     fn describe_briefly(&self) -> String {
-        let Self { node, setting, here, there } = self;
+        let Self { setting, here, there, .. } = self;
         match self.opaque_setting() {
-            Some(what) => format!("{what} differs on {node}"),
-            None => format!("{setting} is {here} here, {there} on {node}"),
+            Some(what) => format!("{what} differs"),
+            None => format!("{setting} is {here} here, {there}"),
         }
     }
 }
@@ -81,9 +82,9 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.script_failures = supervisor.failures(now).map(Failure::with_last_line).collect();
     detail.part_problems = part_problems(now, supervisor);
     detail.differences = peers.differences(now, settings);
-    let whereabouts = locate(now, supervisor, &detail);
-    detail.is_location_uncertain = whereabouts.is_uncertain() && !witness_sees_primary(supervisor);
-    detail.problems = collect_problems(now, supervisor, &detail, &whereabouts);
+    let location = locate(now, supervisor, &detail);
+    detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
+    detail.problems = collect_problems(now, supervisor, &detail, &location);
     detail
 }
 
@@ -188,11 +189,11 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     detail.renames_first = supervisor.node_to_rename_first(now).map(ToString::to_string);
     detail.why_no_votes = supervisor.inbound().storage_error().map(ToString::to_string);
     detail.waiting_for = supervisor.role_machine().and_then(|machine| machine.why_waiting(now));
-    if let Some(reserve) = redundancy(now, supervisor) {
-        detail.not_listening = reserve.not_listening().cloned().collect();
-        detail.may_fail = Some(reserve.may_fail);
+    if let Some(redundancy) = redundancy(now, supervisor) {
+        detail.not_listening = redundancy.not_listening().cloned().collect();
+        detail.may_fail = Some(redundancy.may_fail);
         detail.node_problems =
-            reserve.problems.iter().map(|lacking| (lacking.node.clone(), lacking.describe())).collect();
+            redundancy.problems.iter().map(|problem| (problem.node.clone(), problem.describe())).collect();
     }
     let standby = outlook::takeover_outlook(now, supervisor);
     detail.takeover_outlook = standby.as_ref().map(TakeoverOutlook::describe);
@@ -218,15 +219,39 @@ pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &Stat
         return Vec::new();
     }
     let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
-    let here = here.map(|failure| format!("on {}: {}", detail.node, failure.with_last_line()));
+    let here = here.map(|failure| (detail.node.clone(), failure.with_last_line()));
     let quorum = supervisor.quorum();
     let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
     let others = others.filter_map(|(node, readiness)| {
         let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
-        let reason = if why.detail.is_empty() { "its start has failed" } else { &why.detail };
-        Some(format!("on {node}: {reason}"))
+        let reason = if why.detail.is_empty() { "start failed" } else { &why.detail };
+        Some((node.to_string(), reason.to_string()))
     });
-    here.chain(others).collect()
+    group_by_text(here.chain(others))
+        .into_iter()
+        .map(|(nodes, why)| format!("on {}: {why}", nodes.join(", ")))
+        .collect()
+}
+
+/// Groups pairs of node and text by their text, in the order of first appearance.
+fn group_by_text(reports: impl Iterator<Item = (String, String)>) -> Vec<(Vec<String>, String)> {
+    let mut groups: Vec<(Vec<String>, String)> = Vec::new();
+    for (node, text) in reports {
+        match groups.iter_mut().find(|(_, known)| *known == text) {
+            Some((nodes, _)) => nodes.push(node),
+            None => groups.push((Vec::from([node]), text)),
+        }
+    }
+    groups
+}
+
+/// Describes a problem that `nodes` share, for example "b does not vote: disk full (also c)".
+fn describe_shared(nodes: &[String], text: &str) -> String {
+    match nodes {
+        [] => text.to_string(),
+        [only] => format!("{only} {text}"),
+        [first, rest @ ..] => format!("{first} {text} (also {})", rest.join(", ")),
+    }
 }
 
 fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
@@ -240,14 +265,17 @@ fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
 fn fence_failure(supervisor: &Supervisor) -> Option<String> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
     let name = &supervisor.settings().name;
-    Some(format!("{node} could not be turned off, and that is tried again (hastmonctl history --resource {name})"))
+    Some(format!("fencing of {node} failed; retrying (hastmonctl history --resource {name})"))
 }
 
 /// Reports that the configuration no longer allows this primary to run the resource.
 pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
     let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
-    let message =
-        || format!("by the file {me} is not to run it, and keeps it until it is moved: hastmonctl switchover {name}");
+    let message = || {
+        format!(
+            "the configuration no longer allows {me} to run the resource; {me} keeps it until it is moved: hastmonctl switchover {name}"
+        )
+    };
     supervisor.must_move_away().then(message)
 }
 
@@ -256,16 +284,16 @@ fn stop_failure(supervisor: &Supervisor) -> Option<String> {
     if supervisor.may_still_run() {
         return Some("stop has failed, it may still run here".to_string());
     }
-    let is_old = "so this node goes on with the script or parts of before: mend that, and type hastmonctl reload again";
+    let is_old = "so the previous script or parts stay in use: fix `stop`, then run hastmonctl reload again";
     supervisor.is_stuck_on_old_program().then(|| format!("stop has failed, {is_old}"))
 }
 
-/// Returns all problems: a pause first, then the severe ones, then the rest.
+/// Returns all problems, each once: a pause first, then the severe ones, then the rest.
 fn collect_problems(
     now: Instant,
     supervisor: &Supervisor,
     detail: &StatusDetail,
-    whereabouts: &Location,
+    location: &Location,
 ) -> Vec<StatusProblem> {
     let role = supervisor.role();
     let paused = paused_by(detail);
@@ -277,37 +305,19 @@ fn collect_problems(
     if role == Role::Init {
         return paused.into_iter().chain(problems).collect();
     }
-    let state = supervisor.state();
-    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     let failed_starts = failed_starts(now, supervisor, detail);
-    failed_starts.iter().for_each(|failed| add(true, failed.clone()));
-    if detail.runs_on.is_none() && role == Role::Primary {
-        add(true, format!("primary, state {}", state.unwrap_or(State::Unknown)));
-    }
-    match whereabouts {
-        _ if witness_sees_primary(supervisor) => {}
-        Location::Running(_) => {}
-        Location::NotRunning(node, state) => add(true, format!("primary {node}, state {state}")),
-        Location::LeftPaused(node) => add(false, format!("may still run on {node}, where hastmon is off")),
-        Location::MayRun(node) => {
-            add(true, format!("may run on {node}, which had the lease last and is not heard here"))
-        }
-        Location::Unknown => add(true, "not known here whether it runs elsewhere".to_string()),
-        Location::Nowhere if role == Role::Primary => {}
-        Location::Nowhere if !supervisor.settings().auto_takeover && detail.voters > 0 => {
-            add(true, "no primary: auto_takeover is off, an operator has to take over".to_string());
-        }
-        Location::Nowhere => add(true, "no primary".to_string()),
-    }
+    problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
+    problems.extend(location_problems(now, supervisor, detail, location));
+    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     if let Some(times) = detail.recent_exits {
-        add(true, format!("does not stay up, it has ended by itself {times} times of late"));
+        add(true, format!("keeps exiting: {times} times in the last 10 minutes"));
     }
-    detail.part_problems.iter().for_each(|around| add(true, around.clone()));
+    detail.part_problems.iter().for_each(|text| add(true, text.clone()));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         add(true, format!("this host is cut off: {why}"));
     }
-    for StatusProblem { is_severe, text, .. } in redundancy_troubles(now, supervisor, detail, !failed_starts.is_empty())
+    for StatusProblem { is_severe, text, .. } in redundancy_problems(now, supervisor, detail, !failed_starts.is_empty())
     {
         add(is_severe, text);
     }
@@ -315,25 +325,70 @@ fn collect_problems(
         add(true, format!("worker silent for {} s", silent_for.as_secs()));
     }
     if detail.why_no_votes.is_some() {
-        add(false, "this node gives no votes".to_string());
+        add(false, "this node does not vote".to_string());
     }
     move_advice(supervisor).into_iter().for_each(|move_it| add(false, move_it));
     if detail.is_forced {
         add(true, "forced by an operator".to_string());
     }
-    let complaints = supervisor.complaints(now);
-    if complaints > 0 && detail.runs_on.is_none() {
-        add(false, format!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" }));
+    let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
+    for (nodes, text) in group_by_text(differences) {
+        add(false, format!("{text} on {}", nodes.join(", ")));
     }
-    for other in &detail.differences {
-        add(false, other.describe_briefly());
+    // Complaints only result from an outage, so they add nothing to a severe problem.
+    let complaints = supervisor.complaints(now);
+    if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe) {
+        let text = format!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
+        problems.push(StatusProblem::new(false, text));
     }
     problems.sort_by_key(|problem| !problem.is_severe);
+    let mut seen = BTreeSet::new();
+    problems.retain(|problem| seen.insert(problem.text.clone()));
     paused.into_iter().chain(problems).collect()
 }
 
+/// Whether the lack of a quorum is the reason why this node cannot locate the resource.
+fn is_unknown_without_quorum(supervisor: &Supervisor, detail: &StatusDetail, location: &Location) -> bool {
+    let lacks_quorum = detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor).min(detail.voters));
+    lacks_quorum && detail.is_location_uncertain && matches!(location, Location::Unknown)
+}
+
+/// Reports that the resource is not known to run, unless another problem already gives the cause.
+fn location_problems(
+    now: Instant,
+    supervisor: &Supervisor,
+    detail: &StatusDetail,
+    location: &Location,
+) -> Vec<StatusProblem> {
+    let mut problems = Vec::new();
+    if is_unknown_without_quorum(supervisor, detail, location) {
+        // `describe_votes` states both the cause and the effect.
+        return problems;
+    }
+    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let is_primary = supervisor.role() == Role::Primary;
+    let start_failed = supervisor.failures(now).any(|failure| failure.hook == Hook::Start);
+    if detail.runs_on.is_none() && is_primary && !start_failed {
+        add(true, format!("primary, state {}", supervisor.state().unwrap_or(State::Unknown)));
+    }
+    match location {
+        _ if witness_sees_primary(supervisor) => {}
+        Location::Running(_) => {}
+        Location::NotRunning(node, state) => add(true, format!("primary {node}, state {state}")),
+        Location::LeftPaused(node) => add(false, format!("may still run on {node}, where hastmon is off")),
+        Location::MayRun(node) => add(true, format!("may run on {node}, which last held the lease and is now silent")),
+        Location::Unknown => add(true, "may be running elsewhere".to_string()),
+        Location::Nowhere if is_primary => {}
+        Location::Nowhere if !supervisor.settings().auto_takeover && detail.voters > 0 => {
+            add(true, "no primary: auto_takeover is off, an operator has to take over".to_string());
+        }
+        Location::Nowhere => add(true, "no primary".to_string()),
+    }
+    problems
+}
+
 /// Missing votes, and standbys that cannot be counted on. `has_failed_starts`: failed starts are listed already.
-fn redundancy_troubles(
+fn redundancy_problems(
     now: Instant,
     supervisor: &Supervisor,
     detail: &StatusDetail,
@@ -346,47 +401,52 @@ fn redundancy_troubles(
     if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
         detail.takeover_outlook.iter().for_each(|standby| add(true, standby.clone()));
     }
-    if let Some(in_reach) = detail.reachable.filter(|in_reach| *in_reach < detail.voters) {
-        add(in_reach < votes_needed(supervisor), describe_votes(now, supervisor, detail, in_reach));
+    if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
+        add(reachable < votes_needed(supervisor), describe_votes(now, supervisor, detail, reachable));
     }
     let is_new = |kind: Option<NoTakeover>| !has_failed_starts || kind != Some(NoTakeover::StartsFailed);
     // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
-    let is_complete = detail.reachable.is_some_and(|in_reach| in_reach >= detail.voters);
+    let is_complete = detail.reachable.is_some_and(|reachable| reachable >= detail.voters);
     if is_complete && detail.takeover_time.is_none() && detail.pause.is_none() {
         detail.takeover_outlook.iter().filter(|_| is_new(obstacle)).for_each(|standby| add(false, standby.clone()));
     }
     // During a pause, the votes are pinned on purpose.
     if is_complete && detail.pause.is_none() {
         let kind_on = |node: &str| Some(supervisor.quorum()?.why_no_takeover(node)?.kind);
-        let lacking = redundancy(now, supervisor).unwrap_or_default().problems;
-        let others = lacking
+        let node_problems = redundancy(now, supervisor).unwrap_or_default().problems;
+        let others = node_problems
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
-        others.for_each(|of| add(false, format!("{} {}", of.node, of.describe())));
+        for (nodes, text) in group_by_text(others.map(|of| (of.node.clone(), of.describe()))) {
+            add(false, describe_shared(&nodes, &text));
+        }
     }
     unknown_standbys(now, supervisor, detail).into_iter().for_each(|unknown| add(false, unknown));
     problems
 }
 
 /// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".
-fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, in_reach: u32) -> String {
-    let reserve = redundancy(now, supervisor).unwrap_or_default();
-    let away = reserve
+fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, reachable: u32) -> String {
+    let redundancy = redundancy(now, supervisor).unwrap_or_default();
+    let away = redundancy
         .problems
         .iter()
-        .filter(|lacking| matches!(lacking.what, ProblemKind::Unreachable | ProblemKind::NoReply));
-    let mut away: Vec<&str> = away.map(|lacking| lacking.node.as_str()).collect();
+        .filter(|problem| matches!(problem.what, ProblemKind::Unreachable | ProblemKind::NoReply));
+    let mut away: Vec<&str> = away.map(|problem| problem.node.as_str()).collect();
     away.sort_unstable();
     let without = if away.is_empty() { String::new() } else { format!(", without {}", away.join(" and ")) };
-    let follows = match reserve.may_fail {
-        _ if reserve.is_isolated(detail.voters) => ": too few; look at the network of this host first",
-        _ if in_reach < votes_needed(supervisor) => ": too few",
+    let is_unknown = is_unknown_without_quorum(supervisor, detail, &locate(now, supervisor, detail));
+    let is_isolated = redundancy.is_isolated(detail.voters);
+    let advice = if is_isolated { "; check this host's network first" } else { "" };
+    let follows = match redundancy.may_fail {
+        _ if is_unknown => ": no quorum; the resource may be running elsewhere",
+        _ if is_isolated || reachable < votes_needed(supervisor) => ": no quorum",
         0 if detail.runs_on.is_some() && detail.pause.is_none() => ": no other node may fail now",
         _ => "",
     };
     match redundancy::offline_peer(supervisor) {
         Some(off) => format!("without {off}, which is off{follows}"),
-        None => format!("{in_reach} of {} votes{without}{follows}", detail.voters),
+        None => format!("{reachable} of {} votes{without}{follows}{advice}", detail.voters),
     }
 }
 
@@ -417,7 +477,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
         line("protection", format!("{}{suffix}", detail.protection.as_str()));
         match &detail.hardware_watchdog {
             Some(Ok(after)) => {
-                line("hardware", format!("watchdog armed: it resets this host when that stands still for {after:?}"));
+                line("hardware", format!("watchdog armed: it resets this host if the host hangs for {after:?}"));
             }
             Some(Err(why)) => line("hardware", format!("watchdog NOT ARMED: {why}")),
             None => {}
@@ -425,7 +485,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
         if let Some(standby) = &detail.takeover_outlook {
             line("standby", standby.clone());
         }
-        peer_problems(detail).for_each(|lacking| line("lacks", lacking));
+        peer_problems(detail).for_each(|problem| line("lacks", problem));
     }
     if let Some(why) = &detail.waiting_for {
         line("waits", why.clone());
@@ -469,16 +529,16 @@ fn lease_line(detail: &StatusDetail) -> String {
             format!("held here until +{:.1} s, {votes} of {} votes", left.as_secs_f64(), detail.voters)
         }
         (None, Some((holder, _))) if detail.is_vote_pinned => {
-            format!("held by node {holder} (its vote here is kept until {holder} gives it back or is fenced)")
+            format!("held by node {holder} (this node's vote is pinned until {holder} releases it or is fenced)")
         }
         (None, Some((holder, left))) if detail.is_vote_recovered && *holder == detail.node => {
             format!(
-                "none: this node had it before its start, and its own vote is bound for {:.1} s",
+                "none: this node held the lease before it restarted, and its own vote is bound for {:.1} s",
                 left.as_secs_f64()
             )
         }
         (None, Some((holder, left))) if detail.is_vote_recovered => format!(
-            "not known yet: before its start this node voted for {holder}, and waits to hear of it for {:.1} s",
+            "not known yet: this node voted for {holder} before it restarted, and waits for {holder} for another {:.1} s",
             left.as_secs_f64()
         ),
         (None, Some((holder, left))) => {

@@ -1,6 +1,7 @@
 //! `hastmonctl status --probe`: one line and an exit code, as Nagios, Icinga, Zabbix and Monit expect them of a plugin.
 
 use hastmon_core::types::Role;
+use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::view;
@@ -42,7 +43,7 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
     let unknown: Vec<&str> =
         entries.iter().filter(|entry| entry.outcome.is_err()).map(|entry| entry.resource.as_str()).collect();
     if !unknown.is_empty() {
-        return (ProbeStatus::Unknown, format!("no resource of this node: {}", unknown.join(", ")));
+        return (ProbeStatus::Unknown, format!("no such resource on this node: {}", unknown.join(", ")));
     }
     // Problems are reported in the detail, so a reply without it does not show that all is well.
     let lacks_detail = |entry: &&Entry<ResourceStatus>| matches!(&entry.outcome, Ok(status) if status.detail.is_none());
@@ -52,31 +53,29 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
             format!("the daemon's reply about {resource} is incomplete (hastmonctl status {resource})"),
         );
     }
-    let view::StatusSummary { counts, mut problems } = view::summarize(entries.iter());
-    problems.extend(entries.iter().filter_map(init_without_primary));
-    problems.extend(entries.iter().filter_map(down_without_reason));
-    let level = match problems.iter().map(|(is_grave, _)| *is_grave).max() {
-        None => ProbeStatus::Ok,
-        Some(false) => ProbeStatus::Warning,
-        Some(true) => ProbeStatus::Critical,
-    };
-    (level, problems.into_iter().fold(counts, |text, (_, problem)| text + "; " + &problem))
+    let unlisted = |entry: &Entry<ResourceStatus>| init_without_primary(entry).or_else(|| down_without_reason(entry));
+    let extra: Vec<_> = entries.iter().filter_map(|entry| Some((entry.resource.as_str(), unlisted(entry)?))).collect();
+    let view::StatusSummary { counts, verdict } = view::summarize(entries.iter(), &extra);
+    match verdict {
+        None => (ProbeStatus::Ok, counts),
+        Some((false, text)) => (ProbeStatus::Warning, format!("{counts}; {text}")),
+        Some((true, text)) => (ProbeStatus::Critical, format!("{counts}; {text}")),
+    }
 }
 
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
 /// is only a warning, because an init node receives nothing from the primary.
-fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
+fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
-    let name = &entry.resource;
-    Some((has_lease, format!("{name}: role init here, and no primary is heard (hastmonctl explain {name})")))
+    Some(StatusProblem::new(has_lease, "role init here, and no primary is known (see hastmonctl explain)".to_string()))
 }
 
 /// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
-fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<(bool, String)> {
+fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !view::runs(status))?;
     status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;
-    Some((true, format!("{}: not known to run, and the daemon's reply gives no reason", entry.resource)))
+    Some(StatusProblem::new(true, "not known to run, and the daemon's reply gives no reason".to_string()))
 }
 
 #[cfg(test)]
@@ -96,7 +95,7 @@ mod tests {
         assert_eq!(line(web(&[(false, away), (true, "a|b")])).1, 2);
         assert!(line(web(&[(true, "a|b")])).0.ends_with("web: a/b\n"));
         let unknown = Entry { outcome: Err(1), ..web(&[]) };
-        assert_eq!(line(unknown), ("UNKNOWN: no resource of this node: web\n".to_string(), 3));
+        assert_eq!(line(unknown), ("UNKNOWN: no such resource on this node: web\n".to_string(), 3));
         assert_eq!(super::line(Err("it is\noff")), ("CRITICAL: it is off\n".to_string(), 2));
     }
 
@@ -119,8 +118,8 @@ mod tests {
     fn problem_shared_by_many_resources_is_listed_once() {
         let of = |name| entry(name, State::Run, Some("a"), &[(false, if name == "db" { "late" } else { "paused" })]);
         let all = ["r1", "db", "r2", "r3", "r4"].map(of);
-        assert_eq!(line(Ok(&all)).0, "WARNING: 5 of 5 resources run; r1 and 3 more: paused; db: late\n");
-        assert!(line(Ok(&all[..4])).0.ends_with("r1: paused; db: late; r2: paused; r3: paused\n"));
+        assert_eq!(line(Ok(&all)).0, "WARNING: 5 of 5 resources run; r1 and 3 more: paused (and 1 more problem)\n");
+        assert!(line(Ok(&all[..4])).0.ends_with("r1, r2, r3: paused (and 1 more problem)\n"));
     }
 
     #[test]

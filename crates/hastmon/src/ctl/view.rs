@@ -1,7 +1,7 @@
 //! Formats hastmonctl's output: the summary and colours on a terminal, JSON, and wrapped sentences. The daemon has
 //! already decided what is a problem.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -46,8 +46,8 @@ impl Screen {
         if self.has_colours { format!("{colour}{text}{PLAIN}") } else { text.to_string() }
     }
 
-    fn paint_problem(self, is_grave: bool, text: &str) -> String {
-        self.paint(if is_grave { RED } else { YELLOW }, text)
+    fn paint_problem(self, is_severe: bool, text: &str) -> String {
+        self.paint(if is_severe { RED } else { YELLOW }, text)
     }
 }
 
@@ -68,24 +68,24 @@ pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: 
     text
 }
 
-/// The summary line: how many resources run, and their problems.
+/// The summary line: how many resources run, and the worst problem.
 pub(crate) struct StatusSummary {
     pub(crate) counts: String,
-    /// Each problem as its severity (`true` if critical) and its text with the resource name.
-    pub(crate) problems: Vec<(bool, String)>,
+    /// The severity of the worst problem (`true` if critical), and a text that names it and counts the other problems.
+    pub(crate) verdict: Option<(bool, String)>,
 }
 
-/// Counts the running resources and collects their problems.
-pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone) -> StatusSummary {
+/// Counts the running resources and picks their worst problem. `extra` lists problems that the daemon did not report,
+/// each with its resource name.
+pub(crate) fn summarize<'a>(
+    entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone,
+    extra: &[(&str, StatusProblem)],
+) -> StatusSummary {
     let known = entries.clone().filter_map(|entry| entry.outcome.as_ref().ok());
-    let runs = known.clone().filter(|status| runs(status) && !is_crash_looping(status)).count();
+    let running = known.clone().filter(|status| runs(status) && !is_crash_looping(status)).count();
     let is_unsure =
         known.clone().any(|status| status.detail.as_ref().is_some_and(|detail| detail.is_location_uncertain));
-    let down = match known.clone().filter(|status| is_crash_looping(status)).count() {
-        0 => String::new(),
-        1 => ", 1 does not stay up".to_string(),
-        many => format!(", {many} do not stay up"),
-    };
+    let paused = known.clone().filter(|status| status.detail.as_ref().is_some_and(|of| of.pause.is_some())).count();
     let all = known.count();
     let (resources, verb) = match (all, is_unsure) {
         (1, false) => ("resource", "runs"),
@@ -94,36 +94,49 @@ pub(crate) fn summarize<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStat
         (1, true) => ("resource", "is known to run"),
         (_, true) => ("resources", "are known to run"),
     };
-    let describe = |entry: &'a Entry<ResourceStatus>| {
-        let problems = problems_of(entry);
-        let words: Vec<&str> = problems.iter().map(|problem| problem.text.as_str()).collect();
-        let is_grave = problems.iter().any(|problem| problem.is_severe);
-        (!problems.is_empty()).then(|| (entry.resource.as_str(), (is_grave, words.join(", "))))
-    };
-    StatusSummary {
-        counts: format!("{runs} of {all} {resources} {verb}{down}"),
-        problems: merge_problems(&entries.filter_map(describe).collect::<Vec<_>>()),
+    // Among problems of equal severity, those of a resource that is down come first.
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_by_key(|entry| entry.outcome.as_ref().is_ok_and(runs));
+    let mut problems: Vec<(&str, &StatusProblem)> = extra.iter().map(|(name, problem)| (*name, problem)).collect();
+    for entry in entries {
+        problems.extend(problems_of(entry).iter().map(|problem| (entry.resource.as_str(), problem)));
     }
+    let verdict = verdict(&problems);
+    // A pause prevents recovery, so it stays visible when a severe problem takes its place.
+    let is_severe = verdict.as_ref().is_some_and(|(is_severe, _)| *is_severe);
+    let paused = if is_severe && paused > 0 { format!(", {paused} paused") } else { String::new() };
+    StatusSummary { counts: format!("{running} of {all} {resources} {verb}{paused}"), verdict }
 }
 
-/// A problem shared by more resources than this is listed once. A lost node affects all resources, and an alert shows
-/// only one line.
-const MAX_REPEATS: usize = 3;
+/// The maximum number of resources named for one problem; the rest are counted. A lost node affects all resources, and
+/// an alert shows only one line.
+const MAX_NAMES: usize = 3;
 
-/// Prefixes each problem with its resource name, and merges problems that many resources share.
-fn merge_problems(all: &[(&str, (bool, String))]) -> Vec<(bool, String)> {
-    let mut alike = BTreeMap::new();
-    all.iter().for_each(|(name, problem)| alike.entry(problem).or_insert((name, 0)).1 += 1);
-    let lines = all.iter().filter_map(|(name, problem @ (is_grave, words))| match *alike.get(problem)? {
-        (_, ..=MAX_REPEATS) => Some((*is_grave, format!("{name}: {words}"))),
-        (first, count) => (first == name).then(|| (*is_grave, format!("{name} and {} more: {words}", count - 1))),
-    });
-    lines.collect()
+/// Names the first of the most severe problems with the resources that share it, and counts the other problems. A
+/// problem that several resources share counts once.
+fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
+    let (_, worst) = problems.iter().min_by_key(|(_, problem)| !problem.is_severe)?;
+    let sharing = problems.iter().filter(|(_, problem)| problem.text == worst.text);
+    let names: Vec<&str> = sharing.map(|(name, _)| *name).collect();
+    let names = match names.as_slice() {
+        [first, rest @ ..] if rest.len() >= MAX_NAMES => format!("{first} and {} more", rest.len()),
+        few => few.join(", "),
+    };
+    let distinct: BTreeSet<&str> = problems.iter().map(|(_, problem)| problem.text.as_str()).collect();
+    let others = match distinct.len().saturating_sub(1) {
+        0 => String::new(),
+        1 => " (and 1 more problem)".to_string(),
+        many => format!(" (and {many} more problems)"),
+    };
+    Some((worst.is_severe, format!("{names}: {}{others}", worst.text)))
 }
 
 fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone, screen: Screen) -> String {
-    let StatusSummary { counts, problems } = summarize(entries);
-    problems.iter().fold(counts, |text, (is_grave, problem)| text + "; " + &screen.paint_problem(*is_grave, problem))
+    let StatusSummary { counts, verdict } = summarize(entries, &[]);
+    match verdict {
+        Some((is_severe, text)) => format!("{counts}; {}", screen.paint_problem(is_severe, &text)),
+        None => counts,
+    }
 }
 
 fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
@@ -303,7 +316,7 @@ pub(crate) mod tests {
         runs_on: Option<&str>,
         problems: &[(bool, &str)],
     ) -> Entry<ResourceStatus> {
-        let problems = problems.iter().map(|(is_grave, text)| StatusProblem::new(*is_grave, (*text).to_string()));
+        let problems = problems.iter().map(|(is_severe, text)| StatusProblem::new(*is_severe, (*text).to_string()));
         let detail = StatusDetail {
             runs_on: runs_on.map(ToString::to_string),
             problems: problems.collect(),
@@ -335,10 +348,10 @@ pub(crate) mod tests {
             entry("storage", State::Stopped, None, &[(true, "no primary"), (true, "1 of 3 votes")]),
         ];
         let without = Screen { has_colours: false };
-        let text = "2 of 3 resources run; storage: no primary, 1 of 3 votes";
+        let text = "2 of 3 resources run; storage: no primary (and 1 more problem)";
         assert_eq!(summary(entries.iter(), without), text);
         let with = summary(entries.iter(), Screen { has_colours: true });
-        assert_eq!(with, "2 of 3 resources run; \u{1b}[31mstorage: no primary, 1 of 3 votes\u{1b}[0m");
+        assert_eq!(with, "2 of 3 resources run; \u{1b}[31mstorage: no primary (and 1 more problem)\u{1b}[0m");
     }
 
     #[test]
@@ -358,7 +371,7 @@ pub(crate) mod tests {
         web.outcome.as_mut().unwrap().detail.as_mut().unwrap().recent_exits = Some(34);
         let entries = [web, entry("db", State::Run, Some("a"), &[])];
         let screen = Screen { has_colours: false };
-        assert_eq!(summary(entries.iter(), screen), "1 of 2 resources run, 1 does not stay up");
+        assert_eq!(summary(entries.iter(), screen), "1 of 2 resources run");
         assert_eq!(json_of(&entries[0])["runs"], true, "programs read the state of the moment");
     }
 
@@ -367,7 +380,7 @@ pub(crate) mod tests {
         let storage = entry("storage", State::Stopped, None, &[(true, "no primary"), (false, "1 complaint")]);
         let blocks = [(&storage, "storage:\n  role: secondary\n\n".to_string())];
         let plain = for_terminal(&blocks, Screen { has_colours: false });
-        let expected = "0 of 1 resource runs; storage: no primary, 1 complaint\n\n\
+        let expected = "0 of 1 resource runs; storage: no primary (and 1 more problem)\n\n\
                         storage:\n  ! no primary\n  ! 1 complaint\n  role: secondary\n\n";
         assert_eq!(plain, expected);
         let mut coloured = for_terminal(&blocks, Screen { has_colours: true });
@@ -382,7 +395,28 @@ pub(crate) mod tests {
     fn summary_uses_the_colour_of_the_most_severe_problem() {
         let entries = [entry("web", State::Run, None, &[(false, "paused by root on a"), (true, "1 of 3 votes")])];
         let text = summary(entries.iter(), Screen { has_colours: true });
-        assert_eq!(text, "1 of 1 resource runs; \u{1b}[31mweb: paused by root on a, 1 of 3 votes\u{1b}[0m");
+        assert_eq!(text, "1 of 1 resource runs; \u{1b}[31mweb: 1 of 3 votes (and 1 more problem)\u{1b}[0m");
+    }
+
+    #[test]
+    fn summary_prefers_a_resource_that_is_down_and_counts_shared_problems_once() {
+        let away = (false, "2 of 3 votes");
+        let entries = [
+            entry("web", State::Run, Some("a"), &[(true, "forced by an operator"), away]),
+            entry("db", State::Stopped, None, &[(true, "no primary"), away]),
+            entry("mail", State::Stopped, None, &[(true, "no primary"), away]),
+        ];
+        let text = summary(entries.iter(), Screen { has_colours: false });
+        assert_eq!(text, "1 of 3 resources run; db, mail: no primary (and 2 more problems)");
+    }
+
+    #[test]
+    fn pause_stays_visible_next_to_a_severe_problem() {
+        let mut web = entry("web", State::Stopped, None, &[(false, "paused by root on a"), (true, "no primary")]);
+        let pause = hastmon_core::pause::PauseDetails { by: "root".to_string(), since_unix_s: 0, left: None };
+        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().pause = Some(("a".to_string(), pause));
+        let text = summary([&web].into_iter(), Screen { has_colours: false });
+        assert_eq!(text, "0 of 1 resource runs, 1 paused; web: no primary (and 1 more problem)");
     }
 
     #[test]

@@ -47,7 +47,7 @@ fn wait_fed(device: &PathBuf) {
 #[test]
 fn device_is_fed_while_healthy_and_disarmed_at_shutdown() {
     let (lab, device) = guarded();
-    let armed = "watchdog armed: it resets this host when that stands still for 3s";
+    let armed = "watchdog armed: it resets this host if the host hangs for 3s";
     wait_for("it is armed", || lab.res("a").field("hardware") == armed);
     assert_eq!(lab.res("b").field("hardware"), "");
     wait_fed(&device);
@@ -123,7 +123,7 @@ fn start_under(lab: &Lab, wrapper: &[String]) {
 fn device_is_reported_as_armed_only_if_its_timeout_was_read_back() {
     for (wdctl, expected) in [
         ("echo unsupported >&2; exit 1", "watchdog NOT ARMED: the timeout of "),
-        ("echo Timeout: 8 seconds", "watchdog armed: it resets this host when that stands still for 8s"),
+        ("echo Timeout: 8 seconds", "watchdog armed: it resets this host if the host hangs for 8s"),
     ] {
         let (lab, device) = with_device();
         // Use a private null device and a fake wdctl that only prints.

@@ -148,17 +148,20 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
     }
     wait_for("it is seen", || on_terminal(&lab, "a", "env NO_COLOR=1 TERM=xterm").contains("1 of 3 votes"));
     let coloured = wait_some("it has stopped", || {
-        Some(on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm"))
-            .filter(|text| text.contains("res: not known here whether it runs elsewhere, 1 of 3 votes"))
+        Some(on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm")).filter(|text| {
+            text.contains("res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
+        })
     });
-    let unknown = "res: not known here whether it runs elsewhere, 1 of 3 votes";
+    let unknown = "res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere";
     let start = format!("0 of 1 resource is known to run; \u{1b}[31m{unknown}");
     assert!(coloured.starts_with(&start), "{coloured:?}");
     for environment in ["env NO_COLOR=1 TERM=xterm", "env -u NO_COLOR TERM=dumb"] {
         let plain = on_terminal(&lab, "a", environment);
         assert!(plain.starts_with(&format!("0 of 1 resource is known to run; {unknown}")), "{plain:?}");
         assert!(
-            !plain.contains('\u{1b}') && plain.contains("  ! 1 of 3 votes, without b and w: too few\n"),
+            !plain.contains('\u{1b}')
+                && plain
+                    .contains("  ! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere\n"),
             "{plain:?}"
         );
     }

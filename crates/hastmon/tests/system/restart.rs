@@ -500,7 +500,9 @@ fn new_script_starts_nothing_if_the_old_stop_failed_during_a_restart() {
         let old = lab.script("a").display().to_string();
         lab.write_config(&lab.standard_config().replacen(&old, &new.display().to_string(), 1));
     });
-    wait_for("the old script is in charge", || lab.ctl("a", &["check"]).stdout.contains("goes on with the script"));
+    wait_for("the old script is in charge", || {
+        lab.ctl("a", &["check"]).stdout.contains("previous script or parts stay in use")
+    });
     assert!(!lab.dir().join("new.calls").exists());
 }
 

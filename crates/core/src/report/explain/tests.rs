@@ -101,7 +101,7 @@ fn crash_loop_is_reported_with_the_last_output() {
     assert_eq!(bench.line("script").as_deref(), Some(&*format!("status: {output}")));
     let detail = bench.detail();
     let first = &detail.problems[0];
-    assert!(first.is_severe && first.text.starts_with("does not stay up"), "{first:?}");
+    assert!(first.is_severe && first.text.starts_with("keeps exiting"), "{first:?}");
     let headline = crate::report::headline::headline(bench.daemon.resources());
     assert_eq!(headline, "primary, does not run: r");
 }
@@ -258,7 +258,7 @@ fn resource_left_running_during_a_pause_is_not_reported_as_down() {
     assert!(off.iter().all(|(is_grave, _)| !is_grave), "{off:?}");
     assert_contains(&explained(&bench).why, "r may still run on b: it was paused there, and hastmon is off there now");
     let dead = message(&mut bench, crate::node::LinkError::Failed("hastmon does not run there".into()));
-    let may_run = "may run on b, which had the lease last and is not heard here";
+    let may_run = "may run on b, which last held the lease and is now silent";
     assert!(dead.contains(&(true, may_run.to_string())), "{dead:?}");
 }
 
@@ -294,7 +294,7 @@ fn status_problems(bench: &DaemonBench) -> (bool, Vec<String>) {
 fn isolated_node_does_not_claim_that_the_resource_is_down() {
     let mut bench = bench_in(Role::Secondary, State::Stopped, 1);
     assert!(status_problems(&bench).0);
-    assert_eq!(status_problems(&bench).1[0], "not known here whether it runs elsewhere");
+    assert_contains(&status_problems(&bench).1[..1], "no quorum; the resource may be running elsewhere");
     assert_contains(
         &explained(&bench).why,
         "a does not know whether r runs elsewhere: no primary is connected to it, and 1 of 3",
@@ -303,7 +303,7 @@ fn isolated_node_does_not_claim_that_the_resource_is_down() {
     bench.on("c", |c| c.bind_to("b"));
     bench.regain("c");
     assert!(status_problems(&bench).0);
-    assert_eq!(status_problems(&bench).1[0], "may run on b, which had the lease last and is not heard here");
+    assert_eq!(status_problems(&bench).1[0], "may run on b, which last held the lease and is now silent");
     assert_contains(
         &explained(&bench).why,
         "b may run r, and is not heard by a. It had the lease a moment ago, as other nodes say.",
@@ -312,7 +312,7 @@ fn isolated_node_does_not_claim_that_the_resource_is_down() {
     let bench = bench_in(Role::Primary, State::Stopped, 1);
     assert!(
         status_problems(&bench).0
-            && status_problems(&bench).1.contains(&"not known here whether it runs elsewhere".to_string())
+            && status_problems(&bench).1[0].contains("no quorum; the resource may be running elsewhere")
     );
     // A quorum knows that no node holds the lease.
     assert_eq!(status_problems(&bench_in(Role::Secondary, State::Stopped, 2)).1[0], "no primary");
@@ -373,10 +373,9 @@ fn difference_in_digested_settings_is_described_with_advice() {
         here: here.to_string(),
         there: there.to_string(),
     };
-    let copy =
-        "is not the same here and on b: copy the right file to the other node, and type there: hastmonctl reload";
+    let copy = "differs between this node and b: copy the correct configuration to the other node, then run hastmonctl reload there";
     let parts = of("parts", "digest 8652625f", "digest b89c95cb").describe();
-    assert!(parts.starts_with("what the resource is made of (the lines address, ") && parts.ends_with(copy), "{parts}");
+    assert!(parts.starts_with("the list of parts (the lines address, ") && parts.ends_with(copy), "{parts}");
     assert_eq!(of("friend", "b", "digest b89c95cb").describe(), format!("friend {copy}"));
     assert_eq!(of("lease", "3s", "9s").describe(), "lease is 3s here and 9s on b");
     // The difference also appears in the list of problems.
@@ -397,7 +396,7 @@ fn difference_in_digested_settings_is_described_with_advice() {
         },
     );
     let troubles = status_problems(&bench).1;
-    assert!(troubles.contains(&"what the resource is made of differs on b".to_string()), "{troubles:?}");
+    assert!(troubles.contains(&"the list of parts differs on b".to_string()), "{troubles:?}");
 }
 
 /// A primary whose resource has this part.

@@ -69,7 +69,7 @@ fn started(found: Option<(&str, u64)>) -> DaemonBench {
 fn recovered_vote_is_marked_as_old_until_its_holder_renews() {
     let mut bench = started(Some(("b", 5)));
     assert!(
-        line(&bench, "lease").starts_with("not known yet: before its start this node voted for b"),
+        line(&bench, "lease").starts_with("not known yet: this node voted for b before it restarted"),
         "{:?}",
         bench.lines()
     );
@@ -77,7 +77,11 @@ fn recovered_vote_is_marked_as_old_until_its_holder_renews() {
     bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Renew, 5)));
     assert!(line(&bench, "lease").starts_with("held by node b"), "{:?}", bench.lines());
     let bench = started(Some(("a", 5)));
-    assert!(line(&bench, "lease").starts_with("none: this node had it before its start"), "{:?}", bench.lines());
+    assert!(
+        line(&bench, "lease").starts_with("none: this node held the lease before it restarted"),
+        "{:?}",
+        bench.lines()
+    );
 }
 
 #[test]
@@ -166,10 +170,17 @@ fn unreachable_node_is_named_with_the_remaining_redundancy() {
     let found = message(&bench);
     assert_eq!((found.is_severe, &*found.text), (false, "2 of 3 votes, without c: no other node may fail now"));
     let mut bench = bench_in(Role::Secondary, "b c");
-    assert_eq!(message(&bench).text, "1 of 3 votes, without b and c: too few; look at the network of this host first");
+    assert_eq!(
+        message(&bench).text,
+        "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere; check this host's network first"
+    );
     let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Primary, 100));
     bench.give(crate::node::Input::PeerClosed { conn, why: Some("the keys differ".to_string()) });
-    assert_eq!(message(&bench).text, "1 of 3 votes, without b and c: too few", "b calls, with another secret");
+    assert_eq!(
+        message(&bench).text,
+        "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere",
+        "b calls, with another secret"
+    );
 }
 
 #[test]
@@ -315,4 +326,33 @@ fn paused_secondary_shows_that_it_does_not_take_over() {
     let resources = [crate::testing::RESOURCE.to_string()].into();
     bench.control(&crate::wire::request::Request::Pause { resources, by: "root".to_string(), span: None });
     assert_eq!(line(&bench, "standby"), "takes nothing over: paused");
+}
+
+#[test]
+fn lost_quorum_is_one_problem() {
+    for role in [Role::Primary, Role::Secondary] {
+        let problems = bench_in(role, "b c").detail().problems;
+        let [only] = &problems[..] else { panic!("{problems:?}") };
+        assert!(only.is_severe && only.text.contains("no quorum"), "{only:?}");
+    }
+}
+
+#[test]
+fn start_failure_shared_by_several_nodes_is_listed_once() {
+    let mut bench = DaemonBench::with_lease("", "");
+    bench.answers(Hook::Start, Exit::Code(1), &["no such device"]);
+    bench.set_role(Role::Primary);
+    let takeover = Some(crate::reason::Reason::new(NoTakeover::StartsFailed, "start: exit code 1: no such device"));
+    bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
+    let problems = detail(bench.now, &bench.daemon.resources()[0], None).problems;
+    assert_eq!(problems[0].text, "on a, b: start: exit code 1: no such device");
+    assert!(problems.iter().all(|problem| !problem.text.starts_with("primary, state")), "{problems:?}");
+}
+
+#[test]
+fn nodes_with_the_same_problem_share_a_line() {
+    let reports = [("b", "is late"), ("c", "is off"), ("d", "is late")];
+    let groups = group_by_text(reports.into_iter().map(|(node, text)| (node.to_string(), text.to_string())));
+    let lines: Vec<String> = groups.iter().map(|(nodes, text)| describe_shared(nodes, text)).collect();
+    assert_eq!(lines, ["b is late (also d)", "c is off"]);
 }

@@ -185,8 +185,8 @@ fn head(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     } else if model.is_new() {
         page.line("asking hastmon ...", PLAIN);
     } else {
-        let StatusSummary { counts, problems } = summarize(model.entries().iter());
-        let problems = problems.iter().map(|(is_grave, text)| (clean(text), theme.problem_style(*is_grave)));
+        let StatusSummary { counts, verdict } = summarize(model.entries().iter(), &[]);
+        let problems = verdict.iter().map(|(is_grave, text)| (clean(text), theme.problem_style(*is_grave)));
         let problems: Vec<_> = problems.collect();
         let rest = problems.iter().flat_map(|(text, style)| [("; ", PLAIN), (text.as_str(), *style)]);
         page.parts(&[(counts.as_str(), BOLD)].into_iter().chain(rest).collect::<Vec<_>>());
@@ -445,7 +445,7 @@ mod tests {
     #[test]
     fn screen_of_80_columns_shows_everything() {
         let expected = "\
-2 of 3 resources run; storage: no primary, 1 of 3 votes               a 00:00:00
+2 of 3 resources run; storage: no primary (and 1 more problem)        a 00:00:00
   RESOURCE   ROLE      STATE      PRIMARY  LEASE     VOTES PROTECTION    STANDBY
 > web        primary   run        a        2.1 s     3/3   lease         -
   db         primary   run        a        2.1 s     3/3   lease         -

@@ -27,7 +27,7 @@ fn node_cut_off_from_the_primary_reports_where_the_resource_may_run() {
     // By then the vote of b has expired, while that of w is still being renewed.
     pause(Duration::from_secs(10));
     let status = lab.ctl("b", &["status", "--json"]).stdout;
-    assert!(status.contains("may run on a, which had the lease last and is not heard here"), "{status}");
+    assert!(status.contains("may run on a, which last held the lease and is now silent"), "{status}");
     assert_eq!((lab.running("a"), lab.running("b")), (1, 0));
 }
 

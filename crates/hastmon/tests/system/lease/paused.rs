@@ -90,7 +90,7 @@ fn resume_while_the_primary_is_down_starts_nothing_elsewhere() {
     resume(&lab, "b");
     pause(VOTES_FREE);
     assert_eq!((starts_and_stops(&lab), lab.running("a"), lab.running("b")), (before, 1, 0));
-    assert!(lab.res("b").field("lease").contains("its vote here is kept"), "{:?}", lab.res("b"));
+    assert!(lab.res("b").field("lease").contains("this node's vote is pinned"), "{:?}", lab.res("b"));
     lab.start("a");
     lab.wait_status("a", "primary", "run");
     wait_field(&lab, "a", "lease", "held here until");
