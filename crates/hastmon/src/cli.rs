@@ -124,7 +124,7 @@ fn suggest_command(error: &clap::Error, words: &[OsString]) -> Option<String> {
 fn check_role(role: Role, names: &[String], force: bool) -> Result<(), EarlyExit> {
     check_names(names)?;
     if force && role != Role::Primary {
-        return Err(wrong_usage("--force is for the role primary alone: no other role waits for anything"));
+        return Err(wrong_usage("--force applies only to the role primary: no other role waits for votes"));
     }
     if force && names == [ALL_RESOURCES] {
         return Err(wrong_usage("--force needs the names of the resources, not \"all\""));
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(command("hastmonctl role primary web --force -d --yes"), forced(true));
         for (line, part) in [
             ("hastmonctl role --yes primary web", "--force"),
-            ("hastmonctl role --force secondary web", "for the role primary alone"),
+            ("hastmonctl role --force secondary web", "applies only to the role primary"),
             ("hastmonctl role --force primary all", "needs the names"),
             ("hastmonctl status --force", "'--force'"),
         ] {

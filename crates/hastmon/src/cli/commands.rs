@@ -52,7 +52,7 @@ pub enum CtlCommand {
     Switchover {
         /// The resource
         resource: String,
-        /// The node that is to run it
+        /// The target node
         #[arg(value_name = "NODE")]
         to: Option<String>,
     },
@@ -122,14 +122,14 @@ pub enum CtlCommand {
         #[arg(default_value = "hastmonctl", hide_possible_values = true, value_parser = PossibleValuesParser::new(man::NAMES))]
         page: String,
     },
-    /// Print the completion for a shell
+    /// Print a shell completion script
     #[command(after_help = help::COMPLETION_HELP, override_usage = help::COMPLETION_USAGE)]
     Completion {
         /// The shell
         shell: Shell,
     },
     #[command(hide = true)]
-    #[expect(missing_docs, reason = "shells call it, and its help has no words")]
+    #[expect(missing_docs, reason = "only shell completion calls this hidden command")]
     CompleteNames { of: NameKind },
     /// Show resources: role, state, remotes, complaints
     #[command(after_help = help::STATUS_HELP, override_usage = help::STATUS_USAGE)]
@@ -143,7 +143,7 @@ pub enum CtlCommand {
         /// One line and an exit code, for Nagios and the like
         #[arg(long, conflicts_with_all = ["json", "watch"])]
         probe: bool,
-        /// Resources; none, or "all", for every one of this node
+        /// Resources (default: all resources of this node)
         #[arg(value_name = "NAME", default_value = ALL_RESOURCES, hide_default_value = true)]
         names: Vec<String>,
     },
@@ -153,7 +153,7 @@ pub enum CtlCommand {
         /// State directory, overriding the configuration
         #[arg(short, long, value_name = "DIR")]
         statedir: Option<PathBuf>,
-        /// Resources; none, or "all", for every one of this node
+        /// Resources (default: all resources of this node)
         #[arg(value_name = "NAME", default_value = ALL_RESOURCES, hide_default_value = true)]
         names: Vec<String>,
     },
@@ -169,7 +169,7 @@ pub enum CtlCommand {
         /// Print the shortest equivalent form
         #[arg(long)]
         short: bool,
-        /// With --short: write it there, with its secrets
+        /// With --short: write to this file, with secrets
         #[arg(short, long, value_name = "FILE", requires = "short")]
         output: Option<PathBuf>,
     },

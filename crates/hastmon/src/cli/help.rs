@@ -11,33 +11,33 @@ starts it on another node when that one fails.";
 
 pub(super) const DAEMON_HELP: &str = "\
 Start: hastmon reads the configuration, opens its sockets and goes to the
-background. Until then errors come to the terminal; from then on they are in the
-system's log (facility daemon).
+background. Until then, errors go to the terminal; afterwards they go to the
+system log (facility daemon).
 
 Files:
   /etc/hastmon/hastmon.conf    configuration, the same file on every node, or
-  /usr/local/etc/hastmon.conf  this one, which counts where there are both
+  /usr/local/etc/hastmon.conf  this one, which is used if both exist
   /var/run/hastmon.pid         process id of the daemon
   /var/run/hastmonctl          socket that hastmonctl talks to
-  /var/lib/hastmon             votes that it has given, so that a restart does
-    (/var/db on FreeBSD)         not give them twice; pauses; the history
+  /var/lib/hastmon             votes granted, so that a restart does
+    (/var/db on FreeBSD)         not grant them twice; pauses; the history
 
 Signals:
-  HUP        read the configuration again; a faulty file changes nothing
-  TERM, INT  stop the resources that run on this node, then exit; what is
-             paused, with votes kept by a majority, runs on
+  HUP        reload the configuration; an invalid one changes nothing
+  TERM, INT  stop the resources that run on this node, then exit; a paused
+             resource keeps running if a quorum keeps its votes for it
 
-What to type:
-  hastmonctl status              what this node does, and what it knows
-  hastmonctl dump                check the configuration and show its meaning
-  hastmonctl switchover web      move the resource web from here elsewhere
-  hastmon -F -d                  run in this terminal and tell what happens
+Examples:
+  hastmonctl status              show the resources of this node
+  hastmonctl dump                check the configuration and print all values
+  hastmonctl switchover web      move the resource web to another node
+  hastmon -F -d                  run in the foreground with debug output
   ps ax | grep '[h]astmon: '     the workers: one process for each resource
 
 Exit codes:
   0 done             64 wrong usage          66 a file cannot be read
-  69 unavailable     70 fault of hastmon     71 the system refused
-  73 no pidfile      75 another one runs     78 faulty configuration
+  69 unavailable     70 internal error       71 system error
+  73 no pidfile      75 already running      78 invalid configuration
 
 The manual: man hastmon, or: hastmonctl man hastmon";
 
@@ -74,49 +74,50 @@ where ROLE is init, primary, secondary or watchdog";
 pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]";
 
 pub(super) const SWITCHOVER_HELP: &str = "\
-Call it on the node that runs the resource. It stops it here, hands the votes to
-NODE (default: the best of the nodes that are ready), starts it there, and tells
-how long each step took. If no node is ready nothing is stopped. If the start
-there fails the resource is started here again. It waits for all of that; when
-it is interrupted the switchover goes on nevertheless.
+Run this on the node that runs the resource. It stops the resource, hands the
+votes to NODE (default: the best node that is ready), starts the resource there,
+and shows how long each step took. If no node is ready, nothing is stopped. If
+the start on NODE fails, the resource is started here again. The command waits
+for the result; interrupting it does not cancel the switchover.
 
-Or call it on a secondary with its own name as NODE: it has the primary hand the
-resource over to it, whatever their priorities.
+Or run it on a secondary, with that node's own name as NODE: the primary then
+hands the resource over to it, regardless of priorities.
 
-Exit code 1 when the resource has not moved: the text says why.";
+Exit code 1 if the resource has not moved; the output says why.";
 
 pub(super) const DRILL_USAGE: &str = "hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]";
 
 pub(super) const DRILL_HELP: &str = "\
-Call it on the node that runs the resource: it goes to NODE by switchover, and
-back, N times, and you see how long each step took. The service is interrupted
-2 x N times, so it asks first. It ends at the first switchover that fails, and
-says where the resource runs then. Interrupted (Ctrl-C, TERM, HUP), it waits for
-the switchover that runs, and brings the resource back.
---node names the node here, as -n is the number of rounds.
+Run this on the node that runs the resource. It switches the resource over to
+NODE and back, N times, and shows how long each step took. The service is
+interrupted 2 x N times, so the command asks for confirmation. It stops at the
+first switchover that fails and shows where the resource runs. If interrupted
+(Ctrl-C, TERM, HUP), it waits for the current switchover and moves the resource
+back. Use --node to name this node, because -n is the number of rounds.
 
-Exit code 1 when not all rounds were made, 64 when there is nobody to ask.";
+Exit code 1 if not all rounds completed, 64 if it cannot ask for confirmation.";
 
 pub(super) const PAUSE_USAGE: &str = "hastmonctl pause [--for DURATION] [-d] [-c config] [-n node] all|name...";
 
 pub(super) const PAUSE_HELP: &str = "\
-While a resource is paused, no node of the cluster starts it, stops it or takes
-it over. Everything else goes on. It does not matter on which node it is called,
-and it survives restarts of hastmon: a daemon that is stopped or upgraded leaves
-the resource running.
+While a resource is paused, no node starts it, stops it or takes it over.
+Everything else continues. You can run this on any node. A pause survives
+restarts of hastmon: a daemon that is stopped or upgraded leaves the resource
+running.
 
-It waits for a moment and tells how many nodes keep their votes for the primary.
-With a majority of them its daemon may be stopped; without one it would stop the
-resource, because another node could start it. Exit code 1 then.
+The command waits briefly and shows how many nodes keep their votes for the
+primary. With a quorum of them, the primary's daemon can be stopped safely.
+Without one, the exit code is 1: stopping that daemon would stop the resource,
+because another node could start it.
 
 DURATION is a number with ms, s, m, h or d, such as 30m; a year at most.";
 
 pub(super) const RESUME_USAGE: &str = "hastmonctl resume [-d] [-c config] [-n node] all|name...";
 
 pub(super) const RESUME_HELP: &str = "\
-Ends a pause on all nodes. A node that cannot be reached hears of it when it is
-back; until then nobody takes over what its daemon has left running. If it will
-never be back: hastmonctl role --force primary, on another node.";
+Ends a pause on all nodes. An unreachable node is informed when it returns;
+until then, no node takes over a resource that its daemon left running. If it
+will never return, run on another node: hastmonctl role --force primary NAME";
 
 pub(super) const STATUS_USAGE: &str = "\
 hastmonctl status [--json | --probe | -w] [-d] [-c config] [-n node]
@@ -126,69 +127,75 @@ pub(super) const WATCH_USAGE: &str = "\
 hastmonctl watch [-d] [-c config] [-n node] [-s statedir] [all|name...]";
 
 pub(super) const WATCH_HELP: &str = "\
-All resources, the nodes of the selected one, and the last events of the
-history, as they change. Keys: j/k or arrows select, s switches over, p pauses,
-u resumes, ? helps, q quits. Before anything is changed there is a question.
-It goes on when the daemon is restarted. Without a terminal: exit code 64.";
+Shows a live view of all resources, the nodes of the selected resource, and the
+latest events. Keys: j/k or arrows select, s switches over, p pauses, u resumes,
+? shows help, q quits. Every change asks for confirmation. The view survives a
+restart of the daemon.
+
+Exit code 64 without a terminal.";
 
 pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [-d] [-c config] [-n node] RESOURCE";
 
 pub(super) const EXPLAIN_HELP: &str = "\
-As this node sees it. Where it and another node say different things, the one
-that runs the resource is right.
+Shows this node's view. If two nodes disagree, trust the one that runs the
+resource.
 
-Exit code 1 when there is no resource of that name.";
+Exit code 1 if there is no resource of that name.";
 
 pub(super) const CHECK_USAGE: &str = "hastmonctl check [--run] [--json] [-d] [-c config] [-n node]";
 
 pub(super) const CHECK_HELP: &str = "\
-It needs no daemon. If one answers, it also says which nodes run another file.
-Warnings are told apart from errors, and do not change the exit code.
+Works without a daemon. If a daemon answers, the command also lists the nodes
+whose configuration differs. Warnings do not change the exit code.
 
-Exit code 78 when there is an error, else 0.";
+Exit code 78 if there is an error, otherwise 0.";
 
 pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE";
 
 pub(super) const TEST_EXEC_HELP: &str = "\
-It starts the resource on this node twice, stops it twice, asks for its status
-after each, and calls the script with an event that does not exist; each within
-the time limits of the configuration. At the end it is stopped. The resource
-must have the role init here, and run nowhere: the other nodes are asked. While
-one of them does not answer, while its vote is promised, or the resource paused,
-it wants --yes: you answer for it.
+Starts the resource on this node twice, stops it twice, runs status after each
+step, and calls the script with an unknown event. The configured timeouts apply.
+The resource is left stopped.
 
-Exit code 1 when the script breaks the contract, or the test was refused.";
+The resource must have the role init here and must not run on any node; the
+other nodes are asked. If one of them does not answer, if a vote for the
+resource is still promised, or if the resource is paused, pass --yes to confirm
+that it runs nowhere.
+
+Exit code 1 if the script breaks the contract or the test was refused.";
 
 pub(super) const UPGRADE_USAGE: &str = "hastmonctl upgrade [--no-pause] [-d] [-c config] [-n node]";
 
 pub(super) const UPGRADE_HELP: &str = "\
-A package does this by itself. What runs is not interrupted: it checks the
-configuration with the new version, and has the service manager restart the
-daemon. Around the restart of an older one that would stop what runs, it pauses
-all resources; then call it on one node after the other. A daemon that was
-started by hand is started again with the same options, unless it is that old.
+Packages run this automatically. It checks the configuration with the new
+version and has the service manager restart the daemon, without interrupting
+resources. If the running daemon is so old that a restart would stop resources,
+all resources are paused during the restart; in that case, upgrade one node at a
+time. A daemon that was started by hand is restarted with the same options,
+unless it is that old.
 
-If a check fails, or too few votes would be kept, nothing is done. Should it be
-killed, the pause ends by itself after ten minutes.
+If a check fails, or too few votes would be kept, nothing is changed. If the
+command is killed, its pause ends automatically after ten minutes.
 
-Exit code 1 or more when the new version is not in force: the text says why.";
+Exit code 1 or higher if the new version is not running; the output says why.";
 
 pub(super) const LEAVE_USAGE: &str = "hastmonctl leave [-d] [-c config] [-n node]";
 
 pub(super) const LEAVE_HELP: &str = "\
-Ends the daemon as for a restart: nothing is stopped, and no other node takes
-over. What runs is stopped unless hastmon is started again within the length of
-its lease; what is paused goes on without end. A daemon that starts within 90 s
-keeps the roles. \"systemctl restart hastmon\" does this by itself.
+Ends the daemon for a restart: no resource is stopped, and no other node takes
+over. Running resources are stopped unless hastmon is started again before their
+lease expires; paused resources keep running indefinitely. The next daemon keeps
+the roles if it starts within 90 s of their last save; they are saved every
+10 s. \"systemctl restart hastmon\" runs this command automatically.
 
   hastmonctl leave && hastmon";
 
 pub(super) const MAN_USAGE: &str = "hastmonctl man [PAGE]";
 
 pub(super) const MAN_HELP: &str = "\
-The pages: hastmon (roles, takeover, signals), hastmonctl (its commands and what
-they show) and hastmon.conf (all settings, and the script). They are those of
-this version, and need nothing that is installed.";
+The pages are hastmon (roles, takeover, signals), hastmonctl (commands and their
+output) and hastmon.conf (all settings, and the script). They are built into
+this program, so they match its version and need no other software.";
 
 pub(super) const COMPLETION_USAGE: &str = "hastmonctl completion bash|zsh|fish";
 
@@ -200,24 +207,24 @@ fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 pub(super) const RELOAD_USAGE: &str = "hastmonctl reload [-d] [-c config] [-n node]";
 
 pub(super) const RELOAD_HELP: &str = "\
-The daemon checks the file as a whole first. A faulty one changes nothing; the
-exit code is 78 then, with every error shown. What the file does not change goes
-on untouched. Where the new file moves the control socket, name the old one with
---control, or send the daemon a HUP signal.";
+The daemon first checks the whole configuration. If it has errors, nothing
+changes, every error is shown, and the exit code is 78. Resources whose settings
+have not changed are not affected. If the new configuration moves the control
+socket, name the old socket with --control, or send the daemon a HUP signal.";
 
 pub(super) const HISTORY_USAGE: &str = "\
 hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
                [--resource R] [--level L] [--json] [-f]";
 
 pub(super) const HISTORY_HELP: &str = "\
-What has happened, from the files that the daemon writes in its state directory:
-roles, votes, leases, calls of the script with their last lines of output,
-connections, complaints, refusals, and what operators have asked for. The daemon
-is not asked and need not run.
+Shows past events: roles, votes, leases, script calls with their last lines of
+output, connections, complaints, refusals and operator commands. They are read
+from files in the state directory, so the daemon need not run. Without -s, a
+running daemon is asked which state directory it uses.
 
-T is how long ago (30m, 2h, 3d) or a time of this host (01:30, 2026-11-23,
-\"2026-11-23 01:30\"), or one with its zone (2026-11-23T00:30:00Z).
---node names the node here, as -n is the number of events.
+T is an age (30m, 2h, 3d), a local time (01:30, 2026-11-23,
+\"2026-11-23 01:30\"), or a time with a zone (2026-11-23T00:30:00Z).
+Use --node to name this node, because -n is the number of events.
 
   hastmonctl history --since 2h --resource web --level info
   hastmonctl history -f
@@ -232,74 +239,76 @@ hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--witness NAME=ADDR] [--fence PATH] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
-It writes the configuration for all of them, with a secret of its own, checks it
-and says what to type on each. Without hosts it asks. A file that exists stays
-as it is. The order of the hosts is the order of preference.
+Writes one configuration for all hosts, with a new secret, checks it, and shows
+the commands to run on each host. List the hosts in order of preference; without
+hosts, the command asks questions. An existing file is never overwritten.
 
   hastmonctl setup a=192.0.2.1 b=192.0.2.2 --witness w=192.0.2.3 \\
       --address 192.0.2.10/24 --unit nginx
 
-Exit code 1 when the file exists, 78 when what was named cannot be.";
+Exit code 1 if the file exists, 78 if the configuration would be invalid.";
 
 pub(super) const CTL_ABOUT: &str = "hastmonctl shows and changes what the hastmon daemon of this node does.";
 
 pub(super) const CTL_HELP: &str = "\
-What to type:
+Examples:
   hastmonctl setup               write the first configuration
   hastmonctl status              all resources of this node
-  hastmonctl status web db       these two
-  hastmonctl watch               the same as it changes, with keys
-  hastmonctl explain web         why it runs where it runs, or nowhere
-  hastmonctl check               what is wrong, and what the settings lead to
-  hastmonctl switchover web      move the resource web from here elsewhere
-  hastmonctl drill web           there and back, to see how long it takes
+  hastmonctl status web db       only these two resources
+  hastmonctl watch               live, interactive status
+  hastmonctl explain web         why web runs where it does, or nowhere
+  hastmonctl check               find problems and show failover times
+  hastmonctl switchover web      move the resource web to another node
+  hastmonctl drill web           move web away and back, and time it
   hastmonctl role primary web    run the resource web on this node
-  hastmonctl pause all           let nobody start or stop anything for a while
-  hastmonctl role init all       switch everything off on this node
-  hastmonctl dump                check the configuration and show its meaning
-  hastmonctl history -n 50       the last 50 things that happened
-  hastmonctl reload              put a changed configuration into force
-  hastmonctl upgrade             put a newly installed version into force
+  hastmonctl pause all           suspend all starts, stops and takeovers
+  hastmonctl role init all       stop all resources on this node
+  hastmonctl dump                check the configuration and print all values
+  hastmonctl history -n 50       the last 50 events
+  hastmonctl reload              apply a changed configuration
+  hastmonctl upgrade             switch to a newly installed version
   hastmonctl man hastmon.conf    read the manual
 
-It finds the daemon by the configuration (control, else /var/run/hastmonctl), or
-by --control PATH, which also works while the configuration is faulty.
+The daemon's socket is `control` in the configuration (default
+/var/run/hastmonctl), or --control PATH, which works even if the configuration
+is invalid.
 
 Exit codes:
-  0 done             1 an error for one of the resources, such as: no such name
+  0 done             1 failed for a resource, such as an unknown name
   64 wrong usage     66 the configuration cannot be read
-  71 the daemon cannot be reached: does it run? (as root: hastmon)
-  78 faulty configuration
+  71 the daemon cannot be reached: is it running? (as root: hastmon)
+  78 invalid configuration
 
 The manual: man hastmonctl, or: hastmonctl man";
 
 pub(super) const ROLE_HELP: &str = "\
 Roles:
   primary    runs the resource
-  secondary  makes sure that it does not run here, and takes over when the
+  secondary  keeps the resource stopped here, and takes over when the
              primary fails
-  watchdog   watches the others and complains when nobody runs it
+  watchdog   witness: watches the others, complains if no node runs the resource
   init       off: nothing runs, nothing is checked
 
-To move a resource, call hastmonctl switchover where it runs.
+To move a resource, run hastmonctl switchover on its primary.
 
---force: a primary starts its resource when a majority of the nodes has voted
-for it, so that no two nodes run it. With --force it does not wait for them.
-That is for the day on which a majority is gone for good. Use it only when you
-know that the other nodes are off: one that still runs the resource goes on with
-it, and what both write may be lost. It asks for your word, or wants --yes too.";
+--force: a primary starts its resource only after a majority of the nodes has
+voted for it, so that no two nodes run it. --force skips this wait, for when a
+majority is permanently lost. Use it only if you know that the other nodes are
+off: a node that still runs the resource keeps running it, and data written by
+both may be lost. The command asks for confirmation unless you pass --yes.";
 
 pub(super) const STATUS_HELP: &str = "\
-Exit code 1 when there is no resource of a given name.";
+Exit code 1 if there is no resource of a given name.";
 
 pub(super) const DUMP_HELP: &str = "\
-The text is a configuration again, with every value that holds on this node;
-secrets are hidden. The daemon is not asked: a faulty file is reported with
-file, line and column, exit code 78.
+Prints a valid configuration with every value that applies on this node; secrets
+are hidden. The daemon is not contacted. Errors are reported with file, line and
+column, and exit code 78.
 
---short writes the file anew, in as few lines as mean the same on every node: so
-an old one gets the form of today. Its comments are lost, what it includes is in
-it, and with -o it has its secrets and mode 0600.";
+--short prints the shortest configuration that means the same on every node,
+which converts an old file to the current syntax. Comments are dropped and
+included files are merged in. With -o, the file contains the secrets and has
+mode 0600.";
 
 /// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
 /// replaced by the arguments, `FIRST` by the first argument.
@@ -307,25 +316,25 @@ pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 5] = [
     (
         &["start"],
         "\
-To start NAME, type on the node that is to run it:
+To start NAME, type on the node that should run it:
   hastmonctl role primary NAME
-and on those that are to take over when it fails:
+and on the nodes that should take over if that node fails:
   hastmonctl role secondary NAME",
     ),
     (
         &["stop"],
         "\
-To stop NAME, type on each node that can run it, and last where it runs:
+To stop NAME, type on each node that can run it, the primary last:
   hastmonctl role init NAME
-To move it to another node instead, where it runs:
+To move it to another node instead, type on the primary:
   hastmonctl switchover NAME",
     ),
     (
         &["restart"],
         "\
-To restart FIRST, type where it runs; it goes to another node and back:
+To restart FIRST by moving it away and back, type on the primary:
   hastmonctl drill FIRST
-To restart its unit yourself, and have no node interfere:
+To restart its unit yourself, without causing a failover:
   hastmonctl pause FIRST
   systemctl restart UNIT
   hastmonctl resume FIRST
@@ -335,19 +344,19 @@ To restart hastmon itself, which interrupts nothing:
     (
         &["move", "migrate", "failover"],
         "\
-To move a resource to another node, type where it runs:
+To move a resource to another node, type on its primary:
   hastmonctl switchover NAME
-When that node is dead, another one takes over by itself. If none does:
+If that node is dead, another one takes over automatically. If none does:
   hastmonctl explain FIRST",
     ),
     (
         &["log", "logs"],
         "\
-What has happened, and what scripts have printed:
+To see past events and script output:
   hastmonctl history --resource FIRST
-The same as it happens:
+To follow new events:
   hastmonctl history -f --resource FIRST
-Of all resources, and of hastmon itself:
+For all resources and hastmon itself:
   hastmonctl history",
     ),
 ];

@@ -41,7 +41,7 @@ impl FromStr for HostSpec {
             .split_once(|c: char| c == '=' || c.is_whitespace())
             .map(|(name, address)| (name.trim(), address.trim()))
             .filter(|(name, address)| !name.is_empty() && !address.is_empty() && !address.contains(char::is_whitespace))
-            .ok_or("a host is named with its address, such as a=192.0.2.1")?;
+            .ok_or("expected a host name and its address, such as a=192.0.2.1")?;
         Ok(Self { name: name.to_string(), address: address.to_string() })
     }
 }
@@ -130,7 +130,7 @@ const MAX_ROUNDS: u32 = 1000;
 /// The error for a non-numeric `-n`. In other commands `-n` names the node, so the message points to `--node`.
 fn number_error(word: &str) -> String {
     if word.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
-        return "not a number that it can be".to_string();
+        return "not a valid number".to_string();
     }
     format!("not a number; the node is named with --node {word}")
 }
@@ -141,7 +141,7 @@ fn lines(word: &str) -> Result<u64, String> {
 
 fn rounds(word: &str) -> Result<u32, String> {
     let rounds: u32 = word.parse().map_err(|_| number_error(word))?;
-    if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("it may be 1 to {MAX_ROUNDS}")) }
+    if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("must be from 1 to {MAX_ROUNDS}")) }
 }
 
 /// The arguments of `hastmonctl drill`.
@@ -192,7 +192,7 @@ pub(super) fn role_parser() -> impl TypedValueParser<Value = Role> {
 }
 
 fn level_parser() -> impl TypedValueParser<Value = Level> {
-    let level = |word: String| Level::ALL.into_iter().find(|level| level.as_str() == word).ok_or("it is no level");
+    let level = |word: String| Level::ALL.into_iter().find(|level| level.as_str() == word).ok_or("not a log level");
     PossibleValuesParser::new(Level::ALL.map(Level::as_str)).try_map(level)
 }
 

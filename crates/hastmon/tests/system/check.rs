@@ -128,7 +128,7 @@ fn check_finds_an_unreachable_listen_address() {
     files.assert_check(
         &files.config("listen 198.51.100.77", USUAL),
         CONFIG,
-        "198.51.100.77 is no address of this host",
+        "198.51.100.77 is not an address of this host",
     );
     // Loopback addresses are valid for a cluster on one host.
     let inside =
@@ -144,13 +144,13 @@ fn check_finds_a_source_address_that_other_nodes_do_not_expect() {
         run(lab.hosts().command("a", hastmonctl().to_str().unwrap()).args(["check", "-n", "a", "-c"]).arg(lab.config()))
     };
     let output = check();
-    assert!(output.stdout.contains("res:") && !output.stdout.contains("this host calls"), "{output:?}");
+    assert!(output.stdout.contains("res:") && !output.stdout.contains("this host connects to"), "{output:?}");
     let (second, [one, two, three, _]) = (lab.ip("x"), lab.ip("a").octets());
     let script =
         format!("ip addr add {second}/24 dev eth0 && ip route replace {one}.{two}.{three}.0/24 dev eth0 src {second}");
     assert_eq!(run(lab.hosts().command("a", "sh").args(["-c", &script])).code, 0);
     let output = check();
-    let expected = format!("from {second}, and the other nodes know it as {}", lab.ip("a"));
+    let expected = format!("from {second}, but the other nodes know it as {}", lab.ip("a"));
     assert!(output.stdout.contains(&expected), "{output:?}");
     // Use a name that resolves to a loopback address only on this host, as Debian does for its own host name.
     let by_name = fs::read_to_string(lab.config()).unwrap().replace(&format!("//{}", lab.ip("a")), "//localhost");
@@ -182,7 +182,7 @@ fn check_finds_a_volatile_or_uncreatable_state_directory() {
         new.code == 0 && !new.stdout.contains("warning: statedir") || new.stdout.contains("is in memory"),
         "{new:?}"
     );
-    files.assert_check(&statedir("/nonexistent/hastmon"), CONFIG, "the directory in which it is to be does not exist");
+    files.assert_check(&statedir("/nonexistent/hastmon"), CONFIG, "its parent directory does not exist");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn what_the_daemon_refuses_at_its_start_is_an_error() {
     }
     std::os::unix::fs::symlink("gone", format!("{dir}/link")).unwrap();
     for (settings, error) in [
-        ("statedir @/shared", "may be changed by its group"),
+        ("statedir @/shared", "is writable by its group"),
         ("statedir @/locked", "is not the lock of a state directory"),
         ("statedir @/link", "is a link to a directory that does not exist"),
         ("on a { control @/gone/ctl }", "gone does not exist"),
@@ -287,7 +287,7 @@ fn check_reports_an_agent_that_advises_a_longer_timeout() {
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", with_agent, "sh"]).arg(files.script());
     let output = run(command.arg(hastmonctl()).args(["check", "-n", "a", "-c"]).arg(conf));
-    let expected = "hastmon.conf:5: db: ocf test:db: it advises 120s for its start, which is ended after 60s here: set `start_timeout` if it needs longer";
+    let expected = "hastmon.conf:5: db: ocf test:db: the agent advises 120s for start, but the timeout here is 60s: set `start_timeout` if it needs longer";
     assert!(output.stdout.contains(expected) && !output.stdout.contains("for its stop"), "{output:?}");
     assert_eq!(
         fs::read_to_string(asked).unwrap(),

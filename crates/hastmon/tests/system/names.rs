@@ -193,7 +193,7 @@ fn check_reports_a_node_with_an_ipv6_address_that_listens_on_ipv4() {
     let lab = Plan::new(&NODES).lease().loopback();
     lab.write_config("listen 0.0.0.0\nnode a [2001:db8::1]\nnode b [2001:db8::2]\nwitness w [2001:db8::3]\nresource res { exec /bin/true }");
     let checked = lab.ctl("a", &["check"]);
-    assert!(format!("{checked:?}").contains("has addresses of IPv6 alone"), "{checked:?}");
+    assert!(format!("{checked:?}").contains("has only IPv6 addresses"), "{checked:?}");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn losing_any_host_causes_at_most_a_takeover() {
 /// The lines in which `check` reports that another node has a different configuration.
 fn config_mismatches(lab: &Lab, node: &str) -> Vec<String> {
     let text = lab.ctl(node, &["check"]).stdout;
-    text.lines().filter(|line| line.contains("runs another file")).map(str::to_owned).collect()
+    text.lines().filter(|line| line.contains("has a different configuration")).map(str::to_owned).collect()
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn check_shows_the_progress_of_adding_a_node_on_any_node() {
     wait_check("b", "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
     let reload = |node: &str| wait_for(&format!("{node} reloads"), || lab.ctl(node, &["reload"]).code == 0);
     reload("a");
-    wait_check("a", "copy the file to b and w, and call hastmonctl reload there");
+    wait_check("a", "copy the configuration to b and w, and run hastmonctl reload there");
     wait_check("a", "Not connected: c");
     reload("w");
     reload("b");

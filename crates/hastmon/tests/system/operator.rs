@@ -241,8 +241,8 @@ fn configuration_mismatch_names_the_node_and_setting_but_no_secret() {
     });
     let output = lab.ctl("a", &["check"]);
     assert!(
-        output.stdout.contains("res: b runs another file: complaint_interval is 90s there and 1m here. If")
-            && output.stdout.contains("type there: hastmonctl reload"),
+        output.stdout.contains("res: b has a different configuration: complaint_interval is 90s there and 1m here. If")
+            && output.stdout.contains("run there: hastmonctl reload"),
         "{output:?}"
     );
     assert!(!output.stdout.contains("secret for tests"), "{output:?}");
@@ -290,7 +290,8 @@ fn check_reports_a_configuration_that_is_not_in_effect_yet() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     wait_for("it is up", || lab.ctl("a", &["status"]).code == 0);
-    let not_in_force = || lab.ctl("a", &["check"]).stdout.contains("is newer than what hastmon runs with on a");
+    let not_in_force =
+        || lab.ctl("a", &["check"]).stdout.contains("is newer than the configuration that hastmon uses on a");
     assert!(!not_in_force());
     let text = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&text.replace("complaint_interval 60", "complaint_interval 90"));
@@ -350,7 +351,7 @@ fn check_finds_problems_with_scripts_and_files() {
     fs::set_permissions(&script, fs::Permissions::from_mode(0o644)).unwrap();
     found("is not executable: chmod +x", &["check"]);
     fs::set_permissions(&script, fs::Permissions::from_mode(0o757)).unwrap();
-    found("may be changed by everybody", &["check"]);
+    found("is writable by all users", &["check"]);
     let good = fs::read_to_string(&script).unwrap();
     fs::write(&script, "#!/bin/sh\necho cannot tell\nexit 7\n").unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();

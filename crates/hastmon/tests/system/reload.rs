@@ -299,15 +299,15 @@ fn check_warns_that_a_reload_would_stop_the_resource_and_explains_renaming() {
     let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
     lab.run_standard();
     let check = || lab.ctl("a", &["check"]).stdout;
-    assert!(!check().contains("it runs here"), "{}", check());
+    assert!(!check().contains(": runs here"), "{}", check());
     let config = lab.standard_config();
     let script = lab.script("a").display().to_string();
     lab.write_config(&config.replace(&script, "/other.sh"));
-    let expected = "hastmonctl reload stops it and starts it anew";
+    let expected = "hastmonctl reload restarts it";
     assert!(check().contains(expected), "{}", check());
     lab.write_config(&config.replace("resource res {", "resource new {"));
-    assert!(check().contains("new is new there and made of the same"), "{}", check());
-    assert!(!lab.ctl("b", &["check"]).stdout.contains("it runs here"));
+    assert!(check().contains("new is new and has the same definition"), "{}", check());
+    assert!(!lab.ctl("b", &["check"]).stdout.contains(": runs here"));
     // Follow the advice in that message.
     assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
     let changes = reload_ok(&lab, "a");

@@ -21,14 +21,12 @@ const GROUP_MAY_WRITE: u32 = 0o020;
 pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
     let shown = path.display();
     match fs::metadata(path) {
-        Ok(file) if !file.is_dir() => return found.error(format!("statedir {shown} is no directory")),
+        Ok(file) if !file.is_dir() => return found.error(format!("statedir {shown} is not a directory")),
         Ok(file) if file.permissions().mode() & OTHERS_MAY_WRITE != 0 => {
-            found.error(format!("statedir {shown} may be changed by everybody on this machine: chmod 700 {shown}"));
+            found.error(format!("statedir {shown} is writable by all users: chmod 700 {shown}"));
         }
         Ok(file) if file.permissions().mode() & GROUP_MAY_WRITE != 0 => {
-            found.error(format!(
-                "statedir {shown} may be changed by its group, so hastmon refuses it: chmod 700 {shown}"
-            ));
+            found.error(format!("statedir {shown} is writable by its group, so hastmon refuses it: chmod 700 {shown}"));
         }
         Ok(_) => {
             if let Err(error) = store::check_lock(path) {
@@ -37,12 +35,13 @@ pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if path.is_symlink() {
-                return found
-                    .error(format!("statedir {shown} is a link to a directory that does not exist: create that"));
+                return found.error(format!(
+                    "statedir {shown} is a link to a directory that does not exist: create that directory"
+                ));
             }
             // The daemon creates only the last component of a missing path.
             if !std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(Path::is_dir)) {
-                return found.error(format!("statedir {shown}: the directory in which it is to be does not exist"));
+                return found.error(format!("statedir {shown}: its parent directory does not exist"));
             }
         }
         Err(error) => return found.error(format!("statedir {shown}: {error}")),
@@ -51,13 +50,14 @@ pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
     let Some(Ok(system)) = path.ancestors().find(|path| path.exists()).map(filesystem::of) else { return };
     if system.is_memory {
         found.warning(format!(
-            "statedir {shown} is in memory (tmpfs) and empty after a restart of this host, which forgets votes and pauses then: \
-             set `statedir` to a directory on a disk"
+            "statedir {shown} is in memory (tmpfs), so votes and pauses are lost when this host reboots: set \
+             `statedir` to a directory on a disk"
         ));
     }
     if system.is_of_container {
         found.warning(format!(
-            "statedir {shown} is in the container and gone with it, and so are votes and pauses: put a volume there"
+            "statedir {shown} is in the container, so votes and pauses are lost when the container is removed: mount \
+             a volume there"
         ));
     }
     if system.is_read_only {
@@ -76,14 +76,12 @@ pub(super) fn check_script(resource: &Resource, (keyword, path): (&str, &str), l
     let mode = |file: &Metadata| file.permissions().mode();
     match fs::metadata(path) {
         Err(error) => return found.error(format!("{subject}: {error}")),
-        Ok(file) if !file.is_file() => return found.error(format!("{subject} is no file")),
+        Ok(file) if !file.is_file() => return found.error(format!("{subject} is not a file")),
         Ok(file) if mode(&file) & MAY_RUN == 0 => {
             found.error(format!("{subject} is not executable: chmod +x {path}"));
         }
         Ok(file) if mode(&file) & OTHERS_MAY_WRITE != 0 => {
-            found.error(format!(
-                "{subject} may be changed by everybody on this machine, and hastmon runs it: chmod go-w {path}"
-            ));
+            found.error(format!("{subject} is writable by all users, and hastmon runs it: chmod go-w {path}"));
         }
         Ok(_) => {}
     }
@@ -98,7 +96,8 @@ pub(super) fn check_script(resource: &Resource, (keyword, path): (&str, &str), l
     if keyword == "exec" {
         for (unit, by) in services::started_twice(Path::new("/"), path, &script.text()) {
             found.warning(format!(
-                "{line}{}: {unit} is started by systemd, too, at each boot and on every node (by {by}). On each node type: systemctl disable {unit}",
+                "{line}{}: {unit} is also started by systemd at each boot, on every node (by {by}). On each node, \
+                 run: systemctl disable {unit}",
                 resource.name
             ));
         }

@@ -148,7 +148,7 @@ impl CheckReport {
         let mode = fs::metadata(source.path()).map(|file| file.permissions().mode());
         if mode.is_ok_and(|mode| mode & OTHERS_MAY_WRITE != 0) {
             let path = source.path().display();
-            self.found.error(format!("{path} may be changed by everybody on this machine: chmod 600 {path}"));
+            self.found.error(format!("{path} is writable by all users: chmod 600 {path}"));
         }
     }
 
@@ -158,7 +158,8 @@ impl CheckReport {
         if let Some((node, _)) = &other {
             let path = self.file.display();
             self.found.warning(format!(
-                "{path} is newer than what hastmon runs with on {node}, or another file: to put it into force, type there: hastmonctl reload"
+                "{path} is newer than the configuration that hastmon uses on {node}, or is a different file: to \
+                 apply it, run there: hastmonctl reload"
             ));
         }
         self.is_edited = other.is_some();
@@ -241,7 +242,7 @@ impl CheckReport {
             if let Some((node, paused)) = &detail.pause {
                 let (by, name) = (&paused.by, &entry.resource);
                 self.found.warning(format!(
-                    "{name}: paused by {by} on {node}: nothing is taken over when a node fails; hastmonctl resume {name} ends it"
+                    "{name}: paused by {by} on {node}: there is no failover until you run hastmonctl resume {name}"
                 ));
             }
             if let Some((&name, &found)) = consequences.get_key_value(&entry.resource) {
@@ -260,7 +261,7 @@ impl CheckReport {
             detail.part_problems.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
             self.hardware_watchdog = detail.hardware_watchdog.or(self.hardware_watchdog.take());
             for lost in &detail.lost_paths {
-                self.found.warning(format!("{} is not reached at {}: {}", lost.node, lost.address, lost.why));
+                self.found.warning(format!("{} is unreachable at {}: {}", lost.node, lost.address, lost.why));
             }
             // A removed node does not need the file, and is reported with the node list instead.
             let is_removed = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
@@ -270,7 +271,8 @@ impl CheckReport {
                     None => format!("{} is {} there and {} here", other.setting, other.there, other.here),
                 };
                 self.found.warning(format!(
-                    "{}: {} runs another file: {what}. If the one here is right, copy it to {1}, and type there: hastmonctl reload",
+                    "{}: {} has a different configuration: {what}. If the local one is correct, copy it to {1} and \
+                     run there: hastmonctl reload",
                     entry.resource, other.node
                 ));
             }
@@ -297,15 +299,15 @@ impl CheckReport {
         if self.resources.len() > usize::try_from(self.max_hooks).unwrap_or(usize::MAX) {
             let (many, max_hooks) = (self.resources.len(), self.max_hooks);
             text += &format!(
-                "\n{many} resources, of which {max_hooks} are started at a time (max_hooks): when more are to be started at once, the others \
-                 wait for their turn, and take longer than said above.\n"
+                "\n{many} resources, of which {max_hooks} are started at a time (max_hooks): when more must start at \
+                 once, the rest are queued and take longer than shown above.\n"
             );
         }
         if let Some(after) = self.reset_after {
-            text += &format!("\nThe hardware resets this host when it stands still for {after:?}.\n");
+            text += &format!("\nThe hardware watchdog resets this host if it hangs for {after:?}.\n");
         }
         if !self.daemon_answers {
-            text += "\nNo daemon answers here: whether the other nodes have the same file is not known.\n";
+            text += "\nNo daemon answers here, so the configuration was not compared with that of the other nodes.\n";
         }
         for (what, list) in [("warning", &self.found.warnings), ("error", &self.found.errors)] {
             if !list.is_empty() {
@@ -351,17 +353,16 @@ fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u
         row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
     } else {
         // With two nodes, the failed one must be fenced first.
-        let limit = if nodes == 2 { " and what the fence script takes" } else { " at most" };
+        let limit = if nodes == 2 { " plus the time of the fence script" } else { " at most" };
         row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
         let killed = seconds(found.after_killed_daemon, &format!("{limit} (unless it is started again)"));
         row("killed daemon: started elsewhere after", killed)?;
         let fence = if nodes == 2 { limit } else { "" };
-        let longest =
-            seconds(found.longest_interruption, &format!("{fence} (with a start that takes all of its time)"));
+        let longest = seconds(found.longest_interruption, &format!("{fence} (if start takes its whole timeout)"));
         row("longest interruption", longest)?;
     }
     if let Some(after) = found.standby_fenced {
-        row("a silent standby is turned off after", seconds(after, " at the earliest"))?;
+        row("a silent standby is fenced after", seconds(after, " at the earliest"))?;
     }
     let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
     // With two nodes, the survivor fences the other and does not need its vote.

@@ -87,7 +87,7 @@ pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_ru
         let ips = names.ips(own_address, found);
         if ip.is_ipv4() && !ips.is_empty() && ips.iter().all(|ip| ip.is_ipv6() && !ip.is_loopback()) {
             found.warning(format!(
-                "{own_address} has addresses of IPv6 alone, and this node listens at {listen}: write `listen [::]:{}`",
+                "{own_address} has only IPv6 addresses, but this node listens on {listen}: write `listen [::]:{}`",
                 listen.port
             ));
         }
@@ -100,7 +100,7 @@ pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_ru
     let try_port = |port| try_to_bind(SocketAddr::new(ip, port));
     match try_port(0) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-            found.error(format!("listen {listen}: {ip} is no address of this host"));
+            found.error(format!("listen {listen}: {ip} is not an address of this host"));
         }
         Err(error) => found.error(format!("listen {listen}: hastmon cannot listen on {ip}: {error}")),
         Ok(()) if daemon_runs => {}
@@ -184,18 +184,20 @@ pub(super) fn check_outbound(
         };
         let what_to_do = if known_as.parse().is_ok_and(|ip| !is_ours(ip)) {
             format!(
-                "No interface here has {known_as}: correct the address of {own} in the file, unless a router passes it on to this host"
+                "No interface here has {known_as}: correct the address of {own} in the configuration, unless a \
+                 router forwards that address to this host"
             )
         } else {
             format!("Set `listen {known_as}` in `on {own}`, or add {source} to the `friends` of the others")
         };
         let consequence = if resource.key.is_some() {
-            "they take its calls by the secret alone, which must be long and random for that"
+            "they accept its connections by the secret alone, so the secret must be long and random"
         } else {
-            "they refuse its calls"
+            "they refuse its connections"
         };
         found.warning(format!(
-            "this host calls {remote} from {source}, and the other nodes know it as {known_as}: {consequence}. {what_to_do}"
+            "this host connects to {remote} from {source}, but the other nodes know it as {known_as}: {consequence}. \
+             {what_to_do}"
         ));
     }
 }

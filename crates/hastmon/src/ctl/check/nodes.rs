@@ -17,7 +17,7 @@ pub(super) fn progress(listed: &[String], detail: &StatusDetail) -> String {
     let current: BTreeSet<&str> = detail.nodes.iter().map(|node| node.node.as_str()).collect();
     if wanted != current {
         let next = match why_not_reload(listed, detail) {
-            Some(_) => "not yet hastmonctl reload: see the errors",
+            Some(_) => "fix the errors before you run hastmonctl reload",
             None => "hastmonctl reload",
         };
         let names = current.into_iter().collect::<Vec<_>>().join(" ");
@@ -38,24 +38,24 @@ pub(super) fn progress(listed: &[String], detail: &StatusDetail) -> String {
     let mut text = have.join(" ");
     if !others.is_empty() {
         let others = others.join(" and ");
-        text += &format!(". Next: copy the file to {others}, and call hastmonctl reload there");
+        text += &format!(". Next: copy the configuration to {others}, and run hastmonctl reload there");
     }
     if !gone.is_empty() {
-        text += &format!(". Not in it any more, and still there: {}; stop hastmon there", gone.join(" "));
+        text += &format!(". Removed from the configuration but still running: {}; stop hastmon there", gone.join(" "));
     }
     if !silent.is_empty() && detail.reachable == u32::try_from(listed.len()).ok() {
         text += &format!(
-            ". Answers, and does not call this node: {}; if that lasts, look at the firewall of this host",
+            ". Reachable, but not connecting to this node: {}; if this lasts, check the firewall of this host",
             silent.join(" ")
         );
     } else if !silent.is_empty() {
-        text += &format!(". Not connected: {}; each needs this file, and hastmon that runs", silent.join(" "));
+        text += &format!(". Not connected: {}; each needs this configuration and a running hastmon", silent.join(" "));
     }
     if others.is_empty()
         && silent.is_empty()
         && usize::try_from(detail.voters).is_ok_and(|voters| voters != listed.len())
     {
-        text += &format!(". Votes are still counted among {}; that changes by itself", detail.voters);
+        text += &format!(". Votes are still counted among {}; this changes automatically", detail.voters);
     }
     text
 }
@@ -72,7 +72,7 @@ pub(super) fn why_not_reload(listed: &[String], detail: &StatusDetail) -> Option
     if let Some(other) = change.removed_from_pair() {
         // Only the daemon knows whether the other node was seen to shut down.
         return (detail.reachable == Some(2))
-            .then(|| format!("{other} runs hastmon, and could go on alone as well. Next: stop hastmon on {other}"));
+            .then(|| format!("{other} runs hastmon and could also continue alone. Next: stop hastmon on {other}"));
     }
     if let Some(why) =
         change.why_not_while_pinned(detail.pinned_votes.as_ref().map(|(holder, votes)| (holder.as_str(), *votes)))
@@ -81,8 +81,9 @@ pub(super) fn why_not_reload(listed: &[String], detail: &StatusDetail) -> Option
     }
     if let Some(in_reach) = detail.reachable.filter(|in_reach| *in_reach < detail.needed) {
         return Some(format!(
-            "the nodes cannot change while {in_reach} of {} are in reach, and {} are needed. Next: start hastmon on the others. Where too many are \
-             gone for good: hastmon(8), the end of \"Changing the nodes\"",
+            "the node list cannot change while {in_reach} of {} nodes are reachable and {} are needed. Next: start \
+             hastmon on the others. If too many are permanently lost, see hastmon(8), the end of \"Changing the \
+             nodes\"",
             current.len(),
             detail.needed
         ));
@@ -115,15 +116,15 @@ pub(super) fn redundancy_warning(resource: &str, may_fail: usize, detail: &Statu
     };
     let what = match (&detail.runs_on, now) {
         (None, _) if detail.is_location_uncertain || detail.nodes.iter().any(may_run) => {
-            format!("it is not known here whether it runs (hastmonctl explain {resource})")
+            format!("this node does not know whether the resource runs (hastmonctl explain {resource})")
         }
         // A witness derives its state from the other nodes' replies.
         (None, _)
             if detail.nodes.iter().any(|node| node.role == Some(Role::Witness) && node.state == Some(State::Run)) =>
         {
-            "it runs, and its primary does not call this node".to_string()
+            "the resource runs, but its primary does not connect to this node".to_string()
         }
-        (None, _) => format!("nobody runs it now (hastmonctl explain {resource})"),
+        (None, _) => format!("no node runs it now (hastmonctl explain {resource})"),
         (Some(_), 0) => "no node may fail now".to_string(),
         (Some(_), now) => format!("{now} may fail now"),
     };
@@ -169,16 +170,20 @@ mod tests {
         assert_eq!(text, "web: no node may fail now: b is not in reach: Connection refused");
         assert_eq!(may_fail_suffix(1, Some(0)), " when all of them work, and none now");
         detail.runs_on = None;
-        assert!(redundancy_warning("web", 1, &detail).unwrap().starts_with("web: nobody runs it now"));
+        assert!(redundancy_warning("web", 1, &detail).unwrap().starts_with("web: no node runs it now"));
         (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Primary), Some(State::Unknown));
         assert!(
-            redundancy_warning("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs")
+            redundancy_warning("web", 1, &detail)
+                .unwrap()
+                .starts_with("web: this node does not know whether the resource runs")
         );
         (detail.nodes[0].state, detail.is_location_uncertain) = (None, true);
         assert!(
-            redundancy_warning("web", 1, &detail).unwrap().starts_with("web: it is not known here whether it runs")
+            redundancy_warning("web", 1, &detail)
+                .unwrap()
+                .starts_with("web: this node does not know whether the resource runs")
         );
-        assert_eq!(may_fail_suffix(1, None), " when all of them work", "nobody is there to ask");
+        assert_eq!(may_fail_suffix(1, None), " when all of them work", "there is no daemon to ask");
     }
 
     #[test]
@@ -187,11 +192,11 @@ mod tests {
         (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Witness), Some(State::Run));
         assert!(
             progress(&listed(&["a", "b", "c"]), &detail)
-                .ends_with("b c; if that lasts, look at the firewall of this host")
+                .ends_with("b c; if this lasts, check the firewall of this host")
         );
         assert_eq!(
             redundancy_warning("web", 1, &detail).unwrap(),
-            "web: it runs, and its primary does not call this node"
+            "web: the resource runs, but its primary does not connect to this node"
         );
     }
 
@@ -203,11 +208,11 @@ mod tests {
         let other = listed(&["a", "c", "w"]);
         let why = why_not_reload(&other, &now).unwrap();
         assert!(why.contains("add or remove one node") && why.contains("b, c change"), "{why}");
-        assert!(progress(&other, &now).ends_with("Next: not yet hastmonctl reload: see the errors"));
+        assert!(progress(&other, &now).ends_with("Next: fix the errors before you run hastmonctl reload"));
         // Two of three nodes are permanently gone.
         let alone = StatusDetail { reachable: Some(1), ..now };
         let why = why_not_reload(&listed(&["a", "w"]), &alone).unwrap();
-        assert!(why.contains("1 of 3 are in reach") && why.contains("hastmon(8)"), "{why}");
+        assert!(why.contains("1 of 3 nodes are reachable") && why.contains("hastmon(8)"), "{why}");
         let legacy = StatusDetail { voters: 0, ..alone };
         assert_eq!(why_not_reload(&other, &legacy), None);
     }
@@ -228,11 +233,11 @@ mod tests {
         let text = progress(&four, &detail(&["a", "b", "w"], &[], &[]));
         assert_eq!(text, "none yet: hastmon still runs here with a b w. Next: hastmonctl reload");
         let text = progress(&four, &detail(&["a", "b", "w"], &["c"], &["b"]));
-        assert!(text.starts_with("a w. Next: copy the file to b, and call hastmonctl reload there"), "{text}");
+        assert!(text.starts_with("a w. Next: copy the configuration to b, and run hastmonctl reload there"), "{text}");
         assert!(text.contains("Not connected: c;"), "{text}");
         assert_eq!(progress(&four, &detail(&["b", "c", "w"], &["a"], &[])), "a b c w", "this node itself is there");
         let without_w = progress(&listed(&["a", "b"]), &detail(&["a", "b"], &[], &["w"]));
-        assert_eq!(without_w, "a b. Not in it any more, and still there: w; stop hastmon there");
+        assert_eq!(without_w, "a b. Removed from the configuration but still running: w; stop hastmon there");
         let late = StatusDetail { voters: 3, ..detail(&["a", "b", "c", "w"], &[], &[]) };
         assert!(progress(&four, &late).contains("counted among 3"));
     }

@@ -28,8 +28,8 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
             .find(|part| needs_clean_stop(part))
             .map_or(String::new(), |part| location_prefix(locations, name, part));
         found.warning(format!(
-            "{location}{name}: a unit or process is killed before stop_timeout, {stop:?}, is over: set `stop_timeout` if it needs longer, \
-             as databases do"
+            "{location}{name}: a unit or process is killed before stop_timeout ({stop:?}) expires: set \
+             `stop_timeout` if it needs longer, as databases do"
         ));
     }
     check_programs(resource, parts, locations, found);
@@ -44,7 +44,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         let text =
             format!("{}{name}: {}, on {node}: {}", prefix(locations.part(name, &fault.part)), fault.part, fault.why);
         if fault.may_resolve {
-            found.warning(format!("{text}, unless a part before it sees to that"));
+            found.warning(format!("{text}, unless an earlier part provides it"));
         } else {
             found.error(text);
         }
@@ -69,7 +69,8 @@ fn check_advice(resource: &Resource, named: &[Named], locations: &SourceLocation
             }
             if advised > limit {
                 found.warning(format!(
-                    "{about}: it advises {advised:?} for its {event}, which is ended after {limit:?} here: set `{event}_timeout` if it needs longer"
+                    "{about}: the agent advises {advised:?} for {event}, but the timeout here is {limit:?}: set \
+                     `{event}_timeout` if it needs longer"
                 ));
             }
         }

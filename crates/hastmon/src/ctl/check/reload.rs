@@ -62,12 +62,12 @@ fn why_not_rename(
 /// running.
 fn added_warning(name: &str, new: &str, nodes: usize) -> String {
     let may_fail = match (nodes - 1).saturating_sub(nodes / 2 + 1) {
-        0 => "no other one may fail".to_string(),
+        0 => "no other node may fail".to_string(),
         more => format!("no more than {more} others may fail"),
     };
     format!(
-        "{name}: {new} is new among its nodes. Copy this file to {new} and start hastmon there, then type hastmonctl reload here: from the reload on, \
-         {may_fail} before {new} is there"
+        "{name}: {new} is a new node. Copy this configuration to {new} and start hastmon there, then run hastmonctl \
+         reload here: after the reload, {may_fail} until {new} has joined"
     )
 }
 
@@ -78,28 +78,30 @@ fn find_renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec:
 }
 
 fn removed_warning(file: &str, name: &str, renamed: Option<&Resource>) -> String {
-    let what = format!("{name}: it runs here, and is not in {file} any more: hastmonctl reload stops it");
+    let what = format!("{name}: runs here, but is no longer in {file}: hastmonctl reload stops it");
     match renamed.map(|resource| &resource.name) {
         None => format!(
-            "{what}, also while it is paused, and a node whose file still has it may start it then. If it is to run on here, put it back first"
+            "{what}, even while it is paused, and a node that still has it configured may then start it. To keep it \
+             running here, put it back first"
         ),
         // The order matters: otherwise the other nodes would take it over under the old name and interrupt it a second
         // time.
         Some(new) => format!(
-            "{what}. {new} is new there and made of the same, so it looks renamed, and that interrupts it: call it {name} again, or, so that it \
-             is interrupted only once, type hastmonctl pause {name} first, then hastmonctl reload here, and on the other nodes only when \
-             hastmonctl status does not show {name} here any more"
+            "{what}. {new} is new and has the same definition, so this looks like a rename, which interrupts the \
+             resource. Restore the name {name}; or, to have only one interruption, run hastmonctl pause {name} \
+             first, then hastmonctl reload here, and reload the other nodes only when hastmonctl status no longer \
+             shows {name} here"
         ),
     }
 }
 
 fn changed_warning(file: &str, name: &str, is_paused: bool) -> String {
-    let what = format!("{name}: it runs here, with another script or other parts than {file} has");
+    let what = format!("{name}: runs here with a different script or different parts than in {file}");
     if is_paused {
-        return format!("{what}: after hastmonctl reload, the end of the pause stops it and starts it anew");
+        return format!("{what}: after hastmonctl reload, it is restarted when the pause ends");
     }
     format!(
-        "{what}: hastmonctl reload stops it and starts it anew. To put that off, type hastmonctl pause {name} before: then it happens at \
-         hastmonctl resume {name}"
+        "{what}: hastmonctl reload restarts it. To postpone the restart until hastmonctl resume {name}, run \
+         hastmonctl pause {name} first"
     )
 }

@@ -154,9 +154,9 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     add(match (&wanted.exec, &wanted.unit) {
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
         (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
-        _ if wanted.process.is_some() => "1. Nothing else may start the program, on any node.".to_string(),
-        _ if !wanted.addresses.is_empty() => "1. Nothing else may set the address, on any node.".to_string(),
-        _ => format!("1. Say in it what is to run: the lines of `resource {}` at its end.", wanted.resource),
+        _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
+        _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
+        _ => format!("1. Define the service in `resource {}` at the end of the file.", wanted.resource),
     });
     add("2. Copy the file to the other hosts, as root:".to_string());
     for member in members.iter().filter(|member| here.is_none_or(|here| here.name != member.name)) {
@@ -170,7 +170,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         true => ("systemctl enable --now hastmon", "where there is no systemd: hastmon"),
         false => ("hastmon", "under systemd: systemctl enable --now hastmon"),
     };
-    add(format!("3. Type on each of {}:\n     {first}\n   or, {other}", names.join(", ")));
+    add(format!("3. Run on each of {}:\n     {first}\n   or, {other}", names.join(", ")));
     text
 }
 

@@ -19,8 +19,9 @@ pub(super) fn ask(
     let short = here.split('.').next().unwrap_or_default();
     writeln!(
         output,
-        "Which hosts can run the service? The preferred one first, each with its name and the address at which the others\n\
-         reach it, such as: {short} 192.0.2.1. This host is called {short}. An empty line ends the list."
+        "Which hosts can run the service? Enter one per line, the preferred host first, with its name and the \
+         address at which\nthe others reach it, such as: {short} 192.0.2.1. This host is called {short}. An empty \
+         line ends the list."
     )?;
     while let Some(member) = read_host(input, output)? {
         wanted.nodes.push(member);
@@ -28,25 +29,25 @@ pub(super) fn ask(
     if wanted.witnesses.is_empty() {
         writeln!(
             output,
-            "\nA witness votes and runs nothing. With two hosts it lets one of them take over when the other fails: any third host\n\
-             will do. Name and address, or an empty line for none."
+            "\nA witness votes and runs nothing. With two hosts, it lets one take over when the other fails; any \
+             third host will do.\nEnter its name and address, or an empty line for none."
         )?;
         wanted.witnesses.extend(read_host(input, output)?);
     }
     if wanted.nodes.len() + wanted.witnesses.len() == 2 && wanted.fence.is_none() {
         writeln!(
             output,
-            "\nWithout a witness, two hosts need a script that switches the other one off, or nobody takes over. Its path, or an\n\
-             empty line for none."
+            "\nWithout a witness, two hosts need a fence script that powers off the other host, or there is no \
+             failover. Enter its\npath, or an empty line for none."
         )?;
         wanted.fence = Some(read_answer(input, output)?).filter(|path| !path.is_empty());
     }
     if wanted.exec.is_none() && wanted.unit.is_none() && wanted.process.is_none() {
         writeln!(
             output,
-            "\nWhat is to run? A unit of systemd, such as nginx; or the path of a script that knows start, stop and status, the same\n\
-             on all hosts; or, for a program that stays in the foreground, the word process and its command. An empty line to write\n\
-             that later."
+            "\nWhat should run? Enter a systemd unit, such as nginx; or the path of a script that handles start, \
+             stop and status, the\nsame on all hosts; or, for a program that stays in the foreground, the word \
+             process and its command. Enter an empty\nline to add it later."
         )?;
         let what = read_answer(input, output)?;
         let (field, what) = match what.split_once(char::is_whitespace) {
@@ -59,8 +60,8 @@ pub(super) fn ask(
     if wanted.addresses.is_empty() {
         writeln!(
             output,
-            "\nAn address that moves with it, by which clients reach it, with the length of its subnet: 192.0.2.10/24. An empty line\n\
-             for none."
+            "\nWhich floating address do clients use to reach the service? Enter it with its prefix length, such as \
+             192.0.2.10/24, or\nan empty line for none."
         )?;
         wanted.addresses.extend(Some(read_answer(input, output)?).filter(|address| !address.is_empty()));
     }
@@ -74,10 +75,10 @@ fn read_host(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<Op
         match answer.parse() {
             _ if answer.is_empty() => return Ok(None),
             Ok(HostSpec { address, .. }) if is_invalid_ipv4(&address) => {
-                writeln!(output, "{address} is no address: an IPv4 address has four numbers up to 255")?;
+                writeln!(output, "{address} is not an address: an IPv4 address has four numbers up to 255")?;
             }
             Ok(member) => return Ok(Some(member)),
-            Err(_) => writeln!(output, "A name and an address, with a blank between them, such as: a 192.0.2.1")?,
+            Err(_) => writeln!(output, "Enter a name and an address, separated by a space, such as: a 192.0.2.1")?,
         }
     }
 }
@@ -92,7 +93,10 @@ fn read_answer(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<
     output.flush()?;
     let mut line = String::new();
     if input.read_line(&mut line)? == 0 {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "Nothing was written: there is nobody to answer."));
+        return Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "Nothing was written: the input ended before all questions were answered.",
+        ));
     }
     Ok(line.trim().to_string())
 }
@@ -116,7 +120,7 @@ mod tests {
         let names = |list: &[HostSpec]| list.iter().map(|member| member.name.clone()).collect::<Vec<_>>().join(" ");
         assert_eq!((names(&wanted.nodes), names(&wanted.witnesses)), ("a b".to_string(), "w".to_string()));
         assert_eq!((wanted.exec.as_deref(), wanted.fence), (Some("/opt/web.sh"), None));
-        for part in ["This host is called a.", "with a blank between them", "192.0.2.300 is no address"] {
+        for part in ["This host is called a.", "separated by a space", "192.0.2.300 is not an address"] {
             assert!(output.contains(part), "{output}");
         }
     }
