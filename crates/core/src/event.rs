@@ -97,7 +97,7 @@ pub enum Event {
         state: State,
     },
     /// `stop` failed, so the resource may still be running on this node.
-    #[error("stop did not work: the resource MAY STILL RUN on this node")]
+    #[error("stop failed: the resource MAY STILL RUN on this node")]
     MayStillRun,
     /// A check found that a part of the resource cannot work on this node. The check does not start the part.
     #[error("the resource cannot run on this node: {why}")]
@@ -106,7 +106,7 @@ pub enum Event {
         why: String,
     },
     /// The parts of the resource pass their checks again.
-    #[error("nothing keeps the resource from running on this node any more")]
+    #[error("the resource can run on this node again")]
     PartsBack,
     /// A unit of systemd has left the configuration and has stopped, and hastmon has removed its drop-ins.
     #[error("released unit {unit}: it is no longer in the configuration, and systemctl can start it again")]
@@ -117,8 +117,8 @@ pub enum Event {
     /// The script can no longer be executed. For now, the resource that was running is not checked, stopped or given
     /// up.
     #[error(
-        "the script cannot be asked: the resource ran when it last answered and is left as it is until it answers; if that takes long \
-         and another node can start it, it is given up here"
+        "cannot run the status script; leaving the resource as it is (last seen running). If this lasts and a \
+         standby is ready, this node gives the resource up"
     )]
     LeftAlone,
     /// The resource was found running on a primary that does not hold the lease.
@@ -128,7 +128,7 @@ pub enum Event {
     RunsWithoutLease,
     /// At startup, the daemon found a resource that was never stopped and that no worker would detect. The daemon stops
     /// it.
-    #[error("it may still run here, from before the start of hastmon: stopping {runs}")]
+    #[error("stopping {runs}: it may have been left running before hastmon started")]
     LeftOver {
         /// The script or parts that started the resource.
         runs: String,
@@ -136,8 +136,8 @@ pub enum Event {
     /// A resource that was never stopped is no longer in the configuration. The daemon does not stop it, because its
     /// `stop` could terminate a service that has kept running under another name.
     #[error(
-        "it has left the file, and MAY STILL RUN on this node: {runs} is not stopped, because what runs on here may be made of the same. Look, and \
-         stop it by hand"
+        "removed from the configuration, but MAY STILL RUN on this node: {runs} was not stopped because a running \
+         resource may share its parts. Check it and stop it by hand"
     )]
     LeftBehind {
         /// The script or parts that started the resource.
@@ -145,8 +145,8 @@ pub enum Event {
     },
     /// The resource keeps exiting unexpectedly and is restarted each time.
     #[error(
-        "it has ended by itself {times} times within {} minutes, and was started again each time, because no other node can take it over: \
-         look at what it has logged",
+        "the resource exited unexpectedly {times} times within {} minutes, and was restarted each time because no \
+         other node can take over: check its log",
         in_minutes(*.within)
     )]
     EndsOften {
@@ -157,14 +157,14 @@ pub enum Event {
         within: Duration,
     },
     /// All start attempts failed. The primary keeps trying because no other node can take over.
-    #[error("it does not run after {attempts} attempts to start it, and no other node can take it over: trying on")]
+    #[error("start failed {attempts} times and no other node can take over; retrying")]
     StartsInVain {
         /// The number of attempts so far.
         attempts: u32,
     },
     /// The primary is silent and this node has no quorum for a takeover. The resource may not be running anywhere.
     #[error(
-        "no primary is heard any more, and this node cannot take it over: {in_reach} of {of} nodes in reach, needs {}",
+        "lost contact with the primary, and this node cannot take over: {in_reach} of {of} nodes in reach, needs {}",
         .of / 2 + 1
     )]
     CannotTakeOver {
@@ -176,15 +176,15 @@ pub enum Event {
     /// An operator forced another node to start the resource while it was running here. The other node keeps running
     /// it.
     #[error(
-        "it has run here and on {remote} at the same time, because an operator has forced it there: {remote} goes on, and what was written here \
-         meanwhile is on this node alone"
+        "the resource ran here and on {remote} at the same time, because an operator forced it to start there: \
+         {remote} keeps running it, and data written here in that time exists only on this node"
     )]
     RanTwice {
         /// The other node.
         remote: String,
     },
     /// As far as this node knows, the resource is not running anywhere and no node will start it automatically.
-    #[error("nobody has run it for {}, as far as this node knows: {why}. Next: hastmonctl explain", HumanDuration(*.span))]
+    #[error("no node has run the resource for {}, as far as this node knows: {why}. Next: hastmonctl explain", HumanDuration(*.span))]
     RunsNowhere {
         /// How long the resource has not been running.
         #[serde(rename = "span_ms", with = "as_ms")]
@@ -193,7 +193,7 @@ pub enum Event {
         why: String,
     },
     /// The primary gives up its role.
-    #[error("giving up the role primary: {0}")]
+    #[error("giving up the primary role: {0}")]
     GivingUp(GiveUpReason),
     /// A hook has finished. A `status` call with the same result as the previous one is not reported.
     #[error("{hook}: {} (after {})", describe_outcome(*.hook, .outcome, .parts), HumanDuration(*.took))]
@@ -221,7 +221,7 @@ pub enum Event {
         running_for: Duration,
     },
     /// This hook is dropped because too many hooks are already queued.
-    #[error("{0} is not called: too many calls of the script wait already")]
+    #[error("skipped the {0} hook: too many calls of the script are already queued")]
     HookDropped(Hook),
     /// A connection between a primary and a secondary was made.
     #[error("connected to {remote}")]
@@ -278,7 +278,7 @@ pub enum Event {
         stays: Option<StaysSecondary>,
     },
     /// A connection was refused because its source address is not in the configuration.
-    #[error("refused {address}: it is in no friends and no remote{}", text::expected(.expected))]
+    #[error("refused {address}: not listed in `friends` or `remote`{}", text::expected(.expected))]
     StrangerRefused {
         /// The source address.
         address: String,
@@ -305,7 +305,7 @@ pub enum Event {
         of: usize,
     },
     /// The lease has expired because no quorum renewed it in time.
-    #[error("the lease is lost: no majority has renewed it; it ended {} ago", HumanDuration(*.late))]
+    #[error("the lease is lost: no majority renewed it; it expired {} ago", HumanDuration(*.late))]
     LeaseLost {
         /// The epoch of the lease; `None` if the lease belonged to an earlier worker.
         epoch: Option<u64>,
@@ -316,8 +316,8 @@ pub enum Event {
     /// Another node holds a later lease, although this node's lease had not expired by its own clock. This happens if
     /// that clock was stopped, or if an operator forced the other node.
     #[error(
-        "{by} has taken over (epoch {epoch}), while this node still counted as primary: it was away or stood still (was this host paused?), or \
-         an operator has forced {by} (--force)"
+        "{by} has taken over (epoch {epoch}) while this node still considered itself primary: this node was \
+         unreachable or frozen (was this host paused?), or an operator forced {by} (--force)"
     )]
     LeaseTaken {
         /// The new holder.
@@ -326,7 +326,7 @@ pub enum Event {
         epoch: u64,
     },
     /// This node released the lease because the resource is no longer running under it.
-    #[error("gives the lease back{} (epoch {epoch})", text::successor(.successor.as_deref()))]
+    #[error("released the lease{} (epoch {epoch})", text::successor(.successor.as_deref()))]
     LeaseReleased {
         /// The epoch of the lease.
         epoch: u64,
@@ -370,7 +370,7 @@ pub enum Event {
     },
     /// A peer connected from an address that is not configured for it, and was accepted because it proved that it has
     /// the key.
-    #[error("{node} calls from {address}, which the file does not have for it: accepted by its key")]
+    #[error("{node} connects from {address}, which is not its configured address: accepted by its key")]
     AcceptedByKey {
         /// The peer's name.
         node: String,
@@ -388,7 +388,7 @@ pub enum Event {
         role: Role,
     },
     /// The inbound connection from a peer has closed.
-    #[error("{node} has gone{}", text::detail_suffix(.why.as_ref()))]
+    #[error("{node} has disconnected{}", text::detail_suffix(.why.as_ref()))]
     PeerGone {
         /// The peer's name.
         node: String,
@@ -397,8 +397,8 @@ pub enum Event {
     },
     /// A peer has a different voter set than this node.
     #[error(
-        "the configuration of {node} has other nodes for the resource: there {there}, here {here}; no votes between the two until both have \
-         the same (`on NODE` in the resource)"
+        "the configuration of {node} has other nodes for the resource: there {there}, here {here}; the two nodes \
+         do not vote for each other until their lists match (`on NODE` in the resource)"
     )]
     VotersDiffer {
         /// The peer's name.
@@ -411,14 +411,15 @@ pub enum Event {
     /// The configured voter set differs from the one previously in effect, and the membership change is not allowed
     /// yet.
     #[error(
-        "the nodes of before count until the step to those of the file is safe (see Changing the nodes in hastmon(8)): {why}"
+        "node list change pending: the previous nodes keep voting until the change is safe (see Changing the nodes \
+         in hastmon(8)): {why}"
     )]
     VotersUnproven {
         /// Why the change is not allowed yet.
         why: String,
     },
     /// The hardware watchdog is armed and being fed. It resets the host if the host freezes.
-    #[error("the hardware watchdog is armed: it resets this host when that stands still for {after:?}")]
+    #[error("the hardware watchdog is armed: it resets this host if the host hangs for {after:?}")]
     HardwareWatchdogArmed {
         /// The timeout of the hardware watchdog.
         #[serde(rename = "after_ms", with = "as_ms")]
@@ -431,13 +432,13 @@ pub enum Event {
         why: String,
     },
     /// This node cannot write its vote record, so it does not vote.
-    #[error("this node gives no votes: {why}")]
+    #[error("this node cannot vote: {why}")]
     NotRecorded {
         /// The cause and the remedy.
         why: String,
     },
     /// This node votes again, after an earlier event reported that it does not.
-    #[error("this node gives votes again")]
+    #[error("this node can vote again")]
     VotesAgain,
     /// A reload changed the duration of the lease or of the stop after it, but no majority could vote for that change.
     #[error(
@@ -446,13 +447,13 @@ pub enum Event {
     )]
     LeaseChangePostponed,
     /// This node cannot read its vote record, so it does not vote.
-    #[error("this node gives no votes until it can read what it has promised: {why}")]
+    #[error("this node cannot vote until it can read its vote record: {why}")]
     RecordUnreadable {
         /// The cause and the remedy.
         why: String,
     },
     /// The vote record is lost, so the earlier votes of this node are unknown.
-    #[error("{why}; whatever it says was promised: this node gives no vote for {}", HumanDuration(*.wait))]
+    #[error("{why}; earlier votes are unknown, so this node will not vote for {}", HumanDuration(*.wait))]
     RecordLost {
         /// Why the record counts as lost.
         why: String,
@@ -470,15 +471,15 @@ pub enum Event {
         is_again: bool,
     },
     /// The fence script reports that the node is off.
-    #[error("{node} is off, says the fence script: its lease is over")]
+    #[error("the fence script reports that {node} is off: its lease has ended")]
     Fenced {
         /// The fenced node.
         node: String,
     },
     /// Two-node cluster: the fence script took longer than the other node waits before it runs its own fence script.
     #[error(
-        "the fence script took {}, and fence_delay is {}: with the network cut between them, both hosts could turn each other off; set a longer \
-         fence_delay in the file of both", HumanDuration(*.took), HumanDuration(*.delay)
+        "the fence script took {}, and fence_delay is {}: in a network partition, both hosts could fence each \
+         other; set a longer fence_delay on both nodes", HumanDuration(*.took), HumanDuration(*.delay)
     )]
     FenceSlow {
         /// How long the script took.
@@ -489,7 +490,7 @@ pub enum Event {
         delay: Duration,
     },
     /// Fencing of an unreachable node was skipped.
-    #[error("{node} is not turned off: {why}")]
+    #[error("not fencing {node}: {why}")]
     FenceSpared {
         /// The node that was not fenced.
         node: String,
@@ -528,10 +529,10 @@ pub enum Event {
         node: String,
     },
     /// A timed pause has expired.
-    #[error("the time of the pause is over: resumed")]
+    #[error("the pause has expired: resumed")]
     PauseEnded,
     /// The resource has been paused for so long that the pause may have been forgotten.
-    #[error("{0}, which is long: nothing is taken over when a node fails; hastmonctl resume ends it")]
+    #[error("{0}; this is a long pause, and there is no failover until you run hastmonctl resume")]
     PausedTooLong(Pause),
     /// A paused resource was found running on a secondary.
     #[error("the resource runs here though this node is secondary; it is paused, so it is not stopped")]
@@ -545,7 +546,7 @@ pub enum Event {
         of: usize,
     },
     /// A worker exits and stops its resource despite the pause.
-    #[error("paused, and stopped all the same: {}", text::why_stopped(*.kept, *.of, *.is_busy))]
+    #[error("stopped despite the pause: {}", text::why_stopped(*.kept, *.of, *.is_busy))]
     NotLeftRunning {
         /// The number of votes pinned to this node.
         kept: usize,
@@ -555,7 +556,7 @@ pub enum Event {
         is_busy: bool,
     },
     /// The pause cannot be written to disk.
-    #[error("the pause is not on disk, and a restart of this daemon would not know of it: {why}")]
+    #[error("cannot save the pause to disk, so it would be lost if this daemon restarts: {why}")]
     PauseNotRecorded {
         /// The cause and the remedy.
         why: String,
@@ -580,7 +581,7 @@ pub enum Event {
         was_known: bool,
     },
     /// A host name that could not be resolved now resolves.
-    #[error("{name} is now known as {}", text::join_addresses(.addresses))]
+    #[error("{name} now resolves to {}", text::join_addresses(.addresses))]
     NameKnown {
         /// The host name.
         name: String,
@@ -596,7 +597,8 @@ pub enum Event {
     },
     /// A node is no longer reachable at one of its addresses, but is still reachable at another.
     #[error(
-        "{node} is not reached at {address} any more, only at another address; clients in that network may be affected: {why}"
+        "{node} is no longer reachable at {address}, only at another address; clients in that network may be \
+         affected: {why}"
     )]
     WayLost {
         /// The node's name.
@@ -607,7 +609,7 @@ pub enum Event {
         why: String,
     },
     /// A node is reachable again at an address that had failed.
-    #[error("{node} is reached at {address} again, after {after:.0?}")]
+    #[error("{node} is reachable at {address} again, after {after:.0?}")]
     WayBack {
         /// The node's name.
         node: String,
@@ -643,19 +645,19 @@ pub enum Event {
         fenced_in: Option<Duration>,
     },
     /// The main daemon was killed because it hung.
-    #[error("hastmon has hung, and was killed so that the next one goes on with its leases and votes")]
+    #[error("hastmon hung and was killed, so that a new daemon can continue with its leases and votes")]
     DaemonHung,
     /// The main daemon crashed or was killed.
     #[error("hastmon has died: it has crashed, or was killed")]
     DaemonDied,
     /// The replacement daemon exited during startup.
-    #[error("hastmon does not start again: exit code {code}")]
+    #[error("hastmon failed to restart: exit code {code}")]
     DaemonNotStarted {
         /// The exit status, as listed in hastmon(8).
         code: u8,
     },
     /// At startup, the daemon found a running resource that is not in its configuration.
-    #[error("the file has it no more since hastmon was started again: stopping it")]
+    #[error("no longer in the configuration after the restart: stopping it")]
     Removed,
     /// A worker process has started.
     #[error("worker started (pid {pid})")]
@@ -678,14 +680,14 @@ pub enum Event {
         why: String,
     },
     /// A worker has been silent for a long time, so the known state of its resource is stale.
-    #[error("the worker has said nothing for {silent_for:.0?}: what is known of the resource is old")]
+    #[error("the worker has not responded for {silent_for:.0?}: the state of the resource may be out of date")]
     WorkerStuck {
         /// How long the worker has been silent.
         #[serde(rename = "silent_for_ms", with = "as_ms")]
         silent_for: Duration,
     },
     /// A stuck worker is responding again.
-    #[error("the worker speaks again")]
+    #[error("the worker is responding again")]
     WorkerBack,
     /// The daemon kills a worker.
     #[error("the worker {0}")]
@@ -697,7 +699,7 @@ pub enum Event {
         changes: String,
     },
     /// A reload failed, and the previous configuration stays in effect.
-    #[error("the configuration stays as it was: {why}")]
+    #[error("reload failed, the previous configuration stays in effect: {why}")]
     ReloadFailed {
         /// Why the reload failed.
         why: String,
@@ -712,13 +714,13 @@ pub enum Event {
         after_pause: bool,
     },
     /// Events occurred faster than they could be written to the history.
-    #[error("{count} events are missing in the history: more happened at once than could be written")]
+    #[error("{count} events are missing from the history: they occurred faster than they could be written")]
     EventsLost {
         /// The number of events missing from the history. They may still be in the log.
         count: u64,
     },
     /// The history cannot be written. Reported once; the daemon keeps running.
-    #[error("the history is not written, everything else goes on: {why}")]
+    #[error("cannot write the history (nothing else is affected): {why}")]
     HistoryFailed {
         /// The cause and the remedy.
         why: String,

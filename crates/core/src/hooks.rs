@@ -204,10 +204,10 @@ pub enum HookOutcome {
     Ended(Exit),
     /// The hook was terminated because it exceeded this timeout.
     #[serde(rename = "timed_out_after_ms", with = "as_ms")]
-    #[error("ended because it ran longer than its limit of {0:?}")]
+    #[error("terminated because it ran longer than its limit of {0:?}")]
     TimedOut(Duration),
     /// The hook was terminated because a `stop` could not wait for it.
-    #[error("cut short for a stop")]
+    #[error("interrupted to stop the resource")]
     #[serde(rename = "cut_short")]
     Interrupted,
     /// The hook survived KILL: it is hanging in the kernel.

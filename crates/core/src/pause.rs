@@ -80,14 +80,15 @@ impl Pause {
     /// Explains the consequences, and what to do, when this node (`me`) has its vote pinned to an unreachable `holder`.
     /// `left` is the remaining time of a timed pin.
     pub(crate) fn pinned_vote_advice(&self, resource: &str, me: &str, holder: &str, left: Option<Duration>) -> String {
-        let timed = |left: Duration| format!(" for another {} s, as long as the pause was to last, or", left.as_secs());
+        let timed = |left: Duration| format!(" for another {} s (the planned end of the pause), or", left.as_secs());
         let span = left.map_or(",".to_string(), timed);
         // A role change is refused during a pause, so the operator must resume first.
         let first = if self.paused.is_some() { format!("hastmonctl resume {resource}, then ") } else { String::new() };
         format!(
-            "{me} keeps its vote for {holder}{span} until {holder} is back, gives it back or is fenced. While a majority does, no other node starts \
-             {resource}: if it does not run on {holder} any more, it stays down. Start hastmon on {holder}. If {holder} is off for good, make \
-             sure that it is off, and type on the node that is to run {resource}: {first}hastmonctl role --force primary {resource}"
+            "{me} keeps its vote for {holder}{span} until {holder} is back, releases the vote or is fenced. While \
+             a majority of the votes is kept, no other node starts {resource}: if it no longer runs on {holder}, it \
+             stays down. Start hastmon on {holder}. If {holder} is off for good, make sure that it is off, and run \
+             this on the node that should run {resource}: {first}hastmonctl role --force primary {resource}"
         )
     }
 
@@ -118,10 +119,10 @@ impl PauseDetails {
 /// for `old` are pinned to another node.
 pub fn renamed_too_early(old: &str, new: &str, holder: &str) -> String {
     format!(
-        "{old} looks renamed to {new}, and may still run on {holder}, for which votes are kept: as {new} it would be started beside that. Next: put this file \
-         into force on {holder} first (hastmonctl reload there, or start hastmon there), and wait until hastmonctl status there \
-         does not show {old} any more. If {new} is another service, or {holder} is off for certain, \
-         restart hastmon here in the place of the reload"
+        "{old} looks renamed to {new}, and may still run on {holder}, for which votes are kept: starting it as \
+         {new} would run it twice. Next: load this configuration on {holder} first (hastmonctl reload there, or \
+         start hastmon there), and wait until hastmonctl status there does not show {old} any more. If {new} is \
+         another service, or {holder} is off for certain, restart hastmon here instead of reloading"
     )
 }
 

@@ -81,7 +81,7 @@ impl Kind for NoTakeover {
             Self::NotReady => ("its script says that it is not ready", ": ", ""),
             Self::BrokenScript => ("its script does not work", ": ", ""),
             Self::StartsFailed => ("its starts have failed", " (", ")"),
-            Self::WorkerSilent => ("its worker says nothing", ": ", ""),
+            Self::WorkerSilent => ("its worker does not respond", ": ", ""),
             Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }

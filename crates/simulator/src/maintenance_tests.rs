@@ -350,7 +350,7 @@ fn switchover_does_not_treat_a_lost_host_as_stopping() {
     apply_in_order(&mut world, [Fault::Switchover(B, Some(B))]);
     let steps = SwitchoverReply::decode(world.daemon(B).unwrap().last_reply.as_ref().unwrap()).unwrap().steps;
     assert_eq!(steps[0], ("asked a".to_string(), Duration::ZERO));
-    assert!(steps[1].0.contains("a was not heard to stop it") && steps[1].1 > BEAT * 2, "{steps:?}");
+    assert!(steps[1].0.contains("a did not confirm the stop") && steps[1].1 > BEAT * 2, "{steps:?}");
 }
 
 #[test]

@@ -216,13 +216,13 @@ mod tests {
         assert_eq!((0..1000).filter_map(|number| limit.admit(start, None, refused(number))).count(), 20);
         assert_eq!(limit.next_deadline(), Some(start + INTERVAL));
         assert_eq!(due_messages(&mut limit, start), [""; 0]);
-        let expected = "refused 192.0.2.999: it is in no friends and no remote (and 979 more like this)";
+        let expected = "refused 192.0.2.999: not listed in `friends` or `remote` (and 979 more like this)";
         assert_eq!(due_messages(&mut limit, start + INTERVAL), [expected]);
         // The flood continues: the summary line has used up the allowance of the elapsed second.
         assert_eq!(limit.admit(start + INTERVAL, None, refused(1)), None);
         assert_eq!(
             due_messages(&mut limit, start + INTERVAL * 2),
-            ["refused 192.0.2.1: it is in no friends and no remote"],
+            ["refused 192.0.2.1: not listed in `friends` or `remote`"],
             "one that was held back alone is told as it is"
         );
         assert_eq!(limit.next_deadline(), None, "the flood is over, and nothing of it is left to tell");
@@ -242,7 +242,7 @@ mod tests {
         assert!(limit.admit(start + INTERVAL * 59, None, refused(2)).is_some());
         assert!(limit.admit(start + INTERVAL * 59, Some("web"), refused(1)).is_some(), "of another resource");
         assert_eq!(limit.next_deadline(), Some(start + DUPLICATE_INTERVAL));
-        let expected = "refused 192.0.2.1: it is in no friends and no remote (and 58 more like this)";
+        let expected = "refused 192.0.2.1: not listed in `friends` or `remote` (and 58 more like this)";
         assert_eq!(due_messages(&mut limit, start + DUPLICATE_INTERVAL), [expected]);
         assert_eq!(limit.next_deadline(), None, "it has not come again since");
         assert_eq!(due_messages(&mut limit, start + DUPLICATE_INTERVAL * 2), [""; 0]);

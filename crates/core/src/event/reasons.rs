@@ -13,7 +13,7 @@ use crate::types::Role;
 #[serde(rename_all = "snake_case")]
 pub enum VoteFreedReason {
     /// The holder released the vote.
-    #[error("it was given back")]
+    #[error("the holder released it")]
     Released,
     /// The holder is known to be off.
     #[error("that node is off")]
@@ -40,11 +40,11 @@ pub enum WorkerRecovery {
 #[serde(rename_all = "snake_case")]
 pub enum WorkerFault {
     /// The worker was asked to exit and did not do so in time.
-    #[error("does not end within its time: killing it")]
+    #[error("did not exit in time: killing it")]
     DoesNotEnd,
     /// The worker hangs: for about one lease on a primary, otherwise for at least ten seconds. A new worker must take
     /// care of the resource in time.
-    #[error("has said nothing for too long: killing it, another one takes its place; this machine may be overloaded")]
+    #[error("has not responded for too long: killing and replacing it; this machine may be overloaded")]
     Silent,
 }
 
@@ -57,10 +57,10 @@ pub enum StaysSecondary {
     Connected,
     /// This node is in the hold-off after failed starts or after yielding. The value is the remaining time.
     #[serde(rename = "holds_off_ms", with = "as_ms")]
-    #[error("its starts failed, or it has yielded; holding off for another {:.0}", HumanDuration(*.0))]
+    #[error("this node failed to start the resource, or yielded to another primary; holding off for another {:.0}", HumanDuration(*.0))]
     HoldsOff(Duration),
     /// The change from the previous role is not finished.
-    #[error("the change to this role is not finished")]
+    #[error("the role change is not finished")]
     Changing,
     /// The resource is paused.
     #[error("the resource is paused")]
@@ -81,7 +81,7 @@ pub enum GiveUpReason {
     #[error("the resource does not run after {0} attempts to start it")]
     StartsFailed(u32),
     /// The resource keeps exiting unexpectedly after each restart.
-    #[error("the resource has ended by itself {times} times within {} minutes", in_minutes(*.within))]
+    #[error("the resource exited unexpectedly {times} times within {} minutes", in_minutes(*.within))]
     EndsOften {
         /// The number of unexpected exits.
         times: u32,
@@ -101,10 +101,10 @@ pub enum GiveUpReason {
     NetworkLost(String),
     /// No remote node was connected and no node polled this one for this long.
     #[serde(rename = "isolated_for_ms", with = "as_ms")]
-    #[error("no remote was connected and nobody polled for {}", HumanDuration(*.0))]
+    #[error("no remote was connected and no node polled this one for {}", HumanDuration(*.0))]
     Isolated(Duration),
     /// No quorum has renewed the lease.
-    #[error("no majority has renewed the lease, which ended {} ago", HumanDuration(*.late))]
+    #[error("no majority has renewed the lease, which expired {} ago", HumanDuration(*.late))]
     LeaseLost {
         /// The delay between the expiry and its detection.
         #[serde(rename = "late_ms", with = "as_ms")]
@@ -118,7 +118,8 @@ pub enum GiveUpReason {
     },
     /// An operator requested a switchover, but the handover did not happen because `stop` failed.
     #[error(
-        "it was to be handed over to {to}, but stop has failed: it may still run here, and {to} starts it when the votes for this node are over"
+        "stop has failed during the switchover to {to}: the resource may still run here, and {to} starts it when \
+         the votes for this node expire"
     )]
     NotStopped {
         /// The target of the switchover.
@@ -136,7 +137,7 @@ pub enum GiveUpReason {
     },
     /// An operator forced another node to start the resource without votes. Giving up frees the votes for that node,
     /// which could not get them from a primary that waits for it to stop.
-    #[error("an operator has had {remote} start it without votes (--force)")]
+    #[error("an operator forced {remote} to start the resource without votes (--force)")]
     Forced {
         /// The forced node.
         remote: String,
@@ -151,13 +152,13 @@ pub enum RoleReason {
     #[error("role_on_start")]
     Start,
     /// The resource is paused, and it had this role when the previous daemon exited.
-    #[error("it was paused, and had this role before")]
+    #[error("the resource is paused, so its previous role is restored")]
     Paused,
     /// The role was saved by the previous daemon.
-    #[error("it had this role before hastmon was started again")]
+    #[error("restored the role from before hastmon restarted")]
     Kept,
     /// The resource kept running while there was no daemon.
-    #[error("it has run on while hastmon was started again")]
+    #[error("the resource kept running while hastmon restarted")]
     RunsOn,
     /// The role was set with `hastmonctl role` or over the network. The value names the requester.
     #[error("asked by {0}")]
@@ -179,7 +180,7 @@ pub enum RoleReason {
         complaints: u32,
     },
     /// The lease was released, and no other node is primary.
-    #[error("taking over: the lease was given back")]
+    #[error("taking over: the lease was released")]
     LeaseReleased,
     /// The fence script reports that the primary is off.
     #[error("taking over: {node} is off")]
@@ -205,7 +206,7 @@ pub enum RoleReason {
     },
     /// Lease mode: another node was given the primary role and has an equal or better priority.
     #[error(
-        "handing over to {node}, which was told to be primary: its priority {theirs} is not worse than {ours} here"
+        "handing over to {node}, which was given the primary role: its priority {theirs} is not worse than {ours} here"
     )]
     YieldsTo {
         /// The other node.
@@ -216,7 +217,7 @@ pub enum RoleReason {
         ours: i32,
     },
     /// The resource is queued and becomes primary when it gets a start slot.
-    #[error("until its turn to be primary comes")]
+    #[error("queued to start (max_hooks)")]
     WaitsForTurn,
     /// The worker failed in a way that rules out restarting it in the same role.
     #[error("the worker failed")]

@@ -17,7 +17,7 @@ pub(super) fn detail_suffix(what: Option<&String>) -> String {
 
 /// Formats the list of hosts that may connect, if there is one.
 pub(super) fn expected(who: &str) -> String {
-    if who.is_empty() { String::new() } else { format!("; expected are {who}") }
+    if who.is_empty() { String::new() } else { format!("; allowed hosts: {who}") }
 }
 
 /// Describes how the fence script ended.
@@ -40,7 +40,7 @@ pub(super) fn complaint_effect(threshold: u32, is_advisory: bool, stays: Option<
 }
 
 pub(super) fn successor(node: Option<&str>) -> String {
-    node.map_or(String::new(), |node| format!(" for {node} to have it"))
+    node.map_or(String::new(), |node| format!(" to {node}"))
 }
 
 pub(super) fn no_majority(why: &str) -> String {
@@ -53,18 +53,18 @@ pub(super) fn no_majority(why: &str) -> String {
 /// Explains why a paused resource cannot keep running without its worker.
 pub(super) fn why_stopped(kept: usize, of: usize, is_busy: bool) -> String {
     if is_busy {
-        return "the script was at work on it".to_string();
+        return "the script was starting or stopping the resource".to_string();
     }
     if kept > of / 2 {
         return "the votes are kept only until the pause ends, and no majority has agreed in time to keep them beyond that".to_string();
     }
-    format!("only {kept} of {of} votes are kept for this node, so another one could start it")
+    format!("only {kept} of {of} votes are kept for this node, so another node could start the resource")
 }
 
 /// Lists the resources that need an unresolved host name, and says whether its previous addresses stay in use.
 pub(super) fn needed_for(resources: &[String], was_known: bool) -> String {
     let resources = if resources.is_empty() { "all".to_string() } else { resources.join(", ") };
-    let meanwhile = if was_known { ", going on with what it was" } else { "" };
+    let meanwhile = if was_known { ", using the previous addresses meanwhile" } else { "" };
     format!("needed for: {resources}; trying again{meanwhile}")
 }
 
@@ -76,9 +76,9 @@ pub(super) fn join_addresses(addresses: &[IpAddr]) -> String {
 pub(super) const fn reload_effect(restart: bool, after_pause: bool) -> &'static str {
     match (restart, after_pause) {
         (_, true) => {
-            ": the resource has another script or other parts now; what runs is paused, and is stopped and started anew when that is over"
+            ": the script or parts have changed; the resource is paused, and will be restarted when the pause ends"
         }
-        (true, false) => ": the resource has another script or other parts now, so it is stopped and started anew",
+        (true, false) => ": the script or parts have changed, so the resource is restarted",
         (false, false) => "",
     }
 }
@@ -89,10 +89,10 @@ pub(super) fn without_daemon(span: Duration, fenced_in: Option<Duration>) -> Str
         return "ending this worker".to_string();
     }
     let fence = fenced_in.map_or(String::new(), |left| {
-        format!("; but after {} the other host has this one turned OFF", HumanDuration(left))
+        format!("; but after {} the other host will fence this one (power OFF)", HumanDuration(left))
     });
     format!(
-        "the resource runs on, and is stopped unless hastmon is started again within {}{fence}",
+        "the resource keeps running, and is stopped unless hastmon is started again within {}{fence}",
         HumanDuration(span)
     )
 }

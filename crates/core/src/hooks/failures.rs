@@ -77,7 +77,7 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_unexpected_exit && self.parts.is_empty() {
-            return write!(f, "{}: it has ended by itself", self.hook);
+            return write!(f, "{}: the resource exited unexpectedly", self.hook);
         }
         write!(f, "{}: {}", self.hook, describe_outcome(self.hook, &self.outcome, &self.parts))?;
         let is_unconfirmed = self.hook == Hook::Start && self.outcome.is_success() && self.parts.is_empty();
@@ -138,7 +138,7 @@ pub fn explain_status_code(code: i32) -> Option<String> {
         _ => None,
     };
     if let Some(of_shell) = of_shell {
-        return Some(format!("which means that {of_shell}: nobody can tell whether it runs"));
+        return Some(format!("which means that {of_shell}: the state of the resource is unknown"));
     }
     let of_others = match code {
         0 | 1 => return None,
@@ -344,7 +344,7 @@ mod tests {
         let mut failures = Failures::default();
         note(&mut failures, Hook::Status, 0, "");
         note(&mut failures, Hook::Status, 1, "");
-        assert_eq!(report(&failures, true), ["status: it has ended by itself"]);
+        assert_eq!(report(&failures, true), ["status: the resource exited unexpectedly"]);
     }
 
     #[test]

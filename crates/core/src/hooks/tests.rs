@@ -345,8 +345,8 @@ fn outcome_text_describes_what_happened() {
             "exit code 3",
             "ended by signal 9 (KILL)",
             "could not be started: no such file",
-            "ended because it ran longer than its limit of 10s",
-            "cut short for a stop",
+            "terminated because it ran longer than its limit of 10s",
+            "interrupted to stop the resource",
             "hangs in the kernel: KILL did not end it",
         ]
     );

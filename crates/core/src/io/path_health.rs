@@ -164,13 +164,13 @@ mod tests {
         let result = report(&mut health, 0, ONE, Some("no answer"), &live_links).unwrap();
         assert_eq!(
             result,
-            "b is not reached at 10.0.0.2 any more, only at another address; clients in that network may be affected: no answer"
+            "b is no longer reachable at 10.0.0.2, only at another address; clients in that network may be affected: no answer"
         );
         assert_eq!(report(&mut health, 1, OTHER, Some("refused"), &live_links), None);
         assert_eq!(report(&mut health, 2, ONE, None, &live_links), None);
         assert_eq!(
             report(&mut health, 5, OTHER, None, &live_links).unwrap(),
-            "b is reached at 10.0.0.2 again, after 5s"
+            "b is reachable at 10.0.0.2 again, after 5s"
         );
         assert_eq!(report(&mut health, 6, OTHER, None, &live_links), None);
     }

@@ -28,8 +28,9 @@ impl<'a> MembershipChange<'a> {
     pub fn why_not_while_pinned(self, pinned: Option<(&str, u32)>) -> Option<String> {
         let (holder, _) = pinned.filter(|(holder, votes)| *votes > 0 && !self.new.contains(holder))?;
         Some(format!(
-            "it is paused on {holder}, which the file does not have, and the votes would be kept for {holder} for ever. Next: hastmonctl resume, then \
-             move it away (hastmonctl switchover), and try again"
+            "the resource is paused on {holder}, which is not in the new configuration, so the votes would be kept \
+             for {holder} forever. Next: hastmonctl resume, then move it away (hastmonctl switchover), and try \
+             again"
         ))
     }
 
@@ -48,4 +49,4 @@ impl<'a> MembershipChange<'a> {
 }
 
 /// The advice that accompanies [`MembershipChange::why_not_in_one_step`].
-pub const ONE_BY_ONE_HINT: &str = "a file with one of these changes alone, reloaded on all nodes; then the other";
+pub const ONE_BY_ONE_HINT: &str = "make one of these changes and reload on all nodes; then make the next";

@@ -307,9 +307,9 @@ impl fmt::Display for Refusal {
             }
             Self::Reserved { successor, .. } => write!(f, "its vote is reserved for {successor}"),
             Self::UnsureOfRecord { .. } => {
-                f.write_str("it has just been started, is not sure of its record of votes, and waits")
+                f.write_str("it has just started and cannot trust its vote record, so it waits")
             }
-            Self::NeverVoted { .. } => f.write_str("it has never voted, which is right on a new cluster, and waits"),
+            Self::NeverVoted { .. } => f.write_str("it has never voted (normal in a new cluster), so it waits"),
             Self::Stale => f.write_str("it has seen a higher epoch"),
             Self::OtherVoters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
             Self::NotRecorded => f.write_str("it cannot write its vote to disk"),

@@ -51,7 +51,7 @@ pub struct VoteRecord {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The text does not begin like a record.
-    #[error("it is not the record of a vote")]
+    #[error("it is not a vote record")]
     NotARecord,
     /// The record has an unknown version.
     #[error("it is a record of version {0}, and only {VERSION} is known here: was it written by a newer hastmon?")]

@@ -259,7 +259,7 @@ impl Secondaries {
         })?;
         // The wait is bounded: `timeout` limits each connection attempt and also the silence on a connection.
         (now.since(self.since) < max_wait || open.session().is_some())
-            .then(|| format!("waiting to hear from {} that it does not run there", open.address))
+            .then(|| format!("waiting for {} to confirm that the resource does not run there", open.address))
     }
 }
 

@@ -160,7 +160,8 @@ impl Daemon {
         let settings = supervisor.settings();
         if let Some(known_at) = supervisor.inbound().duplicate_node_address(now, settings, hello) {
             return Err(alloc::format!(
-                "{} hears {node} at {known_at}, and the host at {client} has that name, too. If that is a copy of {node}, turn hastmon off there",
+                "{} is connected to {node} at {known_at}, but the host at {client} uses the same node name. If \
+                 that host is a copy of {node}, stop hastmon there",
                 self.config.node,
                 client = client.to_canonical(),
             ));
@@ -170,8 +171,9 @@ impl Daemon {
             return Ok(known);
         }
         Err(alloc::format!(
-            "the files of {here} and of the host at {client} have different addresses for {node}. If that host is a former {node}, turn hastmon off \
-             there; if it is the right one, copy one file to all nodes, and type there: hastmonctl reload",
+            "the configurations of {here} and of the host at {client} have different addresses for {node}. If that \
+             host is a former {node}, stop hastmon there; if it is the right host, copy one configuration to all \
+             nodes, and run on each: hastmonctl reload",
             here = self.config.node,
             client = client.to_canonical(),
         ))
@@ -228,8 +230,8 @@ impl Daemon {
             return alloc::format!("hastmon on {node} is being stopped");
         }
         alloc::format!(
-            "on {node}, {client} is neither remote nor friend of a resource {name}; if it should be, put the same file on both nodes, \
-             and type where it has changed: hastmonctl reload"
+            "on {node}, {client} is neither remote nor friend of a resource {name}; if it should be, put the same \
+             configuration on both nodes, and run on the changed node: hastmonctl reload"
         )
     }
 

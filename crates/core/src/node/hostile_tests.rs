@@ -128,8 +128,8 @@ fn unresolved_name_is_logged_once_and_again_when_it_resolves() {
     let first = format!("{lost} (needed for: r; trying again)");
     assert_eq!(resolved(Err(lost)), (false, Vec::from([first])));
     assert_eq!(resolved(Err(lost)), (false, Vec::new()));
-    assert_eq!(resolved(Ok("192.0.2.7")), (true, Vec::from(["db.example is now known as 192.0.2.7".to_string()])));
-    let again = format!("{lost} (needed for: r; trying again, going on with what it was)");
+    assert_eq!(resolved(Ok("192.0.2.7")), (true, Vec::from(["db.example now resolves to 192.0.2.7".to_string()])));
+    let again = format!("{lost} (needed for: r; trying again, using the previous addresses meanwhile)");
     assert_eq!(resolved(Err(lost)), (true, Vec::from([again])));
     assert!(!resolved(Ok("192.0.2.8")).0, "it has moved");
 }
@@ -256,7 +256,7 @@ fn replaced_host_gets_no_votes_despite_its_name_and_key() {
     for (conn, hello) in (900..).zip([hello_at("b", ELSEWHERE), hello_at("b", "10.0.0.2:1"), silent]) {
         assert!(!is_welcome_from(&mut bench, conn, ELSEWHERE, tagged(hello)));
         let (refusal, _) = bench.reply_to(ConnId(conn)).unwrap();
-        assert!(refusal.str("errmsg").unwrap().contains("If that host is a former b, turn hastmon off there"));
+        assert!(refusal.str("errmsg").unwrap().contains("If that host is a former b, stop hastmon there"));
     }
     assert!(is_welcome_from(&mut bench, 910, ELSEWHERE, tagged(hello_at("b", "10.0.0.2"))));
 }
@@ -271,7 +271,7 @@ fn cloned_host_is_refused_while_the_real_node_is_in_contact() {
     bench.beat(ConnId(900), 1, State::Stopped, None);
     assert!(!is_welcome_from(&mut bench, 901, ELSEWHERE, hello(2)));
     let (refusal, _) = bench.reply_to(ConnId(901)).unwrap();
-    assert!(refusal.str("errmsg").unwrap().contains("If that is a copy of b, turn hastmon off there"));
+    assert!(refusal.str("errmsg").unwrap().contains("If that host is a copy of b, stop hastmon there"));
     assert!(is_welcome_from(&mut bench, 902, ELSEWHERE, hello(1)), "the same worker, by another route");
     assert!(is_welcome_from(&mut bench, 903, "10.0.0.2", hello(3)), "the next one, at its address");
     bench.wait(crate::testing::s(4));

@@ -14,7 +14,8 @@ use crate::wire::request::Request;
 use crate::wire::v0_session::{HandshakeRefusal, LegacyReply};
 
 /// The reason for refusing protocol 0, written for the administrator of a cluster that is being upgraded.
-const NO_LEGACY: &str = "it speaks protocol 0 of hastmon 0.3, which cannot forbid two primaries; to let it: hastmon --legacy-peers (see hastmon(8), UPGRADE)";
+const NO_LEGACY: &str = "the peer uses protocol 0 of hastmon 0.3, which cannot prevent two primaries; to allow it: hastmon \
+     --legacy-peers (see hastmon(8), UPGRADE)";
 
 impl DaemonStep<'_> {
     /// Refuses a protocol 0 request in lease mode, because serving it would bypass the lease.

@@ -18,7 +18,7 @@ pub(super) const MAX_RELOAD_CLIENTS: usize = 16;
 /// The reason for refusing a configuration without resources. A file that is read while being written is often empty,
 /// and applying it would stop everything.
 const NO_RESOURCE: &str =
-    "the file has no resource at all; to switch all of them off: hastmonctl role init all, or end hastmon";
+    "the configuration has no resource at all; to stop all resources, run hastmonctl role init all, or stop hastmon";
 
 /// The state of reloads. Only one runs at a time, so the configuration read last ends up in effect however long each
 /// takes.
@@ -43,8 +43,7 @@ impl Daemon {
     pub(super) fn on_reload_requested(&mut self, step: &mut DaemonStep<'_>, client: Option<ConnId>) {
         let waiting = self.reloads.clients.len() + self.reloads.next.as_ref().map_or(0, Vec::len);
         if self.common.stopping || waiting >= MAX_RELOAD_CLIENTS {
-            let why =
-                if self.common.stopping { STOPPING } else { "many wait already for the configuration to be read" };
+            let why = if self.common.stopping { STOPPING } else { "too many reload requests are already waiting" };
             step.out.push(Action::Event(None, Event::ReloadFailed { why: why.to_string() }));
             step.reply_to_reload(client, &ReloadReply::Refused(why.to_string()));
         } else if self.reloads.in_progress {

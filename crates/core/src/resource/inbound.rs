@@ -261,7 +261,7 @@ impl Inbound {
             ));
         };
         self.may_connect(settings, &hello.node)
-            .map_err(|why| alloc::format!("{} calls from {address}, but {why}", hello.node))?;
+            .map_err(|why| alloc::format!("{} connects from {address}, but {why}", hello.node))?;
         let voters = Voters::of(settings);
         if self.connected().filter(|peer| peer.node == hello.node).count() >= MAX_SESSIONS_PER_NODE {
             return Err(alloc::format!("{} has {MAX_SESSIONS_PER_NODE} connections already", hello.node));
@@ -585,7 +585,7 @@ impl Inbound {
         let limit = silence_limit(settings);
         let silent = self.sessions.iter().filter(|(_, peer)| cx.now.since(peer.last_heard) >= limit);
         for conn in silent.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.on_gone(cx, settings, conn, Some(alloc::format!("it has said nothing for {limit:?}")));
+            self.on_gone(cx, settings, conn, Some(alloc::format!("no message received for {limit:?}")));
             cx.out.push(Action::Close(conn));
         }
     }

@@ -217,9 +217,8 @@ impl Supervisor {
         if fence.fenced_node().is_some() {
             return Some(alloc::format!(". The fence script has turned {other} OFF"));
         }
-        (self.role_allows_fencing() && fence.down_node().is_none() && self.why_not_fence_peer().is_none()).then(|| {
-            alloc::format!(". The fence script turns {other} OFF now, unless it is heard before that has begun")
-        })
+        (self.role_allows_fencing() && fence.down_node().is_none() && self.why_not_fence_peer().is_none())
+            .then(|| alloc::format!(". The fence script turns {other} OFF now, unless that node responds first"))
     }
 
     const fn role_allows_fencing(&self) -> bool {
@@ -232,7 +231,7 @@ impl Supervisor {
         let (name, me) = (&self.settings.name, self.inbound.me());
         let is_recorded = self.pause_state.recorded.as_ref().is_some_and(|(id, _)| *id == self.pause_state.written_id);
         if let Some(why) = &self.pause_state.write_error {
-            return Some(Err(alloc::format!("{name}: cannot be recorded on {me}: {why}")));
+            return Some(Err(alloc::format!("{name}: the pause state cannot be recorded on {me}: {why}")));
         }
 
         let knows = |node: &&String| {
@@ -244,7 +243,7 @@ impl Supervisor {
         let list = |nodes: &[&String]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" ");
         let unheard = match missing.len() {
             0 => String::new(),
-            _ => alloc::format!("; not reached, and will hear of it when it is: {}", list(&missing)),
+            _ => alloc::format!("; not reached, will be updated on reconnecting: {}", list(&missing)),
         };
         let (of, needed) = (self.settings.nodes.len(), self.settings.nodes.len() / 2 + 1);
         if !self.is_paused() {

@@ -116,7 +116,7 @@ fn operator_is_warned_if_only_a_minority_of_votes_is_pinned() {
     for part in [
         "do NOT stop hastmon on its primary a",
         "only 1 of 3 votes",
-        "not reached, and will hear of it when it is: b c",
+        "not reached, will be updated on reconnecting: b c",
     ] {
         assert!(text.contains(part), "{text}");
     }
@@ -141,11 +141,11 @@ fn resume_gives_advice_if_no_node_can_take_over() {
     bench.wait(s(10));
     let text = answer(&bench, conn).unwrap().unwrap();
     assert!(
-        text.starts_with("r is no longer paused on a c; not reached, and will hear of it when it is: b. a keeps"),
+        text.starts_with("r is no longer paused on a c; not reached, will be updated on reconnecting: b. a keeps"),
         "{text}"
     );
-    assert!(text.contains("if it does not run on b any more, it stays down"), "{text}");
-    assert!(text.ends_with("type on the node that is to run r: hastmonctl role --force primary r"), "{text}");
+    assert!(text.contains("if it no longer runs on b, it stays down"), "{text}");
+    assert!(text.ends_with("run this on the node that should run r: hastmonctl role --force primary r"), "{text}");
 }
 
 #[test]

@@ -54,14 +54,14 @@ impl Supervisor {
                 self.hold_off_until = None;
                 Ok(switchover.coming_from(from))
             }
-            _ => Err(alloc::format!("this node is {}, and not ready to take it", self.role)),
+            _ => Err(alloc::format!("this node is {}, and not ready to take over", self.role)),
         }
     }
 
     /// Checks the conditions for a switchover that apply in every role.
     pub(super) fn may_switch(&self, now: Instant) -> Result<(), String> {
         if self.is_legacy() {
-            return Err("among hastmon 0.3 (--legacy-peers) there is no lease to hand over".to_string());
+            return Err("there is no lease to hand over with hastmon 0.3 peers (--legacy-peers)".to_string());
         }
         if self.is_paused() {
             return Err(self.current_pause(now).refusal_message(&self.settings.name));
@@ -90,7 +90,7 @@ impl Supervisor {
             _ => {
                 let holder = self.inbound.bound(now).map(|bound| bound.holder.to_string());
                 let holder = holder.map_or_else(
-                    || alloc::format!(", and knows of none: hastmonctl explain {}", self.settings.name),
+                    || alloc::format!(", and knows of no primary: hastmonctl explain {}", self.settings.name),
                     |node| alloc::format!(": ask {node}, which holds the lease"),
                 );
                 Err(alloc::format!("this node is {} and not primary{holder}", self.role))
@@ -129,7 +129,7 @@ impl Supervisor {
         if self.current.acts_as_primary && is_requested && !has_handed_over {
             let (me, name) = (self.inbound.me(), &self.settings.name);
             let why = alloc::format!(
-                "the worker on {me} has ended in the midst of it. See where it runs: hastmonctl explain {name}"
+                "the worker on {me} exited during the switchover. See where the resource runs: hastmonctl explain {name}"
             );
             self.on_hand_over_refused(cx, why);
         }

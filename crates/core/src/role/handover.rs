@@ -14,7 +14,7 @@ use crate::worker::exit::ExitReason;
 /// The target of a handover has this long to reply, or one heartbeat if that is longer, because a busy host can be
 /// slow.
 const MIN_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-const SHUTTING_DOWN: &str = "the change of another role is under way";
+const SHUTTING_DOWN: &str = "another role change is under way";
 
 /// A handover that is waiting for the target node to confirm that it is ready.
 #[derive(Debug)]

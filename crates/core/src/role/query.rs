@@ -13,7 +13,7 @@ use crate::time::Instant;
 use crate::types::{Role, State};
 
 /// The reason shown when a primary has not run `status` yet because the `role` hook is still running.
-const ROLE_HOOK_RUNNING: &str = "the script has not ended for the event `role`, which may take until hook_timeout";
+const ROLE_HOOK_RUNNING: &str = "the script is still handling the `role` event, which may take up to hook_timeout";
 
 impl RoleMachine {
     /// The state of the resource on this node. For a witness, its state in the cluster as a whole.

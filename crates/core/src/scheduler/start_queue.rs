@@ -78,8 +78,8 @@ impl StartQueue {
     /// Describes why the queued resources are waiting.
     pub(crate) fn describe_wait(&self, limit: u32) -> String {
         match self.taken.len() {
-            1 => format!("waiting for its turn: 1 resource is being started (max_hooks {limit})"),
-            many => format!("waiting for its turn: {many} resources are being started (max_hooks {limit})"),
+            1 => format!("queued to start: 1 resource is being started (max_hooks {limit})"),
+            many => format!("queued to start: {many} resources are being started (max_hooks {limit})"),
         }
     }
 }
@@ -156,6 +156,6 @@ mod tests {
             (queue.take_unnotified(), queue.take_unnotified(), queue.take_unnotified()),
             (Some(1), Some(2), None)
         );
-        assert_eq!(queue.describe_wait(1), "waiting for its turn: 1 resource is being started (max_hooks 1)");
+        assert_eq!(queue.describe_wait(1), "queued to start: 1 resource is being started (max_hooks 1)");
     }
 }

@@ -36,7 +36,7 @@ pub enum PathError {
     #[error("a message is missing before number {0}")]
     Gap(u64),
     /// The peer acknowledged a message that was never sent.
-    #[error("it has heard message {0}, which was not said")]
+    #[error("the peer acknowledged message {0}, which was never sent")]
     InvalidAck(u64),
 }
 

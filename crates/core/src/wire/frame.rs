@@ -54,7 +54,10 @@ pub struct Header {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// The protocol version is not accepted.
-    #[error("the peer speaks protocol version {0}, which is not spoken here: is it a hastmon, and of what version?")]
+    #[error(
+        "the peer speaks protocol version {0}, which this node does not support: check that the peer is hastmon, \
+         and check its version"
+    )]
     Version(u8),
     /// The announced size exceeds the limit.
     #[error(transparent)]

@@ -37,7 +37,7 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Error: a required field of a message is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message has no valid `{0}`: the peer is no hastmon, or one of an unknown version")]
+#[error("the message has no valid `{0}`: the peer is not hastmon, or is an unknown version of it")]
 pub struct MissingField(
     /// The name of the missing field.
     pub String,

@@ -66,7 +66,7 @@ pub enum PairError {
     #[error("its string is not a NUL-terminated UTF-8 text")]
     Text,
     /// Only zeros may follow the end of the list.
-    #[error("it stands after the end of the list")]
+    #[error("it comes after the end of the list")]
     AfterEnd,
     /// The list has more than [`MAX_PAIRS`] pairs.
     #[error("there are more than {MAX_PAIRS} pairs")]

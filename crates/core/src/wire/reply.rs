@@ -20,7 +20,7 @@ use crate::types::{ErrorCode, Role, State};
 /// legacy mode reads replies from the network, and each lookup scans from the first field.
 const MAX_LINES: usize = 64;
 /// The error text for a daemon that does not know a command. Such a daemon replies with only an error number.
-const UNKNOWN_COMMAND: &str = "hastmon does not know this command: it is of another version than hastmonctl";
+const UNKNOWN_COMMAND: &str = "hastmon does not know this command: its version differs from that of hastmonctl";
 
 /// Describes an error number that came without a message.
 fn describe_error(number: i16) -> String {
@@ -573,7 +573,7 @@ mod tests {
     fn unknown_or_failed_switchover_is_not_decoded_as_success() {
         let failed = |why: &str| Ok(SwitchoverReply { outcome: Err(why.into()), steps: vec![] });
         let of_an_older_daemon = RoleReply::Failed(ErrorCode::NotImplemented.to_wire()).encode();
-        let why = "hastmon does not know this command: it is of another version than hastmonctl";
+        let why = "hastmon does not know this command: its version differs from that of hastmonctl";
         assert_eq!(SwitchoverReply::decode(&of_an_older_daemon), failed(why));
         assert_eq!(SwitchoverReply::decode(&RoleReply::Failed(7).encode()), failed("error 7"));
         assert_eq!(SwitchoverReply::decode(&List::new().with_str("errmsg", "no")), failed("no"));

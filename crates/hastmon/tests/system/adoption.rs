@@ -172,7 +172,7 @@ fn hung_daemon_is_replaced_before_its_lease_expires() {
     process::freeze(first);
     daemon_after(&lab, Some(first));
     assert_keeps_running(&lab, worker);
-    assert_eq!(lab.ctl_history("a", &[]).matches("hastmon has hung").count(), 1);
+    assert_eq!(lab.ctl_history("a", &[]).matches("hastmon hung").count(), 1);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn hung_foreground_daemon_is_killed_only_under_systemd() {
         assert_keeps_running(&lab, worker(&lab));
         process::freeze(lab.pid("a"));
         lab.wait_stopped("a");
-        assert_eq!((!lab.is_up("a"), lab.log_text("a").contains("hastmon has hung")), (is_service, is_service));
+        assert_eq!((!lab.is_up("a"), lab.log_text("a").contains("hastmon hung")), (is_service, is_service));
     }
 }
 

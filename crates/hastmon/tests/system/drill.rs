@@ -136,7 +136,7 @@ fn failed_start_on_return_leaves_the_resource_on_the_target_with_a_hint() {
     let output = drill(&lab, "a", &["-y", "-n", "3", "res"]);
     assert_eq!(output.code, REFUSED, "{output:?}");
     assert!(output.stdout.contains("round 1, back (to a): FAILED\n"), "{output:?}");
-    assert!(output.stderr.contains("this node has not started it, b has"), "{output:?}");
+    assert!(output.stderr.contains("the resource was started on b instead of this node"), "{output:?}");
     let what_to_do = "res runs on b. To bring it back, here: hastmonctl switchover res a";
     assert!(output.stderr.contains(what_to_do), "{output:?}");
     lab.wait_status("b", "primary", "run");

@@ -155,13 +155,13 @@ fn full_disk_is_logged_once_and_the_history_resumes_when_there_is_space() {
     wait_for("the trouble is told", || {
         rounds += 1;
         lab.ctl("a", &["reload"]);
-        lab.log_text("a").contains("the history is not written, everything else goes on: cannot write it to")
+        lab.log_text("a").contains("cannot write the history (nothing else is affected): cannot write it to")
     });
     for _ in 0..20 {
         lab.ctl("a", &["reload"]);
     }
     lab.wait_status("a", "primary", "run");
-    assert_eq!(lab.log_text("a").matches("the history is not written").count(), 1);
+    assert_eq!(lab.log_text("a").matches("cannot write the history (nothing else is affected)").count(), 1);
     fs::remove_file(disk.join("filler")).unwrap();
     wait_for("it is written again", || {
         lab.ctl("a", &["reload"]);

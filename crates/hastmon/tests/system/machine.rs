@@ -84,7 +84,11 @@ fn daemon_without_descriptors_keeps_its_service_and_accepts_again_later() {
     wait_ignored_complaints(&lab);
     // A reload fails in this state, and the configuration stays unchanged.
     lab.signal("a", Signal::HUP);
-    wait_logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
+    wait_logged(
+        &lab,
+        "a",
+        "[ERROR] reload failed, the previous configuration stays in effect: Cannot read the configuration",
+    );
     no_limit(lab.pid("a"), Resource::Nofile);
     lab.wait_status("w", "watchdog", "run");
     lab.wait_status("a", "primary", "run");
@@ -123,7 +127,7 @@ fn worker_without_descriptors_leaves_its_resource_alone_and_recovers() {
     wait_logged(
         &lab,
         "a",
-        "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
+        "[ERROR] [res] cannot run the status script; leaving the resource as it is (last seen running)",
     );
     wait_for("the watchdog complains", || lab.res("w").complaints > 4);
     no_limit(worker, Resource::Nofile);
@@ -206,7 +210,7 @@ fn worker_and_daemon_recover_from_a_process_limit() {
     wait_logged(
         &lab,
         "a",
-        "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
+        "[ERROR] [res] cannot run the status script; leaving the resource as it is (last seen running)",
     );
 
     no_limit_to_processes(old);
@@ -223,7 +227,11 @@ fn worker_and_daemon_recover_from_a_process_limit() {
     );
     lab.write_config(&text);
     lab.signal("a", Signal::HUP);
-    wait_logged(&lab, "a", "[ERROR] the configuration stays as it was: Cannot read the configuration");
+    wait_logged(
+        &lab,
+        "a",
+        "[ERROR] reload failed, the previous configuration stays in effect: Cannot read the configuration",
+    );
     process::signal(old, Signal::KILL);
     wait_logged(
         &lab,
@@ -267,7 +275,7 @@ fn lack_of_memory_for_a_new_process_does_not_affect_the_service() {
     wait_logged(
         &lab,
         "a",
-        "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
+        "[ERROR] [res] cannot run the status script; leaving the resource as it is (last seen running)",
     );
     no_limit(old, Resource::As);
     lab.wait_status("a", "primary", "run");
@@ -495,7 +503,7 @@ fn only_signatures_depend_on_the_time_of_day() {
     lab.before_hook("a", "status", "log hung; sleep 1000");
     lab.wait_call("a", "hung", 1);
     set_clock(&lab, "a", -YEAR_S);
-    wait_logged(&lab, "a", "status: ended because it ran longer than its limit of 2s (after ");
+    wait_logged(&lab, "a", "status: terminated because it ran longer than its limit of 2s (after ");
     lab.clear_before("a", "status");
     lab.wait_status("a", "primary", "run");
     assert_undisturbed_but_started_again(&lab, &service);

@@ -104,7 +104,7 @@ fn hanging_or_failing_notify_script_blocks_nothing() {
     let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
     wait_for("the failure is told, and so is that it was ended", || {
         let log = lab.log_text("b");
-        log.contains(&failed) && log.contains("ended because it ran longer than its limit of 30s")
+        log.contains(&failed) && log.contains("terminated because it ran longer than its limit of 30s")
     });
     assert_eq!(lab.res("b").role, "primary");
 }

@@ -91,8 +91,8 @@ fn worker_of_a_killed_daemon_exits_in_bounded_time_even_if_stop_hangs() {
     // SIGTERM and 2 s after SIGKILL.
     let budget = 3.0 * (0.3 + 2.0 + 2.0 + 0.3 + 2.0 + 2.0 + 1.0);
     assert!(took < budget, "it took {took:.1} s");
-    wait_logged(&lab, "a", "[WARNING] [res] stop: ended because it ran longer than its limit of 300ms");
-    wait_logged(&lab, "a", "[ERROR] [res] stop did not work: the resource MAY STILL RUN on this node");
+    wait_logged(&lab, "a", "[WARNING] [res] stop: terminated because it ran longer than its limit of 300ms");
+    wait_logged(&lab, "a", "[ERROR] [res] stop failed: the resource MAY STILL RUN on this node");
     assert_eq!(lab.count("a", "stop res"), 3);
 
     // The next daemon finds the leftover resource and stops it.
@@ -355,7 +355,7 @@ fn service_under_a_frozen_daemon_stops_before_another_node_starts_it() {
     lab.wait_status("b", "primary", "run");
     lab.assert_no_overlap();
     lab.signal("a", Signal::CONT);
-    wait_logged(&lab, "a", "giving up the role primary: no remote was connected and nobody polled");
+    wait_logged(&lab, "a", "giving up the primary role: no remote was connected and no node polled this one");
     lab.wait_status("a", "secondary", "stopped");
 }
 
@@ -365,11 +365,11 @@ fn briefly_frozen_worker_is_reported_and_continues() {
     lab.run_standard();
     let (service, worker) = (lab.services("a"), worker(&lab));
     process::freeze(worker);
-    wait_logged(&lab, "a", "[WARNING] [res] the worker has said nothing for ");
+    wait_logged(&lab, "a", "[WARNING] [res] the worker has not responded for ");
     // `status` still works while the worker is frozen.
     assert_eq!((lab.res("a").role.as_str(), lab.res("a").worker), ("primary", Some(worker)));
     process::signal(worker, Signal::CONT);
-    wait_logged(&lab, "a", "[INFO] [res] the worker speaks again");
+    wait_logged(&lab, "a", "[INFO] [res] the worker is responding again");
     wait_for("it is connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.services("a"), lab.count("a", "start res"), lab.count("a", "stop res")), (service, 1, 0));
@@ -398,9 +398,9 @@ fn frozen_workers_of_secondary_and_witness_continue_unchanged() {
         process::freeze(worker);
     }
     for (node, worker) in workers {
-        wait_logged(&lab, node, "the worker has said nothing for");
+        wait_logged(&lab, node, "the worker has not responded for");
         process::signal(worker, Signal::CONT);
-        wait_logged(&lab, node, "the worker speaks again");
+        wait_logged(&lab, node, "the worker is responding again");
         assert_eq!(lab.res(node).worker, Some(worker));
     }
     wait_for("they are connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));

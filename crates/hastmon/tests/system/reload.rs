@@ -171,7 +171,7 @@ fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
         (format!("{good}nonsense here\n"), "unknown parameter `nonsense`".to_owned()),
         (format!("{good}resource res {{ on a {{ remote none }} }}\n"), "resource".to_owned()),
         (no_section, "resource `res` has no section for this node".to_owned()),
-        (good.split_once("resource").unwrap().0.to_owned(), "the file has no resource".to_owned()),
+        (good.split_once("resource").unwrap().0.to_owned(), "the configuration has no resource".to_owned()),
         (listen("listen 192.0.2.77"), "Cannot listen on 192.0.2.77".to_owned()),
         (listen(&format!("listen {}", lab.address("x"))), "Address already in use".to_owned()),
         (listen("listen tcp4://no-such-host.invalid"), "Cannot listen on tcp4://no-such-host.invalid".to_owned()),
@@ -187,7 +187,8 @@ fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
         assert!(output.stderr.contains(why), "{why}: {}", output.stderr);
         assert!(output.stderr.contains("goes on with the configuration that it had"), "{}", output.stderr);
         lab.signal("a", Signal::HUP);
-        let expected = || lab.log_text("a").matches("the configuration stays as it was: ").count();
+        let expected =
+            || lab.log_text("a").matches("reload failed, the previous configuration stays in effect: ").count();
         wait_for(&format!("the log tells of {why}"), || expected() == times);
         assert!(lab.log_text("a").lines().rev().take(3).any(|line| line.contains(why)), "{why}: {}", lab.log_text("a"));
     };
@@ -517,7 +518,7 @@ fn stuck_worker_gets_the_new_settings_when_it_continues() {
     process::signal(worker, Signal::CONT);
     wait_for("a gives up", || lab.res("a").role == "secondary");
     let log = lab.log_text("a");
-    assert!(log.contains("giving up the role primary: the resource does not run after"), "by its new settings: {log}");
+    assert!(log.contains("giving up the primary role: the resource does not run after"), "by its new settings: {log}");
 }
 
 #[test]

@@ -48,8 +48,9 @@ fn repeatedly_killing_the_daemon_does_not_affect_the_service() {
         wait_for("the lease is renewed", || lab.res("a").field("lease").contains("3 of 3 votes"));
     }
     assert_undisturbed(&lab, before);
-    assert!(lab.log_text("a").contains("it has run on while hastmon was started again"));
-    let awaited = |event: &&str| event.contains("the resource runs on, and is stopped unless hastmon is started again");
+    assert!(lab.log_text("a").contains("the resource kept running while hastmon restarted"));
+    let awaited =
+        |event: &&str| event.contains("the resource keeps running, and is stopped unless hastmon is started again");
     assert_eq!(lab.ctl_history("a", &[]).lines().filter(awaited).count(), 3, "the next daemon has it in its history");
     // Failover still works normally.
     lab.stop("a");
@@ -188,7 +189,7 @@ fn start_that_is_running_when_the_daemon_dies_may_finish() {
     lab.wait_call("a", "begun", 1);
     lab.kill("a");
     lab.start("a");
-    let is_silent = || lab.log_text("a").contains("the worker has said nothing");
+    let is_silent = || lab.log_text("a").contains("the worker has not responded");
     assert_stays(Duration::from_secs(6), "it starts for longer than the lease lasts", || !is_silent());
     std::fs::write(lab.node_dir("a").join("go"), "").unwrap();
     lab.wait_status("a", "primary", "run");
@@ -228,7 +229,7 @@ fn adopted_start_is_aborted_for_a_role_change_or_shutdown() {
     let lab = restarted_during_start();
     lab.stop("a");
     lab.wait_status("b", "primary", "run");
-    assert!(lab.log_text("b").contains("the lease was given back"), "{}", lab.log_text("b"));
+    assert!(lab.log_text("b").contains("the lease was released"), "{}", lab.log_text("b"));
     lab.assert_no_overlap();
 }
 
@@ -300,7 +301,7 @@ fn resource_is_stopped_by_the_script_that_started_it() {
     lab.write_config(&config.replace(lab.script("a").to_str().unwrap(), new.to_str().unwrap()));
     lab.start("a");
     wait_for("the old script has stopped it", || lab.count("a", "stop res") == 1);
-    assert!(lab.ctl_history("a", &[]).contains("another script or other parts"), "it is said why");
+    assert!(lab.ctl_history("a", &[]).contains("the script or parts have changed"), "it is said why");
     wait_for("one of them runs it", || lab.running("a") + lab.running("b") == 1);
     lab.assert_no_overlap();
 }
@@ -317,7 +318,10 @@ fn resource_removed_while_no_daemon_ran_is_stopped_at_once_by_the_next() {
     lab.wait_call("a", "stop res", 1);
     lab.wait_status("b", "primary", "run");
     let log = lab.log_text("a");
-    assert!(log.contains("[res] the file has it no more") && !log.contains("type on a:"), "{log}");
+    assert!(
+        log.contains("[res] no longer in the configuration after the restart") && !log.contains("type on a:"),
+        "{log}"
+    );
     lab.assert_no_overlap();
 }
 
@@ -474,7 +478,11 @@ fn stop_for_role_init_that_fails_during_a_restart_is_retried() {
     });
     let rounds = lab.count("a", "refused");
     lab.wait_call("a", "refused", rounds + 6);
-    assert_eq!(lab.log_text("a").matches("stop did not work").count(), 2, "by each daemon, and not in each round");
+    assert_eq!(
+        lab.log_text("a").matches("stop failed: the resource MAY STILL RUN").count(),
+        2,
+        "by each daemon, and not in each round"
+    );
     lab.clear_before("a", "stop");
     lab.wait_stopped("a");
 }

@@ -102,7 +102,7 @@ fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
     for (name, why) in cases {
         let line = format!("[WARNING] [{name}] start: could not be started: {}: {why}", path(name).display());
         wait_logged(&lab, "a", &line);
-        wait_logged(&lab, "a", &format!("[ERROR] [{name}] stop did not work: the resource MAY STILL RUN on this node"));
+        wait_logged(&lab, "a", &format!("[ERROR] [{name}] stop failed: the resource MAY STILL RUN on this node"));
     }
     assert!(lab.is_up("a"));
 
@@ -125,7 +125,7 @@ fn script_that_vanishes_does_not_affect_the_running_service() {
     wait_logged(
         &lab,
         "a",
-        "[ERROR] [res] the script cannot be asked: the resource ran when it last answered and is left as it is",
+        "[ERROR] [res] cannot run the status script; leaving the resource as it is (last seen running)",
     );
     // Wait long enough for giving up and for a takeover. Neither may happen while the resource runs and cannot be
     // stopped.
@@ -191,7 +191,7 @@ fn every_hook_that_ignores_sigterm_is_killed_at_its_timeout_and_logged() {
         wait_logged(
             &lab,
             "a",
-            &format!("[WARNING] [{event}] {event}: ended because it ran longer than its limit of 1s"),
+            &format!("[WARNING] [{event}] {event}: terminated because it ran longer than its limit of 1s"),
         );
     };
     lab.start_all();
@@ -343,7 +343,7 @@ fn frozen_hook_gets_sigkill_at_its_timeout() {
     lab.clear_before("a", "start");
     wait_for("it is killed", || !process::alive(hook));
     lab.wait_status("a", "primary", "run");
-    wait_logged(&lab, "a", "start: ended because it ran longer than its limit of 500ms");
+    wait_logged(&lab, "a", "start: terminated because it ran longer than its limit of 500ms");
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn start_order(lab: &Lab, node: &str) -> Vec<String> {
 fn at_most_max_hooks_resources_start_at_once_in_order_of_weight() {
     let lab = cluster(1.0);
     assert!(lab.ctl("a", &["check"]).stdout.contains("12 resources, of which 2 are started at a time (max_hooks)"));
-    let waits = "waiting for its turn: 2 resources are being started (max_hooks 2)";
+    let waits = "queued to start: 2 resources are being started (max_hooks 2)";
     wait_for("who waits says so", || lab.ctl("a", &["status"]).stdout.contains(waits));
     wait_for("all run", || lab.running("a") == RESOURCE_COUNT);
     let order = start_order(&lab, "a");
@@ -81,7 +81,7 @@ fn failover_of_all_resources_uses_the_start_queue_and_completes() {
     lab.signal("a", Signal::KILL);
     wait_for("all run on b", || lab.running("b") == RESOURCE_COUNT);
     assert_eq!(start_order(&lab, "b").len(), RESOURCE_COUNT);
-    assert!(fs::read_to_string(lab.log_path("b")).unwrap().contains("waiting for its turn"));
+    assert!(fs::read_to_string(lab.log_path("b")).unwrap().contains("queued to start:"));
 }
 
 #[test]

@@ -390,7 +390,7 @@ fn standby_that_removed_the_witness_first_reports_it_cannot_take_over() {
     world.apply(Fault::Voters(B, 1, Box::new(cluster.config_with(B.0, |node| node < 2))));
     world.run_for(BEAT * 3);
     let status = format!("{:?}", world.status(B).unwrap());
-    assert!(status.contains("cannot take over: the nodes of before still count here (a b w)"), "{status}");
+    assert!(status.contains("cannot take over: the previous node list (a b w) is still in effect here"), "{status}");
 }
 
 /// The peer has seen the witness in both configurations, and counts it as soon as its vote is free.
@@ -436,7 +436,7 @@ fn running_peer_cannot_be_removed_from_the_configuration() {
         cut(&mut world, A, B);
         world.run_for(BEAT * 200);
         assert_no_overlap(&world);
-        assert!(world.kernel.trace.show().contains("has not been seen to end"), "{hosts:?}, seed {seed}");
+        assert!(world.kernel.trace.show().contains("was not seen to shut down"), "{hosts:?}, seed {seed}");
     }
 }
 

@@ -66,5 +66,5 @@ fn no_resource_predicts_a_takeover_while_the_shared_fence_script_fails() {
     world.apply(Fault::PowerLoss(A));
     world.run_for(BEAT * 18);
     let outlook = world.status(B).unwrap().takeover_outlook.unwrap();
-    assert!(outlook.contains("that has failed") && outlook.contains("--resource web1"), "{outlook}");
+    assert!(outlook.contains("and fencing failed") && outlook.contains("--resource web1"), "{outlook}");
 }

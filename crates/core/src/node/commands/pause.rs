@@ -27,7 +27,7 @@ const PAUSE_WAIT_BEATS: u32 = 4;
 
 /// Added to the reply if the requested pause would have shortened an existing one.
 const LASTS_LONGER: &str =
-    ". That pause was there before, lasts longer than yours, and stays; hastmonctl resume ends it";
+    ". This earlier pause lasts longer than yours and stays in effect; hastmonctl resume ends it";
 
 impl Daemon {
     /// Handles a pause request, or a resume request if `paused` is `None`.
@@ -49,11 +49,11 @@ impl Daemon {
         if self.protocol == PeerProtocol::Legacy {
             return refuse(
                 step,
-                "among hastmon 0.3 (--legacy-peers) there is no lease, and without one a pause would not hold",
+                "a pause needs the lease, and there is no lease with hastmon 0.3 peers (--legacy-peers)",
             );
         }
         if self.pending_pauses.len() >= MAX_PENDING_PAUSES {
-            return refuse(step, "too many wait already for a pause to be known");
+            return refuse(step, "too many pause and resume requests are already waiting");
         }
         let Some(selected) = self.select(step, conn, auth, names) else { return };
         // Refuse a pause during a switchover: the old primary would stop the resource, and the new one would not start

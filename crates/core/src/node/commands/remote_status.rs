@@ -32,7 +32,7 @@ impl Daemon {
                 let answer = Reply::Entries(Vec::from([entry])).encode();
                 step.out.push(Action::Welcome { conn, answer, key });
             }
-            Err(why) => step.refuse_hello(conn, &client, &alloc::format!("question about {resource}: "), why),
+            Err(why) => step.refuse_hello(conn, &client, &alloc::format!("status request for {resource}: "), why),
         }
     }
 }

@@ -219,16 +219,17 @@ impl Daemon {
         let why_not = match self.find(name) {
             _ if self.common.stopping => Some(STOPPING.to_string()),
             None if name == ALL_RESOURCES => Some(
-                "one resource at a time can be switched over; to free this host, stop hastmon: it hands over all that runs here".to_string(),
+                "only one resource at a time can be switched over; to drain this host, stop hastmon: it hands over \
+                 every resource that runs here"
+                    .to_string(),
             ),
             None => {
                 let hint = self.swapped_arguments_hint(name, to.as_deref()).unwrap_or_default();
                 Some(alloc::format!("there is no resource {name} on this node{hint}"))
             }
-            Some((_, supervisor)) => to
-                .as_ref()
-                .filter(|to| !supervisor.settings().nodes.contains(to))
-                .map(|to| alloc::format!("{to} is no node of the resource: {}", supervisor.settings().nodes.join(" "))),
+            Some((_, supervisor)) => to.as_ref().filter(|to| !supervisor.settings().nodes.contains(to)).map(|to| {
+                alloc::format!("{to} is not a node of the resource: {}", supervisor.settings().nodes.join(" "))
+            }),
         };
         match why_not {
             Some(why) => step.reply(conn, SwitchoverReply::refused(why).encode()),

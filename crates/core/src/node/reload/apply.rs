@@ -43,7 +43,7 @@ impl core::fmt::Display for ConfigChanges {
         write!(f, "{} as before", self.unchanged)?;
         // An operator who only renamed a resource or moved a script may not expect these effects.
         let stays = ("Stays here until hastmonctl switchover moves it", &self.to_be_moved);
-        for (what, names) in [("Stops here", &self.stopped), ("Stops here and starts anew", &self.restarted), stays] {
+        for (what, names) in [("Stops here", &self.stopped), ("Restarts here", &self.restarted), stays] {
             if !names.is_empty() {
                 write!(f, ". {what}: {}", list_names(names))?;
             }

@@ -15,7 +15,8 @@ fn refusal_gives_advice_without_revealing_whether_the_resource_exists() {
     let bench = DaemonBench::new("");
     let logged = |name: &str| bench.daemon.unknown_client_text(name, UNKNOWN_ADDRESS.parse().unwrap());
     assert!(
-        logged(RESOURCE).ends_with("the same file on both nodes, and type where it has changed: hastmonctl reload")
+        logged(RESOURCE)
+            .ends_with("the same configuration on both nodes, and run on the changed node: hastmonctl reload")
     );
     assert_eq!(logged("nosuch"), logged(RESOURCE).replace("resource r;", "resource nosuch;"));
 }
@@ -133,7 +134,7 @@ fn malformed_request_gets_its_error_code_or_no_reply() {
 fn flood_of_refusals_is_logged_as_a_count() {
     let mut bench = DaemonBench::new("");
     for _ in 0..1000 {
-        bench.give(Input::Refused(UNKNOWN_ADDRESS.parse().unwrap(), "it is in no friends and no remote".to_string()));
+        bench.give(Input::Refused(UNKNOWN_ADDRESS.parse().unwrap(), "not listed in `friends` or `remote`".to_string()));
     }
     let logged = bench.events().len();
     assert!((1..100).contains(&logged), "{logged}");

@@ -214,7 +214,7 @@ fn queued_primary_is_a_secondary_until_it_gets_a_slot() {
     let mut bench = node(1, &settings.each_ref().map(String::as_str));
     assert_eq!(roles(&bench), ["secondary", "secondary", "primary"], "all have a worker");
     assert_eq!(bench.started().len(), 3);
-    let why = "waiting for its turn: 1 resource is being started (max_hooks 1)";
+    let why = "queued to start: 1 resource is being started (max_hooks 1)";
     assert!(bench.events().contains(&Event::StartWaits { why: why.to_string() }));
     let explained = crate::report::explain::explain(
         (bench.now, 0),

@@ -183,8 +183,11 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
     );
     bench.give(Input::PeerClosed { conn: b, why: None });
     bench.wait(s(100));
-    assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, gives it back or is fenced.");
-    assert_contains(&explained(&bench).why, "type on the node that is to run r: hastmonctl role --force primary r.");
+    assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, releases the vote or is fenced.");
+    assert_contains(
+        &explained(&bench).why,
+        "run this on the node that should run r: hastmonctl role --force primary r.",
+    );
     assert_contains(
         &explained(&bench).change,
         "a takes over only when b has given back the votes that are kept for it, or is fenced.",
@@ -515,7 +518,7 @@ fn peer_with_a_different_setting_is_named_until_it_matches() {
 #[test]
 fn two_node_explanation_promises_fencing_only_if_it_will_happen() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(64), true).without("b").in_role(Role::Secondary);
-    assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, gives it back or is fenced");
+    assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, releases the vote or is fenced");
     bench.regain("b");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.give(Input::PeerClosed { conn: b, why: None });

@@ -90,10 +90,7 @@ fn new_cluster_does_not_report_a_lost_vote_record() {
     let lacking = bench.detail().node_problems;
     let [(node, message), ..] = &lacking[..] else { panic!("{lacking:?}") };
     assert_eq!(node, "a");
-    assert!(
-        message.contains("it has never voted, which is right on a new cluster") && !message.contains("lost"),
-        "{message}"
-    );
+    assert!(message.contains("it has never voted (normal in a new cluster)") && !message.contains("lost"), "{message}");
     // A holder that won the lease without this node gets its vote at once.
     let mut bench = bench;
     let b = bench.peer("b", Role::Primary, 100, State::Run);

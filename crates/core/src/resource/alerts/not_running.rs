@@ -87,7 +87,7 @@ impl Supervisor {
                 let missing = lease.into_iter().flat_map(|lease| lease.unreachable(&self.settings));
                 let missing: Vec<String> = missing.map(|(node, _)| node).collect();
                 Some(match missing.is_empty() {
-                    true => "none of those in reach takes it over".to_string(),
+                    true => "no reachable node takes over".to_string(),
                     false => format!("not in reach: {}", missing.join(" and ")),
                 })
             }

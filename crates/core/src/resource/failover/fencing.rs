@@ -69,16 +69,18 @@ impl Supervisor {
     /// With two nodes: why the peer would not be fenced if it fell silent.
     pub(in crate::resource) fn why_not_fence_peer(&self) -> Option<String> {
         if let Some(node) = self.inbound.fence.never_heard() {
-            return Some(alloc::format!("{node} was not heard since hastmon was started here, and may run it"));
+            return Some(alloc::format!(
+                "there has been no contact with {node} since hastmon started here, and it may be running the resource"
+            ));
         }
         let were_more = |voters: &&Voters| outgrows_pair(self.settings.nodes.len(), voters.len());
         if let Some(before) = self.active_voters().filter(were_more).filter(|_| self.role == Role::Secondary) {
             return Some(alloc::format!(
-                "the nodes of before still count here ({before}), so none is turned off as one of two"
+                "the previous node list ({before}) is still in effect here, so two-node fencing does not apply"
             ));
         }
         let node = self.unconfirmed_peer().filter(|_| self.inbound.fence.down_node().is_none())?;
-        Some(alloc::format!("{node} has not answered yet that it counts the same two nodes, so it is not turned off"))
+        Some(alloc::format!("{node} has not yet confirmed that it uses the same two-node list, so it is not fenced"))
     }
 
     /// How many other nodes would take over before this one.
@@ -223,7 +225,7 @@ impl Supervisor {
         let Some(epoch) = self.inbound.fence.on_exit(cx.now, &node, exit == Exit::Code(0)) else {
             match started_at {
                 Some(_) => self.event(cx, Event::FenceFailed { node, exit, output, is_again: had_failed }),
-                None => self.log_fence_skipped(cx, node, "it is heard again".to_string()),
+                None => self.log_fence_skipped(cx, node, "it is reachable again".to_string()),
             }
             return;
         };

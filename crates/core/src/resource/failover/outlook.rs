@@ -112,7 +112,7 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
         return Some(TakeoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
     }
     if supervisor.inbound().waits_for_peer_config() {
-        let why = "the new nodes of its file count when the other one of two hosts has that file, too";
+        let why = "its new node list takes effect only when the other of the two hosts has the same configuration";
         return Some(TakeoverOutlook::Cannot(why.into()));
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
@@ -124,17 +124,20 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     }
     let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
     if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
-        return Some(TakeoverOutlook::Cannot(format!(
-            "{node} has to be fenced first, and that has failed; it is tried again (hastmonctl history --resource {name})"
-        ).into()));
+        return Some(TakeoverOutlook::Cannot(
+            format!(
+                "{node} has to be fenced first, and fencing failed; retrying (hastmonctl history --resource {name})"
+            )
+            .into(),
+        ));
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
         return Some(TakeoverOutlook::Cannot(
-            format!("stop has failed on {node}, which keeps the votes until it is stopped there").into(),
+            format!("stop has failed on {node}, which keeps the votes until the resource is stopped there").into(),
         ));
     }
     if !supervisor.takes_over_automatically() {
-        return Some(TakeoverOutlook::Cannot("auto_takeover is off, an operator has to".into()));
+        return Some(TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into()));
     }
     if is_pending {
         return Some(TakeoverOutlook::Cannot("its first status check has not ended yet".into()));

@@ -17,8 +17,9 @@ use crate::wire::peer::Hello;
 /// Why one of two nodes cannot become the only node.
 fn why_not_alone(current: &Voters, new: &Voters, other: &str) -> String {
     alloc::format!(
-        "its nodes are {current} and would be {new}, but {other} has not been seen to end, and could go on alone as well. Next: stop hastmon on {other} while \
-         it is in reach, and try again. If {other} is gone for good: hastmon(8), the end of \"Changing the nodes\""
+        "its nodes are {current} and would be {new}, but {other} was not seen to shut down, and could also \
+         continue alone. Next: stop hastmon on {other} while it is in reach, and try again. If {other} is gone for \
+         good: hastmon(8), the end of \"Changing the nodes\""
     )
 }
 
@@ -68,8 +69,9 @@ impl Inbound {
         let off = self.fence.down_node().filter(|off| is_pair(current.len()) && current.contains(off));
         let next = if let Some(off) = off {
             alloc::format!(
-                "start hastmon on {off}, or on a new host by that name: for that the nodes stay as they are, and a new address of {off} may be reloaded. \
-                 Or take {off} out of the file before you add another node"
+                "start hastmon on {off}, or on a new host by that name: the node list then stays the same, and a \
+                 reload can change the address of {off}. Or remove {off} from the configuration before you add \
+                 another node"
             )
         } else if current.difference(new).len() > 1 {
             ONE_BY_ONE_HINT.to_string()
@@ -119,14 +121,15 @@ impl Inbound {
         let needed = current.quorum();
         if current.len() - away.len() < needed {
             return alloc::format!(
-                "start hastmon on {}, and try again. Where too many are gone for good: hastmon(8), the end of \"Changing the nodes\"",
+                "start hastmon on {}, and try again. If too many nodes are gone for good, see hastmon(8), the end \
+                 of \"Changing the nodes\"",
                 away.join(" and ")
             );
         }
         if current.len() - away.len() - behind.len() < needed {
             return alloc::format!(
-                "wait a few heartbeats, and try again. If that does not help: hastmonctl reload on {}, while the file there still has the \
-                 present ones",
+                "wait a few heartbeats, and try again. If that does not help: hastmonctl reload on {}, while the \
+                 configuration there still has the current node list",
                 behind.join(" and ")
             );
         }
@@ -143,7 +146,8 @@ impl Inbound {
         let agree = current.iter().filter(|node| self.is_known_active(node, (current, new), active)).count();
         (agree < current.quorum()).then(|| {
             alloc::format!(
-                "its nodes are {current} and would be {new}, but only {agree} of {} have been seen with the present ones, and {} are needed first",
+                "its nodes are {current} and would be {new}, but only {agree} of {} are known to use the current \
+                 node list, and {} are needed first",
                 current.len(),
                 current.quorum()
             )
@@ -161,8 +165,9 @@ impl Inbound {
         (is_lost && !is_begun && new.len() > current.len() && !away.is_empty()).then(|| {
             let away = away.join(" and ");
             alloc::format!(
-                "its nodes are {current} and would be {new}: {} votes would be needed, and {} nodes are there. Next: start hastmon on {away}, or take {away} \
-                 out of the file before you add another node",
+                "its nodes are {current} and would be {new}: {} votes would be needed, and {} nodes are available. \
+                 Next: start hastmon on {away}, or remove {away} from the configuration before you add another \
+                 node",
                 new.quorum(),
                 there.len()
             )
@@ -194,8 +199,8 @@ impl Inbound {
     fn why_stay_two(&self, current: &Voters, goal: &Voters) -> Option<String> {
         if let Some(other) = (MembershipChange { active: current, new: goal }).removed_from_pair() {
             return Some(alloc::format!(
-                "its nodes were {current} and are {goal} in the file here: of two hosts one is taken out by a reload alone. Put {other} back into the file, and \
-                 type: hastmonctl reload"
+                "its nodes were {current} and are {goal} in the configuration here: one of two hosts can be \
+                 removed only by a reload. Put {other} back into the configuration, and run: hastmonctl reload"
             ));
         }
         if !outgrows_pair(current.len(), goal.len()) {
@@ -203,7 +208,8 @@ impl Inbound {
         }
         let other = current.iter().find(|node| goal.contains(node) && !self.has_configured(node, goal))?;
         Some(alloc::format!(
-            "its nodes were {current} and are {goal} in the file here, which {other} is not known to have: copy it there, and type there: hastmonctl reload"
+            "its nodes were {current} and are {goal} in the configuration here, which {other} is not known to \
+             have: copy it there, and run there: hastmonctl reload"
         ))
     }
 
@@ -226,7 +232,8 @@ impl Inbound {
         let (have, needed) = (self.count_configured(goal, active), goal.quorum());
         let why_alone = || {
             alloc::format!(
-                "its nodes were {} and are {goal} in the file here, which {have} of them have, and {needed} must",
+                "its nodes were {} and are {goal} in the configuration here; {have} of them have this \
+                 configuration, and {needed} are needed",
                 voter.voters()
             )
         };

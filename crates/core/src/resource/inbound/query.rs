@@ -32,19 +32,24 @@ impl Inbound {
             return Some(Refusal::ShuttingDown.into());
         }
         if let Some(old) = &self.predecessor {
-            return Some(alloc::format!("it waits until {old} has ended there, which is made of the same").into());
+            return Some(
+                alloc::format!("it waits until {old}, which uses the same script or parts, has stopped there").into(),
+            );
         }
-        let Some(voter) = &self.voter else { return Some("it has not read yet what it has promised".into()) };
+        let Some(voter) = &self.voter else { return Some("it has not read its vote record yet".into()) };
         if let Some(node) = self.may_still_be_paused(now) {
-            return Some(alloc::format!(
-                "it has no record of its votes, and what was paused may still run on {node}: start hastmon there. If {node} is off for certain, restart \
-                 hastmon on {}",
-                self.me
-            ).into());
+            return Some(
+                alloc::format!(
+                    "it has no record of its votes, and the paused resource may still run on {node}: start hastmon \
+                 there. If {node} is off for certain, restart hastmon on {}",
+                    self.me
+                )
+                .into(),
+            );
         }
         if let Some(bound) = self.outlasts_pause(now) {
             return Some(
-                alloc::format!("its vote is kept for {} for as long as a pause was to last", bound.holder).into(),
+                alloc::format!("its vote is kept for {} until the planned end of a pause", bound.holder).into(),
             );
         }
         let bound = voter.bound(now).filter(|bound| bound.pinned && bound.holder != self.me);

@@ -545,11 +545,11 @@ fn voters_change_one_at_a_time_once_a_quorum_has_the_current_set() {
     let why = reload(&mut bench, &["b", "c", "d", "e"]);
     assert!(why[0].contains("one reload may add or remove one node (here d, e change)"), "{why:?}");
     let why = reload(&mut bench, &["b", "c", "d"]);
-    assert!(why[0].contains("only 1 of 3 have been seen with the present ones, and 2 are needed first"), "{why:?}");
+    assert!(why[0].contains("only 1 of 3 are known to use the current node list, and 2 are needed first"), "{why:?}");
     set_active_voters(&mut bench, &["b", "c"], &["a", "b", "c"]);
     set_active_voters(&mut bench, &["b"], &["a", "b", "c"]);
     let why = reload(&mut bench, &["b", "c", "d"]);
-    let logged = "3 votes would be needed, and 2 nodes are there. Next: start hastmon on c, or take c out of the file before you add another node";
+    let logged = "3 votes would be needed, and 2 nodes are available. Next: start hastmon on c, or remove c from the configuration before you add another node";
     assert!(why[0].ends_with(logged), "{why:?}");
     set_active_voters(&mut bench, &["b", "c"], &["a", "b", "c"]);
     assert!(reload(&mut bench, &["b", "c", "d"]).is_empty());
@@ -575,7 +575,10 @@ fn premature_membership_change_is_refused_with_advice() {
     // `b` replies, but still has another configuration.
     set_active_voters(&mut bench, &["b"], &["a", "b"]);
     let logged = next(&mut bench);
-    assert!(logged.contains("hastmonctl reload on b, while the file there still has the present ones"), "{logged}");
+    assert!(
+        logged.contains("hastmonctl reload on b, while the configuration there still has the current node list"),
+        "{logged}"
+    );
     // `b` has now loaded the configuration.
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     assert_eq!(next(&mut bench), "wait a few heartbeats, and try again");

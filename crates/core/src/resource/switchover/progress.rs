@@ -121,7 +121,9 @@ impl Switchover {
             Some(State::Stopped) if self.has_run => self.note_stopped_on(now, &from),
             Some(State::Failed) => {
                 return Some(self.reply(Err(format!(
-                    "stop has failed on {from}: it may still run there, and this node starts it when the votes for {from} are over; stop it by hand on {from} now, unless status there says that it is primary again"
+                    "stop has failed on {from}: it may still run there, and this node starts it when the votes for \
+                     {from} expire; stop it by hand on {from} now, unless status there says that it is primary \
+                     again"
                 ))));
             }
             _ => {}
@@ -131,7 +133,7 @@ impl Switchover {
                 // The time at which the resource stopped is unknown, so the whole wait counts as downtime.
                 (self.is_stopped, self.is_released) = (true, true);
                 self.steps.push((format!("asked {from}"), Duration::ZERO));
-                self.add_step(now, format!("{from} was not heard to stop it, and has lost the lease"));
+                self.add_step(now, format!("{from} did not confirm the stop, and has lost the lease"));
             }
             self.on_released_to_us(now);
             if !core::mem::replace(&mut self.is_primary, true) {
@@ -145,12 +147,14 @@ impl Switchover {
         if let Some(node) = runs_on.filter(|node| self.is_stopped || *node != from) {
             let again = if node == from { " again" } else { "" };
             self.add_step(now, format!("runs on {node}{again}"));
-            return Some(self.reply(Err(format!("this node has not started it, {node} has"))));
+            return Some(self.reply(Err(format!("the resource was started on {node} instead of this node"))));
         }
         (now >= self.deadline).then(|| {
             let state = here.map_or("not known".to_string(), |state| state.to_string());
             let waited = now.since(self.began);
-            self.reply(Err(format!("it does not run after {waited:.0?}: this node is {role}, its state is {state}")))
+            self.reply(Err(format!(
+                "the resource does not run after {waited:.0?}: this node is {role}, its state is {state}"
+            )))
         })
     }
 
@@ -159,7 +163,8 @@ impl Switchover {
         self.add_step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
         self.reply(Err(format!(
-            "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} are over; stop it by hand on {here} now, unless status there says that it is primary again"
+            "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} \
+             expire; stop it by hand on {here} now, unless status there says that it is primary again"
         )))
     }
 
@@ -204,18 +209,18 @@ impl Switchover {
             let why = why_not.map_or(String::new(), |why| format!(": {why}"));
             return Some(self.reply(Err(match self.is_primary {
                 true => format!("{to} could not start it{why}"),
-                false => format!("{to} has not got the lease{why}"),
+                false => format!("{to} did not get the lease{why}"),
             })));
         }
         if let Some(elsewhere) = elsewhere {
             self.add_step(now, format!("runs on {elsewhere}"));
-            return Some(self.reply(Err(format!("{to} has not taken it, {elsewhere} has"))));
+            return Some(self.reply(Err(format!("{elsewhere} took over instead of {to}"))));
         }
         (now >= self.deadline).then(|| {
-            let state = there.map_or("nothing is known of it there".to_string(), |(role, state)| {
+            let state = there.map_or("its state on the target node is unknown".to_string(), |(role, state)| {
                 format!("{to} is {role}, state {state}")
             });
-            self.reply(Err(format!("it does not run after {:.0?}: {state}", now.since(self.began))))
+            self.reply(Err(format!("the resource does not run after {:.0?}: {state}", now.since(self.began))))
         })
     }
 

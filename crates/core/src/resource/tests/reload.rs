@@ -64,7 +64,7 @@ fn new_script_replaces_the_worker() {
 fn reload_reply_lists_the_resources_that_it_stops() {
     let other_name = "resource q { exec /x on a { remote 10.0.0.2 } }";
     for (next, reported) in [
-        (config("exec /other"), "1 changed (r), 0 as before. Stops here and starts anew: r"),
+        (config("exec /other"), "1 changed (r), 0 as before. Restarts here: r"),
         (config_of(other_name), "1 added (q), 1 removed (r), 0 as before. Stops here: r"),
         (config("timeout 3"), "1 changed (r), 0 as before"),
     ] {

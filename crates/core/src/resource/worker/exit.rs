@@ -164,7 +164,7 @@ impl Supervisor {
                 self.restart_worker(cx, "ended with a temporary failure".to_string())
             }
             WorkerExit::Orderly(ExitReason::Requested) | WorkerExit::Code(0) => {
-                self.restart_worker(cx, "ended although nobody told it to".to_string());
+                self.restart_worker(cx, "exited unexpectedly".to_string());
             }
             WorkerExit::Code(code) => {
                 let how = alloc::format!("ended with code {code}");

@@ -30,7 +30,7 @@ impl Supervisor {
             WorkerProcess::None if self.role == Role::Init => None,
             WorkerProcess::None => Some("no worker runs".to_string()),
             WorkerProcess::Exiting { .. } if self.leaving => Some(self.why_leaving().to_string()),
-            WorkerProcess::Exiting { .. } => Some("what the role before has begun is being ended".to_string()),
+            WorkerProcess::Exiting { .. } => Some("the previous role is still shutting down".to_string()),
             WorkerProcess::RestartAt(until) => {
                 let why = self.exits.spawn_error.as_ref().map_or(String::new(), |why| alloc::format!(" ({why})"));
                 Some(alloc::format!("the worker is started in {}{why}", HumanDuration(until.since(now))))
@@ -40,7 +40,7 @@ impl Supervisor {
             }
             WorkerProcess::Running(_) => {
                 let silent_for = self.stuck_for(now)?;
-                Some(alloc::format!("the worker has said nothing for {} s", silent_for.as_secs()))
+                Some(alloc::format!("the worker has not responded for {} s", silent_for.as_secs()))
             }
         }
     }

@@ -23,7 +23,8 @@ use crate::wire::peer::{HeartbeatReply, PeerMessage};
 const MAX_FRIEND_CONNECTIONS: usize = 64;
 
 /// The reason shown when this node and a peer do not vote for each other because their voter sets differ.
-pub(super) const OTHER_NODES: &str = "its file has other nodes for the resource: put the same file on all nodes, and stop hastmon on one that is no longer in it";
+pub(super) const OTHER_NODES: &str = "its configuration has other nodes for the resource: put the same configuration on all nodes, and stop hastmon \
+     on any node that is no longer listed";
 
 #[derive(Debug)]
 pub(super) struct QuorumPeer {
@@ -155,9 +156,10 @@ impl QuorumPeer {
             .is_some_and(|(over, _)| over != session);
         let node = self.node.as_deref().unwrap_or_default();
         match &reply.handover_refusal {
-            Some(why) => Some(format!("{node} does not hand it over: {why}")),
-            None => (is_lost && reply.is_running_primary())
-                .then(|| format!("the connection to {node} was lost, and is back: it still runs there. Try again")),
+            Some(why) => Some(format!("{node} refuses the switchover: {why}")),
+            None => (is_lost && reply.is_running_primary()).then(|| {
+                format!("the connection to {node} was lost and is back: the resource still runs there. Try again")
+            }),
         }
     }
 

@@ -60,7 +60,7 @@ impl Quorum {
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.replacement == Some(session)) else { return };
         let PeerSession::Up { id: old, .. } = peer.session else { return };
         if peer.node.as_deref() != Some(node) {
-            peer.on_replacement_failed(base, format!("it says now that it is {node}"));
+            peer.on_replacement_failed(base, format!("it now identifies itself as {node}"));
             return base.act(Action::Disconnect(session));
         }
         base.act(Action::Disconnect(old));
@@ -87,11 +87,13 @@ impl Quorum {
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) else { return };
         if !is_known || is_taken {
             let why = if is_taken {
-                format!("it says that it is {node}, as another remote does")
+                format!("it identifies itself as {node}, as another remote does")
             } else if node != self.claim.me() && base.resource.node_at(&peer.address) == Some(&node) {
-                format!("{node} does not vote yet: the nodes of before count until enough of them have the new file")
+                format!(
+                    "{node} does not vote yet: the previous nodes keep voting until enough of them have the new configuration"
+                )
             } else {
-                format!("it says that it is {node}, which has no section in the resource here, or is this node")
+                format!("it identifies itself as {node}, which has no section in the resource here, or is this node")
             };
             peer.on_lost(base, why);
             base.act(Action::Disconnect(session));

@@ -164,7 +164,7 @@ fn peer_with_an_unknown_name_or_this_nodes_name_is_refused() {
         cluster.wait(s(2));
         assert_eq!(cluster.quorum().reachable_voters(), 1);
         let is_logged =
-            |event: &&Event| matches!(event, Event::Unreachable { why, .. } if why.contains("it says that it is"));
+            |event: &&Event| matches!(event, Event::Unreachable { why, .. } if why.contains("it identifies itself as"));
         assert_eq!(cluster.events().iter().filter(is_logged).count(), 1, "said once");
     }
 }

@@ -61,7 +61,7 @@ fn unknown_address_is_disconnected_before_any_read() {
     }
     let answers = peer::ask(lab.ip("x"), lab.listen_address("a"), &encode(&poll_of("res")));
     assert_eq!(answers, Vec::<Vec<u8>>::new(), "a stranger who asks as a friend does");
-    let logged = format!("refused {}: it is in no friends and no remote", lab.ip("x"));
+    let logged = format!("refused {}: not listed in `friends` or `remote`", lab.ip("x"));
     wait_line(&lab, "a", &logged);
     assert_undisturbed(&lab, &before);
     assert_eq!(log_lines(&lab, "a", &logged).len(), 1, "the same four times is told once, and counted");

@@ -47,7 +47,7 @@ fn setting_a_role_over_the_network_needs_a_signature_and_refusals_are_logged() {
     wait_for("the refusal of each peer is told once, and counted from there", || {
         [b, w].iter().all(|from| log_lines(&lab, "a", &refusal(*from)).len() == 1)
     });
-    wait_line(&lab, "a", &format!("refused {}: it is in no friends and no remote", lab.ip("x")));
+    wait_line(&lab, "a", &format!("refused {}: not listed in `friends` or `remote`", lab.ip("x")));
     assert_undisturbed(&lab, &before);
     assert!(peer::set_role(w, a, PRIMARY, Some(&right)).is_some_and(|answer| get(&decode(&answer), "role0").is_some()));
 }
@@ -163,7 +163,7 @@ fn status_reports_a_stuck_worker_and_its_last_known_state() {
         assert!(status.lines().any(|have| have == line), "{line:?} in {status}");
     }
     assert!(slowest < 10_000_000_000, "status took {:.1} s", seconds(slowest));
-    wait_line(&lab, "a", "[res] the worker has said nothing for");
+    wait_line(&lab, "a", "[res] the worker has not responded for");
     let start = now_ns();
     let answer =
         decode(&peer::poll(lab.ip("w"), lab.listen_address("a"), "res", None).expect("polls are answered, too"));
@@ -173,7 +173,7 @@ fn status_reports_a_stuck_worker_and_its_last_known_state() {
     assert_eq!(reloaded.code, 0, "{}", reloaded.stderr);
 
     process::signal(worker, Signal::CONT);
-    wait_line(&lab, "a", "[res] the worker speaks again");
+    wait_line(&lab, "a", "[res] the worker is responding again");
     wait_for("it is as before", || {
         !lab.ctl("a", &["status"]).stdout.contains("stuck") && lab.res("a").remotes[0].1.as_deref() == Some("connected")
     });

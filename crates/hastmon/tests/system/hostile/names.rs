@@ -55,7 +55,7 @@ fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     });
 
     lab.write_names(&format!("{} watcher.test\n", lab.ip("v")), "");
-    wait_line(&lab, "a", &format!("watcher.test is now known as {}", lab.ip("v")));
+    wait_line(&lab, "a", &format!("watcher.test now resolves to {}", lab.ip("v")));
     assert!(is_known(&lab, "v") && !is_known(&lab, "d"));
 
     lab.write_names(&format!("{} watcher.test\n", lab.ip("d")), "");
@@ -64,7 +64,9 @@ fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     // The last known address is kept when resolution fails. A reload resolves the name at once.
     lab.write_names("", "");
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is told that the name is lost", || log_lines(&lab, "a", "going on with what it was").len() == 1);
+    wait_for("it is told that the name is lost", || {
+        log_lines(&lab, "a", "using the previous addresses meanwhile").len() == 1
+    });
     assert!(is_known(&lab, "d"));
 
     let logged = log_lines(&lab, "a", "cannot find the address of watcher.test");

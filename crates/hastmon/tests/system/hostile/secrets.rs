@@ -170,7 +170,7 @@ fn secret_appears_in_no_log_or_output_even_on_errors() {
     let all = visible_output(&lab);
     assert!(all.iter().any(|(what, bytes)| what == "what hooks have seen" && bytes.len() > 500));
     all.iter().for_each(|(what, bytes)| assert_hidden(what, bytes));
-    assert!(log_lines(&lab, "a", "the configuration stays as it was").len() >= FAULTY.len());
+    assert!(log_lines(&lab, "a", "reload failed, the previous configuration stays in effect").len() >= FAULTY.len());
 }
 
 #[test]

@@ -26,7 +26,7 @@ use crate::support::time::{WAIT_TIMEOUT, assert_stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECRET: &str = "secret \"of the laboratory alone\"\n";
-const UNKNOWN_ADDRESS_REASON: &str = "it is in no friends and no remote";
+const UNKNOWN_ADDRESS_REASON: &str = "not listed in `friends` or `remote`";
 /// Longer than the lease in these tests, and than the wait for a second connection attempt.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
 /// The maximum number of unauthenticated connections that may wait for their first message.
@@ -105,7 +105,7 @@ fn nodes_behind_nat_vote_become_steady_answer_queries_and_take_over() {
     assert!(has_answered(&to_a, "inquiry") && refused.stderr.contains("runs on a"), "{refused:?}");
     assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
     assert!(to_a.first_messages().iter().all(|first| is_tagged(first) || !first.is_answered));
-    let logged = format!("b calls from {}, which the file does not have for it: accepted by its key", lab.ip("x"));
+    let logged = format!("b connects from {}, which is not its configured address: accepted by its key", lab.ip("x"));
     assert_eq!((log_lines(&lab, "a", &logged).len(), log_lines(&lab, "a", UNKNOWN_ADDRESS_REASON).len()), (1, 0));
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
@@ -126,8 +126,8 @@ fn node_whose_host_masquerades_its_connections_takes_over() {
     wait_steady(&lab);
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    wait_line(&lab, "w", &format!("b calls from {x}, which the file does not have"));
-    assert_eq!(log_lines(&lab, "w", "a calls from").len(), 0);
+    wait_line(&lab, "w", &format!("b connects from {x}, which is not its configured address"));
+    assert_eq!(log_lines(&lab, "w", "a connects from").len(), 0);
 }
 
 #[test]
@@ -244,7 +244,8 @@ fn unknown_client_without_a_valid_fresh_tag_gets_no_reply_and_has_no_effect() {
         // Open more connections than one node is allowed.
         let clients: Vec<TcpStream> = (0..5).map(|_| connect_from(from, socket_address(&lab, "a", INSIDE))).collect();
         assert!(clients.into_iter().all(|client| is_closed_without_reply(client, &request)), "{request:?}");
-        let logged = format!("refused {from}: {UNKNOWN_ADDRESS_REASON}; expected are {}, {}", lab.ip("b"), lab.ip("w"));
+        let logged =
+            format!("refused {from}: {UNKNOWN_ADDRESS_REASON}; allowed hosts: {}, {}", lab.ip("b"), lab.ip("w"));
         wait_line(&lab, "a", &logged);
         assert_eq!(log_lines(&lab, "a", &format!("{from}")).len(), 1);
     }
@@ -270,7 +271,7 @@ fn node_with_wrong_or_no_secret_gets_no_reply_and_both_sides_log_addresses() {
         wait_line(
             &lab,
             node,
-            &format!("refused {}: {UNKNOWN_ADDRESS_REASON}; expected are {}", lab.ip("x"), lab.ip("a")),
+            &format!("refused {}: {UNKNOWN_ADDRESS_REASON}; allowed hosts: {}", lab.ip("x"), lab.ip("a")),
         );
     }
     wait_for("b has shown its tag", || to_a.first_messages().iter().any(is_tagged));

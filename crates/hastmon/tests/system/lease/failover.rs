@@ -130,7 +130,7 @@ fn terminated_daemon_releases_the_lease() {
     assert_eq!(lab.stop("a"), 0);
     // Without a release the votes would stay bound for 80 s, longer than the 60 s wait timeout.
     lab.wait_status("b", "primary", "run");
-    wait_line(&lab, "b", &["taking over: the lease was given back"]);
+    wait_line(&lab, "b", &["taking over: the lease was released"]);
 }
 
 #[test]

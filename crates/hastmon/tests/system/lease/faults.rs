@@ -88,7 +88,7 @@ fn stop_that_exceeds_its_budget_is_reported_at_once() {
     lab.before_hook("a", "stop", "exec sleep 1000");
     lab.run_standard();
     lab.hosts().isolate("a");
-    wait_line(&lab, "a", &["[ERROR]", "stop did not work: the resource MAY STILL RUN on this node"]);
+    wait_line(&lab, "a", &["[ERROR]", "stop failed: the resource MAY STILL RUN on this node"]);
     wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.running("a"), 1);
@@ -112,7 +112,7 @@ fn frozen_host_is_replaced_and_stops_at_once_when_it_wakes() {
     lab.thaw("a");
     lab.wait_after(thawed, "a", "down res");
     lab.wait_status("a", "secondary", "stopped");
-    wait_line(&lab, "a", &["no majority has renewed the lease, which ended"]);
+    wait_line(&lab, "a", &["no majority has renewed the lease, which expired"]);
     // As docs/lease.md states, the resource keeps running only for as long as `stop` takes.
     let found = overlaps(&lab.events());
     assert!(found.iter().all(|overlap| overlap.until_ns.is_some()) && found.len() <= 1, "{found:?}");

@@ -32,7 +32,7 @@ fn fenced_holder_is_replaced_at_once() {
     // The script is run as `PATH fence RESOURCE NODE`.
     let fenced = event_index(&lab, "b", "fence res a", 1).expect("the script is called");
     assert!(Some(fenced) < event_index(&lab, "b", "up res", 1));
-    wait_line(&lab, "b", &["a is off, says the fence script: its lease is over"]);
+    wait_line(&lab, "b", &["the fence script reports that a is off: its lease has ended"]);
     wait_line(&lab, "b", &["from secondary to primary", "taking over: a is off"]);
     lab.wait_status("b", "primary", "run");
     wait_field(&lab, "b", "lease", "2 of 3 votes");
@@ -95,7 +95,7 @@ fn fence_script_keeps_running_across_a_role_change() {
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
     assert!(!lab.log_text("b").contains("a is off"), "it has taken over with the votes that are free");
-    wait_line(&lab, "b", &["a is off, says the fence script"]);
+    wait_line(&lab, "b", &["the fence script reports that a is off"]);
     assert_eq!((lab.count("b", "fence res a"), lab.running("b")), (1, 1));
 }
 
@@ -194,11 +194,7 @@ fn two_nodes_host_without_a_link_does_not_fence() {
     lab.set_fence_script("exit 1", "");
     lab.run_standard();
     lab.hosts().unplug("a");
-    wait_line(
-        &lab,
-        "a",
-        &["[WARNING]", "b is not turned off", "this host is the one that is cut off: eth0 has no link"],
-    );
+    wait_line(&lab, "a", &["[WARNING]", "not fencing b", "this host is the one that is cut off: eth0 has no link"]);
     lab.wait_call("b", "fence res a", 1);
     assert_eq!(lab.count("a", "fence res b"), 0);
 }
@@ -212,7 +208,7 @@ fn two_nodes_host_without_an_address_does_not_fence() {
         crate::support::command::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code,
         0
     );
-    wait_line(&lab, "a", &["[WARNING]", "b is not turned off", "no interface has an address"]);
+    wait_line(&lab, "a", &["[WARNING]", "not fencing b", "no interface has an address"]);
     lab.wait_call("b", "fence res a", 1);
     assert_eq!(lab.count("a", "fence res b"), 0);
 }
@@ -225,7 +221,7 @@ fn two_nodes_dead_host_can_be_replaced_under_the_same_name() {
     lab.run_standard();
     let before = lab.services("a");
     lab.power_off("b");
-    wait_line(&lab, "a", &["b is off, says the fence script"]);
+    wait_line(&lab, "a", &["the fence script reports that b is off"]);
     let config = std::fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&config.replace("on b {", "on c {"));
     let refused = lab.ctl("a", &["reload"]);
@@ -262,7 +258,7 @@ fn make_stop_fail(lab: &Lab) {
     lab.allow_overlap();
     lab.before_hook("a", "stop", "exec sleep 1000");
     lab.hosts().isolate("a");
-    wait_line(lab, "a", &["[ERROR]", "stop did not work: the resource MAY STILL RUN on this node"]);
+    wait_line(lab, "a", &["[ERROR]", "stop failed: the resource MAY STILL RUN on this node"]);
     wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
 }
 
@@ -275,7 +271,7 @@ fn node_that_cannot_stop_in_time_fences_itself_before_retrying() {
     lab.wait_call("a", "fence res a", 1);
     lab.wait_call("a", "stop res", 2);
     assert!(event_index(&lab, "a", "fence res a", 1) < event_index(&lab, "a", "stop res", 2));
-    wait_line(&lab, "a", &["a is off, says the fence script"]);
+    wait_line(&lab, "a", &["the fence script reports that a is off"]);
     lab.wait_call("a", "stop res", 4);
     assert_eq!(lab.count("a", "fence res a"), 1, "it is called once");
 }
@@ -288,7 +284,7 @@ fn worker_whose_stop_fails_at_once_waits_for_self_fencing() {
     lab.allow_overlap();
     lab.before_hook("a", "stop", "exit 1");
     ["b", "w"].iter().for_each(|node| _ = lab.stop(node));
-    wait_line(&lab, "a", &["a is off, says the fence script"]);
+    wait_line(&lab, "a", &["the fence script reports that a is off"]);
 }
 
 /// The daemon and its children run without the capability to reboot, and a test file replaces the sysrq trigger if

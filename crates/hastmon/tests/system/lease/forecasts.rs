@@ -101,7 +101,10 @@ fn restarting_node_does_not_report_its_peers_as_unknown() {
     lab.start("a");
     for node in ["a", "b", "w"] {
         let log = lab.log_text(node);
-        assert!(!log.contains("no friends and no remote") && !log.contains("being removed"), "{node}: {log}");
+        assert!(
+            !log.contains("not listed in `friends` or `remote`") && !log.contains("being removed"),
+            "{node}: {log}"
+        );
     }
 }
 

@@ -75,10 +75,10 @@ fn corrupt_record_blocks_voting_for_a_full_hold() {
     lab.start("b");
     lab.start("w");
     for node in ["b", "w"] {
-        wait_line(&lab, node, &["damaged", "this node gives no vote for 12.1s"]);
+        wait_line(&lab, node, &["damaged", "this node will not vote for 12.1s"]);
     }
     lab.role("b", "primary");
-    wait_field(&lab, "b", "waits", "not sure of its record");
+    wait_field(&lab, "b", "waits", "cannot trust its vote record");
     let up = lab.wait_after(start, "b", "up res");
     let waited = seconds(up - start);
     assert!(waited >= 12.12 - TOLERANCE_S, "started after {waited:.2} s");
@@ -116,7 +116,7 @@ fn node_that_cannot_write_its_vote_refuses_and_logs_it() {
     }
     lab.role("a", "primary");
     for node in ["b", "w"] {
-        wait_line(&lab, node, &["[ERROR]", "this node gives no votes", "make room"]);
+        wait_line(&lab, node, &["[ERROR]", "this node cannot vote", "make room"]);
     }
     wait_field(&lab, "a", "waits", "cannot write its vote to disk");
     assert_eq!((lab.running("a"), lab.count("a", "start res")), (0, 0));
@@ -169,7 +169,7 @@ fn check_disk_fault(breaks: &str, fixes: &str, expected: &str) {
         });
     };
     kill_worker();
-    wait_line(&lab, "w", &["[ERROR]", "this node gives no votes", expected]);
+    wait_line(&lab, "w", &["[ERROR]", "this node cannot vote", expected]);
     wait_field(&lab, "a", "lease", "2 of 3 votes");
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "stop res"), lab.res("b").field("votes")), (0, ""));
@@ -210,7 +210,7 @@ fn unreadable_record_blocks_voting_until_it_can_be_read() {
     std::os::unix::fs::symlink("nowhere", record(&lab, "w")).unwrap();
     lab.start("w");
     lab.role("w", "watchdog");
-    wait_line(&lab, "w", &["[ERROR]", "gives no votes until it can read what it has promised", "vote.res"]);
+    wait_line(&lab, "w", &["[ERROR]", "cannot vote until it can read its vote record", "vote.res"]);
     wait_field(&lab, "w", "votes", "none are given: ");
     wait_field(&lab, "a", "lease", "2 of 3 votes");
     assert_stays(std::time::Duration::from_secs(4), "w does not vote", || {

@@ -22,7 +22,7 @@ fn renamed_resource_gets_no_vote_until_the_old_one_has_ended() {
             bench.reload(config);
             assert_eq!(begins(&mut bench), !waits);
             let why = bench.daemon.resources()[0].inbound().why_no_vote(bench.now, true).unwrap().to_string();
-            assert_eq!(why.ends_with("has ended there, which is made of the same"), waits, "{why}");
+            assert_eq!(why.ends_with("which uses the same script or parts, has stopped there"), waits, "{why}");
             bench.ends(old);
             assert_eq!(begins(&mut bench), waits);
         }

@@ -51,7 +51,9 @@ fn host_back_alone_after_a_power_cut_alerts_once() {
         let alert = alert_within(&mut bench, 600).unwrap();
         assert_eq!(
             alert,
-            format!("nobody has run it for 120.0s, as far as this node knows: {why}. Next: hastmonctl explain")
+            format!(
+                "no node has run the resource for 120.0s, as far as this node knows: {why}. Next: hastmonctl explain"
+            )
         );
     }
 }
@@ -60,7 +62,12 @@ fn host_back_alone_after_a_power_cut_alerts_once() {
 fn alert_names_manual_takeover_and_repeats_after_the_next_primary() {
     let mut bench = of(Role::Secondary, "auto_takeover off");
     let alert = alert_within(&mut bench, 600).unwrap();
-    assert!(alert.contains("this node cannot take over: auto_takeover is off, an operator has to. Next: "), "{alert}");
+    assert!(
+        alert.contains(
+            "this node cannot take over: auto_takeover is off, so an operator must move the resource. Next: "
+        ),
+        "{alert}"
+    );
     bench.set_role(Role::Primary);
     bench.worker_ends();
     assert_eq!(alert_within(&mut bench, 600), None);
@@ -75,7 +82,7 @@ fn alert_reports_the_full_downtime_after_an_expected_takeover() {
     assert_eq!(alert_within(&mut bench, 29), None);
     bench.answers(Hook::Status, Exit::Code(1), &["not ready: 20 s behind"]);
     let alert = alert_within(&mut bench, 5).unwrap();
-    assert!(alert.starts_with("nobody has run it for 30.0s"), "{alert}");
+    assert!(alert.starts_with("no node has run the resource for 30.0s"), "{alert}");
 }
 
 #[test]

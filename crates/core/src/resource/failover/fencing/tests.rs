@@ -82,7 +82,7 @@ fn script_exits(bench: &mut DaemonBench, exit: Exit) -> Vec<String> {
 #[test]
 fn cut_off_host_logs_once_that_it_skips_fencing() {
     let mut bench = fencing();
-    let why = "b is not turned off: this host is the one that is cut off: eth0 has no link";
+    let why = "not fencing b: this host is the one that is cut off: eth0 has no link";
     assert_eq!(precheck(&mut bench, Some("eth0 has no link")), [why]);
     expect_fencing(&mut bench);
     assert_eq!(precheck(&mut bench, Some("eth0 has no link")), [""; 0]);
@@ -98,7 +98,7 @@ fn script_aborted_because_the_peer_is_heard_is_not_a_failure() {
     bench.peer("b", Role::Primary, 100, State::Run);
     assert!(bench.take().iter().any(|action| matches!(action, Action::CancelFence { .. })));
     let killed = Exit::NotStarted("it was ended".to_string());
-    assert_eq!(script_exits(&mut bench, killed), ["b is not turned off: it is heard again"]);
+    assert_eq!(script_exits(&mut bench, killed), ["not fencing b: it is reachable again"]);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn script_slower_than_fence_delay_is_logged() {
     bench.wait(s(8));
     let logged = script_exits(&mut bench, Exit::Code(0));
     assert!(logged[0].starts_with("the fence script took 8.1s, and fence_delay is 5.0s: "), "{logged:?}");
-    assert_eq!(logged[1..], ["b is off, says the fence script: its lease is over"]);
+    assert_eq!(logged[1..], ["the fence script reports that b is off: its lease has ended"]);
 }
 
 #[test]

@@ -114,7 +114,10 @@ fn two_nodes_no_takeover_is_predicted_if_the_peer_cannot_be_fenced() {
     let mut bench =
         DaemonBench::bound_to_b("fence /off fence_timeout 20", s(0), false).without("b").in_role(Role::Secondary);
     let shown = outlook(&bench);
-    assert!(shown.contains("b was not heard since hastmon was started here") && shown.contains("--force"), "{shown}");
+    assert!(
+        shown.contains("there has been no contact with b since hastmon started here") && shown.contains("--force"),
+        "{shown}"
+    );
     bench.regain("b");
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Renew, 3)));
@@ -272,7 +275,8 @@ fn vote_pinned_beyond_a_pause_is_reported_with_a_remedy() {
     bench.lose("b", "no answer");
     let shown = outlook(&bench);
     assert!(
-        shown.starts_with("cannot take over") && shown.contains("a: its vote is kept for b for as long as a pause"),
+        shown.starts_with("cannot take over")
+            && shown.contains("a: its vote is kept for b until the planned end of a pause"),
         "{shown}"
     );
     let why = crate::report::explain::explain((bench.now, 0), &bench.daemon.resources()[0], None).why.join(" ");

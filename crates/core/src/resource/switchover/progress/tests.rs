@@ -74,7 +74,7 @@ fn node_without_the_lease_names_the_holder() {
 fn impossible_switchover_is_refused_with_the_reason() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("x"));
-    assert_eq!(refused(&bench, conn), "x is no node of the resource: a b c");
+    assert_eq!(refused(&bench, conn), "x is not a node of the resource: a b c");
     let conn = ask(&mut bench, Some("a"));
     assert_eq!(refused(&bench, conn), "this node is primary already");
     bench.on("b", |b| b.is_mute = true);
@@ -148,7 +148,7 @@ fn resource_can_return_until_it_runs_on_the_target_despite_manual_takeover() {
     };
     // Otherwise `b` would retry its start forever.
     assert_eq!(reported_in(State::Starting), None);
-    assert_eq!(reported_in(State::Run), Some("auto_takeover is off, an operator has to".into()));
+    assert_eq!(reported_in(State::Run), Some("auto_takeover is off, so an operator must move the resource".into()));
 }
 
 #[test]
@@ -168,7 +168,10 @@ fn failed_stop_is_not_blamed_on_the_target() {
     assert_eq!(reply.steps.last().unwrap().0, "stop has failed here");
     let logged = bench.events();
     let changed = logged.iter().find(|event| matches!(event, Event::RoleChanged { new: Role::Secondary, .. })).unwrap();
-    assert!(changed.to_string().contains("but stop has failed") && !changed.to_string().contains(" handed over to b:"));
+    assert!(
+        changed.to_string().contains("stop has failed during the switchover to b")
+            && !changed.to_string().contains(" handed over to b:")
+    );
 }
 
 #[test]
@@ -208,7 +211,7 @@ fn switchover_times_out() {
     assert_eq!(reply(&bench, conn), None);
     bench.wait(s(2));
     let why = refused(&bench, conn);
-    assert!(why.contains("nothing is known of it there"), "{why}");
+    assert!(why.contains("its state on the target node is unknown"), "{why}");
     assert!(why.contains("after 81s") || why.contains("after 80s") || why.contains("after 82s"), "{why}");
 }
 
@@ -275,7 +278,7 @@ fn target_that_cannot_start_reports_where_the_resource_runs_again() {
     assert_eq!(reply(&bench, conn), None);
     bench.peer("b", Role::Primary, 100, State::Run);
     let reply = reply(&bench, conn).unwrap();
-    assert_eq!(reply.outcome, Err("this node has not started it, b has".to_string()));
+    assert_eq!(reply.outcome, Err("the resource was started on b instead of this node".to_string()));
     assert_eq!(reply.steps.last().unwrap().0, "runs on b again");
 }
 
@@ -283,14 +286,14 @@ fn target_that_cannot_start_reports_where_the_resource_runs_again() {
 fn node_that_is_not_ready_does_not_request_the_resource() {
     let mut bench = DaemonBench::with_lease("", "");
     let conn = ask(&mut bench, Some("a"));
-    assert_eq!(refused(&bench, conn), "this node is init, and not ready to take it");
+    assert_eq!(refused(&bench, conn), "this node is init, and not ready to take over");
     bench.set_role(Role::Secondary);
     let conn = ask(&mut bench, Some("a"));
     assert_eq!(refused(&bench, conn), "no primary is connected: hastmonctl explain r");
     let (mut bench, _) = following_b();
     let conn = ask(&mut bench, Some("a"));
     bench.on("b", |b| b.reply.handover_refusal = Some("no".to_string()));
-    assert_eq!(refused(&bench, conn), "b does not hand it over: no");
+    assert_eq!(refused(&bench, conn), "b refuses the switchover: no");
 }
 
 /// The handover refusal in the reply to the next heartbeat, if any.
@@ -318,7 +321,7 @@ fn primary_hands_over_on_request_or_says_why_not() {
     bench.peer_sends(b, &PeerMessage::RequestHandover);
     handed_over(&mut bench);
     bench.peer_sends(b, &PeerMessage::RequestHandover);
-    let why = "this node is secondary and not primary, and knows of none: hastmonctl explain r";
+    let why = "this node is secondary and not primary, and knows of no primary: hastmonctl explain r";
     assert_eq!(handover_refusal(&mut bench, b, 4).as_deref(), Some(why));
 }
 

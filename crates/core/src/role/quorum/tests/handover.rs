@@ -56,7 +56,7 @@ fn handover_request_lost_with_its_session_is_reported() {
     let (nothing, dies) = (|_: &mut ClusterPeer| {}, |b: &mut ClusterPeer| b.link = None);
     assert_eq!(
         handover_errors(dies, nothing),
-        ["the connection to b was lost, and is back: it still runs there. Try again"]
+        ["the connection to b was lost and is back: the resource still runs there. Try again"]
     );
     assert!(handover_errors(nothing, dies).is_empty(), "it has arrived");
     assert!(handover_errors(dies, |b| b.state = State::Stopping).is_empty(), "only the answer was lost");
@@ -136,7 +136,7 @@ fn handover_to_a_node_that_is_not_ready_is_refused() {
     };
     assert_eq!(refusal(lags, Some("b")), "b is not to have it: its script says that it is not ready");
     let other_voters = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));
-    assert!(other_voters.starts_with("b would not get the votes: its file has other nodes"), "{other_voters}");
+    assert!(other_voters.starts_with("b would not get the votes: its configuration has other nodes"), "{other_voters}");
     let none = refusal(|cluster| cluster.peers.iter_mut().for_each(|peer| peer.role = Role::Init), None);
     assert_eq!(none, "no secondary is connected");
 }
@@ -221,7 +221,7 @@ fn standby_does_not_count_on_a_peer_with_another_voter_set() {
     let readiness: Vec<_> = cluster.quorum().readiness().filter(|(_, readiness)| readiness.vote.is_some()).collect();
     let [(node, readiness)] = readiness.as_slice() else { panic!("{readiness:?}") };
     assert!(
-        *node == "c" && readiness.vote.as_ref().unwrap().detail.starts_with("its file has other nodes"),
+        *node == "c" && readiness.vote.as_ref().unwrap().detail.starts_with("its configuration has other nodes"),
         "{readiness:?}"
     );
 }
