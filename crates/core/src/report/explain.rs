@@ -43,8 +43,7 @@ impl Explanation {
             let LostPath { node, address, lost_for, why } = lost;
             let since = TimeOfDay(unix_now_s.saturating_sub(lost_for.as_secs()));
             format!(
-                "{node} has not been reached at {address} since {since}: {why}. It is reached at another address, so that alone does not move {name}. \
-                 But clients in the network of {address} may not reach {name} now: look at the cables and the switch of that network, \
+                "{node} has not been reached at {address} since {since}: {why}. {node} is reachable at another address, so this alone does not move {name}. But clients in the network of {address} may not reach {name} now: check the cables and the switch of that network, \
                  here and on {node}."
             )
         }));
@@ -55,7 +54,7 @@ impl Explanation {
     pub(crate) fn with_hardware_watchdog(mut self, armed: Option<&Result<Duration, String>>) -> Self {
         self.protection.extend(armed.map(|armed| match armed {
             Ok(after) => format!(
-                "The hardware resets this host when it stands still for {after:?}: it cannot wake up and run the resource beside another node."
+                "The hardware watchdog resets this host if it hangs for {after:?}, so the host cannot resume and run the resource alongside another node."
             ),
             Err(why) => format!("The hardware watchdog is not armed: {why}."),
         }));
@@ -120,7 +119,7 @@ pub(crate) fn explain(
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
         match reason {
             RoleReason::RunsOn => {
-                format!("hastmon on {} was started again at {time}, and the resource has run on.", explainer.me())
+                format!("hastmon on {} was restarted at {time}, and the resource kept running.", explainer.me())
             }
             _ => format!("{} became {} at {time}: {reason}.", explainer.me(), supervisor.role()),
         }
@@ -139,7 +138,7 @@ pub(crate) fn explain(
     };
     if supervisor.is_paused() {
         let resume = explainer.resume_command();
-        change.insert(0, format!("The end of the pause ({resume}). Before that nothing of what follows is done."));
+        change.insert(0, format!("The end of the pause ({resume}). None of the following happens before then."));
     }
     let script = explainer.script_failures();
     Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script }
@@ -156,7 +155,7 @@ pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String
     if let Some(node) = unlisted.filter(|_| supervisor.role() == Role::Secondary) {
         let (name, me) = (&supervisor.settings().name, &detail.node);
         return format!(
-            "{node} runs {name}, and is not among its nodes in the file of {me}, which cannot ask it for that reason. On {node}: hastmonctl \
+            "{node} runs {name}, but the configuration of {me} does not list {node} for this resource, so {me} cannot request a handover. On {node}: hastmonctl \
              switchover {name} {me}"
         );
     }
@@ -164,10 +163,10 @@ pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String
         return why;
     }
     let (name, me) = (&supervisor.settings().name, &detail.node);
-    let reach = format!("{} of {} nodes are in reach of it", detail.reachable.unwrap_or(0), detail.voters);
+    let reach = format!("{} of {} nodes are reachable", detail.reachable.unwrap_or(0), detail.voters);
     let next = match holder.filter(|holder| *holder != me) {
-        Some(holder) => format!("{holder} has it, as far as {me} knows: hastmonctl switchover {name} there"),
-        None => format!("who does is not known here: hastmonctl explain {name}, on another node, too"),
+        Some(holder) => format!("{holder} holds the lease, as far as {me} knows: hastmonctl switchover {name} there"),
+        None => format!("the lease holder is unknown: run hastmonctl explain {name} here and on another node"),
     };
     format!("{why}: {reach}; {next}")
 }

@@ -71,9 +71,9 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
     let votes_left = if is_fenced_pair { 1 } else { voters.len() - voters.quorum() };
     let why_no_failover = match (voters.len(), eligible_nodes.as_slice()) {
         (1, _) => Some("there is no other node: add one, and a witness"),
-        (_, [] | [_]) => Some("no other node can run it: give one more a role that does"),
+        (_, [] | [_]) => Some("no other node can run it: give another node the role secondary"),
         (2, _) if !is_fenced_pair => Some("one of two nodes has no majority: add a witness, or fence"),
-        _ if !resource.auto_takeover => Some("auto_takeover is off: an operator has to do that"),
+        _ if !resource.auto_takeover => Some("auto_takeover is off: an operator has to take over"),
         _ => None,
     };
     // The failed nodes may be exactly those that can run the resource.
@@ -87,21 +87,20 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
              Add a third host that only votes (witness NAME ADDRESS), or a script that switches the other one off (fence PATH)."
         )),
         many if many % 2 == 0 => {
-            warnings.push(format!("Of {many} nodes {votes_left} may fail, no more than of {}.", many - 1));
+            warnings.push(format!("{many} nodes tolerate no more failures than {} nodes: {votes_left} may fail.", many - 1));
         }
         _ => {}
     }
     if !resource.auto_takeover && voters.len() > 1 {
-        warnings.push("auto_takeover is off: from a node that fails an operator has to take over.".into());
+        warnings.push("auto_takeover is off: if the primary fails, an operator has to take over.".into());
     }
     match eligible_nodes.as_slice() {
-        [] => warnings.push("Every node is watchdog: nobody runs it.".into()),
+        [] => warnings.push("Every node is a witness, so no node runs the resource.".into()),
         [only] if voters.len() > 1 => {
             warnings.push(format!("{only} is the only node that can run it: nobody can take over."));
         }
         several if several.len() == nodes_with(|role| role == Role::Init).len() => warnings.push(
-            "role_on_start is init on all nodes that could run it: after all of them were off, nobody runs it until an operator \
-             gives out roles."
+            "role_on_start is init on all nodes that could run it: after all of them restart, the resource stays down until an operator assigns roles."
                 .into(),
         ),
         _ => {}
@@ -129,8 +128,7 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
 fn several_primaries(primaries: &[String]) -> Option<String> {
     (primaries.len() > 1).then(|| {
         format!(
-            "{} are all primary from their start: the one with the lowest priority number gets it, also from another one that \
-             runs it.",
+            "{} all start as primary: the node with the lowest priority number takes the resource, even from a node that is running it.",
             primaries.join(" and ")
         )
     })
@@ -147,7 +145,7 @@ fn heartbeat_mismatch(nodes: &[NodeSettings]) -> Option<String> {
         let (fast, slow) = (&fastest.name, &slowest.name);
         format!(
             "heartbeat_interval is {of_slowest:?} on {slow} and {of_fastest:?} on {fast}: {fast} loses its connection from {slow} \
-             again and again. Let it be the same on all nodes."
+             repeatedly. Use the same value on all nodes."
         )
     })
 }
@@ -202,7 +200,7 @@ mod tests {
         assert_eq!(of(&["b"], &three[..2], "fence /off"), None);
         for (nodes, roles, inside, part) in [
             (&["b"][..], &three[..2], "", "add a witness, or fence"),
-            (&["b", "c"], &three, "auto_takeover off", "an operator has to do that"),
+            (&["b", "c"], &three, "auto_takeover off", "an operator has to take over"),
             (&["b", "c"], &[Primary, Witness, Witness], "", "no other node can run it"),
             (&[], &[Primary], "", "there is no other node"),
         ] {
@@ -224,10 +222,10 @@ mod tests {
         assert!(pair.may_fail == 1 && !pair.warnings.iter().any(|warning| warning.contains("two nodes")), "{pair:?}");
         warns(&forecast_for(&["b", "c"], &[Primary, Witness, Witness], ""), "a is the only node that can run it");
         warns(&forecast_for(&["b", "c"], &[Init, Init, Witness], ""), "role_on_start is init");
-        warns(&forecast_for(&["b", "c"], &[Primary, Primary, Witness], ""), "a and b are all primary");
+        warns(&forecast_for(&["b", "c"], &[Primary, Primary, Witness], ""), "a and b all start as primary");
         warns(
             &forecast_for(&["b", "c", "d"], &[Primary, Secondary, Witness, Witness], ""),
-            "Of 4 nodes 1 may fail, no more than of 3",
+            "4 nodes tolerate no more failures than 3 nodes: 1 may fail",
         );
         let five = forecast_for(&["b", "c", "d", "e"], &[Primary, Secondary, Secondary, Witness, Witness], "");
         assert_eq!((five.may_fail, five.warnings.len()), (2, 0));

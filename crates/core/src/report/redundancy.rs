@@ -15,12 +15,12 @@ use crate::time::Instant;
 use crate::types::Role;
 
 /// Why a node that calls refuses connections.
-const LISTENS_ELSEWHERE: &str = "connection refused. Either its file has another address or port for it: copy the file from here, and call \
-                                 hastmonctl reload there; or hastmon does not run there: start it";
+const LISTENS_ELSEWHERE: &str = "connection refused. Either that node is configured with a different address or port: copy the configuration from here and run hastmonctl reload there; or hastmon does not run there: start it";
 
-const FENCED_ADVICE: &str = "the fence script has turned it off: switch it on when it is mended";
+const FENCED_ADVICE: &str = "the fence script has turned it off: power it on once it is repaired";
 /// Advice for a node that has a different secret. Only the administrator knows which secret is correct.
-const SECRET_ADVICE: &str = "copy the file with the right one to the other node, and call hastmonctl reload there";
+const SECRET_ADVICE: &str =
+    "copy the configuration with the correct secret to the other node, then run hastmonctl reload there";
 
 /// Why a node does not contribute to redundancy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,9 @@ impl NodeProblem {
     pub(crate) fn describe(&self) -> String {
         let what = match self.what {
             ProblemKind::Unreachable => "is not in reach",
-            ProblemKind::NoReply => "is heard, but does not answer",
-            ProblemKind::CannotConnect => "answers, but is not heard when it calls",
-            ProblemKind::DifferentSecret => "has another secret",
+            ProblemKind::NoReply => "connects to this node, but does not answer",
+            ProblemKind::CannotConnect => "answers, but cannot connect to this node",
+            ProblemKind::DifferentSecret => "has a different secret",
             ProblemKind::NoVote => "gives no vote",
             ProblemKind::NoTakeover => "would not take over",
             ProblemKind::RoleInit => "has the role init",
@@ -148,7 +148,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         let unheard = settings.nodes.iter().filter(|node| are_named && !is_known(node));
         unheard.for_each(|node| {
             let was_heard = statuses.contains_key(node.as_str()) || peers.fence.silent_for(now, node).is_some();
-            let why = if was_heard { "it is not heard any more" } else { "nothing was heard of it yet" };
+            let why = if was_heard { "contact was lost" } else { "no contact yet" };
             add_problem(node, ProblemKind::Unreachable, &why);
         });
     }

@@ -34,7 +34,7 @@ impl Objections {
         for (node, answer) in others {
             match answer {
                 Ok(status) => found.check_peer(name, me, node, status),
-                Err(why) => found.add_possible(format!("{node} cannot be asked, and {name} may run there: {why}")),
+                Err(why) => found.add_possible(format!("{node} cannot be queried, and {name} may run there: {why}")),
             }
         }
         found
@@ -55,7 +55,7 @@ impl Objections {
             role => add_unique(
                 &mut self.certain,
                 format!(
-                    "{name} has the role {role} here, and hastmon would interfere. Before: hastmonctl role init {name}, on all nodes"
+                    "{name} has the role {role} here, and hastmon would interfere. First run hastmonctl role init {name} on all nodes"
                 ),
             ),
         }
@@ -64,7 +64,7 @@ impl Objections {
     fn check_peer(&mut self, name: &str, me: &str, node: &str, status: &ResourceStatus) {
         match status.role {
             Role::Primary | Role::Secondary => self.add_possible(format!(
-                "{name} has the role {} on {node}, which may start it at any moment. Before: hastmonctl role init {name}, on all nodes",
+                "{name} has the role {} on {node}, which may start it at any moment. First run hastmonctl role init {name} on all nodes",
                 status.role
             )),
             Role::Init if status.workerpid != 0 => self.add_possible(format!("{name} is still being stopped on {node}")),
@@ -181,7 +181,7 @@ mod tests {
             (bound(true), Ok(init("a")), "b keeps its vote for a, where web may run"),
             (bound(false), Ok(init("a")), "b has voted for a, where web may run; that vote ends in 3 s"),
             (paused, Ok(init("a")), "web is paused by eve on a"),
-            (init("b"), Err("it is off".into()), "a cannot be asked, and web may run there: it is off"),
+            (init("b"), Err("it is off".into()), "a cannot be queried, and web may run there: it is off"),
             (init("b"), Ok(status("a", Role::Secondary)), "web has the role secondary on a"),
         ] {
             let found = Objections::collect("web", &here, &others(a));

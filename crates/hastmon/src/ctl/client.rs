@@ -42,9 +42,9 @@ pub(crate) enum ControlError {
     Unreachable { path: PathBuf, why: String },
     #[error("hastmon does not answer on its control socket {}: {why}", path.display())]
     NoAnswer { path: PathBuf, why: String },
-    #[error("hastmon has ended, and has not read what it was asked on its control socket {}", path.display())]
+    #[error("hastmon exited before reading the request on its control socket {}", path.display())]
     Unread { path: PathBuf },
-    #[error("{0:?} is no time; it may be {forms}", forms = since::FORMS)]
+    #[error("{0:?} is not a valid time; use {forms}", forms = since::FORMS)]
     InvalidTime(String),
     #[error("Cannot read the history in {}: {source}. It is in the state directory of the daemon (statedir, or -s)", path.display())]
     History { path: PathBuf, source: io::Error },
@@ -53,7 +53,7 @@ pub(crate) enum ControlError {
     )]
     NoTerminal,
     #[error(
-        "{} exists, and stays as it is. What it means: hastmonctl check. To write another one: hastmonctl setup -c FILE", path.display()
+        "{} already exists and was not changed. To check it: hastmonctl check. To write a different file: hastmonctl setup -c FILE", path.display()
     )]
     Exists { path: PathBuf },
     #[error(
@@ -64,7 +64,7 @@ pub(crate) enum ControlError {
         "No shorter form was found that means the same. Nothing was written. This is a fault of hastmon: please report it."
     )]
     NotEquivalent,
-    #[error("{} is the file that is read, and would lose its comments: write it beside, and look at it before you move it there", path.display())]
+    #[error("{} is the input file and would lose its comments: write to a different file, review that, then move it into place", path.display())]
     SameFile { path: PathBuf },
     #[error("Cannot write {}: {source}", path.display())]
     Write { path: PathBuf, source: io::Error },
@@ -162,9 +162,7 @@ pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     match control_path(args) {
         Err(ControlError::Load(LoadError::Invalid { summary, report })) => match find_running_daemon(args) {
             Some(found) => {
-                log::warn!(
-                    "{summary}. The daemon goes on with what it has read before; hastmonctl check shows the errors"
-                );
+                log::warn!("{summary}. The daemon keeps its previous configuration; hastmonctl check shows the errors");
                 Ok(found)
             }
             None => Err(LoadError::Invalid { summary, report: report + &no_daemon_advice() }.into()),
@@ -177,8 +175,8 @@ pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
 /// file does not name.
 fn no_daemon_advice() -> String {
     format!(
-        "No hastmon answers here, neither where this file seems to say nor on {DEFAULT_CONTROL}, and with these errors none starts.\n\
-         If one runs with another control socket, it goes on with what it has read before. To ask it, name that: --control PATH\n"
+        "No hastmon answers on the configured control socket or on {DEFAULT_CONTROL}, and these errors prevent it from starting.\n\
+         If one runs with another control socket, it keeps its previous configuration. To reach it, pass --control PATH\n"
     )
 }
 
@@ -291,7 +289,7 @@ fn connect(path: &Path, wait: Duration) -> Result<UnixStream, ControlError> {
         let source = match UnixStream::connect(path) {
             Ok(stream) => {
                 if has_died {
-                    log::warn!("hastmon has died, and was started again by itself. More: hastmonctl history");
+                    log::warn!("hastmon died and was restarted automatically. More: hastmonctl history");
                 }
                 return Ok(stream);
             }
@@ -328,15 +326,14 @@ fn write_request(
 fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "only its owner may: become root, or the user that hastmon runs as".to_string()
+            "only the socket's owner may connect: become root, or the user that hastmon runs as".to_string()
         }
         io::ErrorKind::ConnectionRefused => format!(
-            "hastmon has died. What ran here goes on for the rest of its lease, and is stopped then, unless it is paused. If its \
-             workers were killed as well, nobody stops it, and another node may run it, too. Start hastmon: {}",
+            "hastmon has died. Each resource here keeps running until its lease ends and is then stopped, unless it is paused. If its worker was killed as well, nothing stops the resource, and another node may run it too. Start hastmon: {}",
             how_to_start()
         ),
         io::ErrorKind::NotFound => format!(
-            "there is none, so hastmon does not run, or has another configuration (-c) or node (-n). Start it with: {}",
+            "the socket does not exist, so hastmon does not run, or uses a different configuration (-c) or node (-n). Start it with: {}",
             how_to_start()
         ),
         _ => crate::net::describe_io_error(error),
@@ -345,9 +342,9 @@ fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> Stri
 
 fn describe_error(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!("it has said nothing for {REPLY_TIMEOUT:?}"),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!("no reply within {REPLY_TIMEOUT:?}"),
         io::ErrorKind::UnexpectedEof => {
-            "it closed the connection, as when it is restarted. What was asked may go on: see hastmonctl status"
+            "it closed the connection, perhaps for a restart. The request may still be in progress: see hastmonctl status"
                 .to_string()
         }
         _ => error.to_string(),
@@ -404,7 +401,7 @@ mod tests {
         assert!(never.contains("does not run") && never.ends_with(": hastmon -c x -n a"), "{never}");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let killed = why(&path);
-        assert!(killed.contains("for the rest of its lease") && killed.ends_with(": hastmon -c x -n a"), "{killed}");
+        assert!(killed.contains("until its lease ends") && killed.ends_with(": hastmon -c x -n a"), "{killed}");
         assert_eq!(how_to_start(" -c x -n a", Path::new("/nowhere")), "hastmon -c x -n a");
     }
 }

@@ -48,7 +48,7 @@ const FORCE_WARNING: &str = "\
 With --force this node starts the resource without asking whether another one runs it.
 Do that only when the other nodes are certainly off: switched off, or cut off from everything that the resource
 writes to. A node that merely does not answer may run it, and what two nodes write at once may be lost for good:
-when they hear each other again, this one goes on and the other one is stopped.
+when they reconnect, the resource keeps running here and is stopped on the other node.
 ";
 
 /// Runs hastmonctl and returns the process exit code.
@@ -247,9 +247,11 @@ fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
                 return done(&format!("The configuration is in force. Resources: {changes}.\n"));
             }
             ReloadReply::Refused(why) => (why, ""),
-            ReloadReply::Faulty(why) => (why, ". Do not restart it before the file is mended: it would not start"),
+            ReloadReply::Faulty(why) => {
+                (why, ". Do not restart it before the configuration is fixed: it would not start")
+            }
         };
-    log_sink::report(&format!("{}\nhastmon goes on with the configuration that it had{advice}.", why.trim_end()));
+    log_sink::report(&format!("{}\nhastmon keeps its previous configuration{advice}.", why.trim_end()));
     Ok(sysexits::CONFIG)
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn query_peers(config: &Config, resource: &Resource) -> Result<Vec<Pe
         };
         let why =
             || answers.iter().find(|(address, _)| is_there(address)).and_then(|(_, answer)| answer.as_ref().err());
-        let why = || why().cloned().unwrap_or_else(|| "nothing answers as this node".into());
+        let why = || why().cloned().unwrap_or_else(|| "no daemon answers under this node name".into());
         (node.clone(), reply.cloned().ok_or_else(why))
     };
     Ok(resource.nodes.iter().filter(|node| *node != me).map(of).collect())

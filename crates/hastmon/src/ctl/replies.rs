@@ -17,7 +17,7 @@ const MAX_LISTED_NAMES: usize = 20;
 pub(crate) fn no_resource<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     let known: Vec<&str> = known.collect();
     if known.contains(&name) {
-        return format!("resource {name} has left the configuration of this node, which is stopping it");
+        return format!("resource {name} was removed from this node's configuration and is being stopped");
     }
     let are = match known.as_slice() {
         [] => String::new(),
@@ -48,7 +48,7 @@ pub(crate) fn show_role_reply(reply: &RoleReply) -> u8 {
     for Entry { resource, outcome } in entries {
         let Err(error) = outcome else { continue };
         if *error == ErrorCode::Paused.to_wire() {
-            log::error!(target: resource, "It is paused (hastmonctl status says by whom): hastmonctl resume {resource} first.");
+            log::error!(target: resource, "The resource is paused (hastmonctl status shows by whom): run hastmonctl resume {resource} first.");
         }
         log::warn!(target: resource, "Received error {error} from hastmon.");
     }
@@ -134,7 +134,7 @@ pub(crate) fn write_status(text: &mut String, status: &ResourceStatus) -> std::f
     if let Some(silent_for) = status.stuck_for {
         writeln!(
             text,
-            "  stuck: the worker has said nothing for {} sec; what stands above is old",
+            "  stuck: the worker has been silent for {} sec; the values above are stale",
             silent_for.as_secs()
         )?;
     }
@@ -170,7 +170,7 @@ mod tests {
         assert!(message(&["web", "db"]).ends_with("; there are: web, db"));
         assert_eq!(
             message(&["wep", "db"]),
-            "resource wep has left the configuration of this node, which is stopping it"
+            "resource wep was removed from this node's configuration and is being stopped"
         );
         assert!(message(&["x"; 1000]).ends_with("x, x and 980 more"));
     }

@@ -282,7 +282,7 @@ fn invalid_configuration_does_not_block_access_to_the_running_daemon() {
     }
     let output = history(&lab, "b", &[]);
     assert!(output.code == 0 && output.stdout.contains("started on node b"), "{output:?}");
-    assert!(lab.ctl("b", &["status"]).stderr.contains("The daemon goes on with what it has read before"));
+    assert!(lab.ctl("b", &["status"]).stderr.contains("The daemon keeps its previous configuration"));
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("init", "secondary"), "each has its own");
     lab.write_config(&config.replace("control", "contorl"));
     let output = lab.ctl("b", &["status"]);
@@ -304,7 +304,7 @@ fn history_works_with_invalid_configuration_and_status_reports_no_daemon() {
         format!("the state directory is taken to be {}; to name another one: -s DIR", lab.state_dir("a").display());
     assert!(output.stderr.contains("heartbeet") && output.stderr.contains(&expected), "{output:?}");
     let output = lab.ctl("a", &["status"]);
-    assert!(output.code == CONFIG && output.stderr.contains("No hastmon answers here"), "{output:?}");
+    assert!(output.code == CONFIG && output.stderr.contains("No hastmon answers on"), "{output:?}");
     assert!(!output.stderr.contains("A hastmon that runs here goes on"), "{output:?}");
 }
 

@@ -111,7 +111,7 @@ fn drill_on_a_node_that_is_not_primary_is_refused() {
     let statedir = lab.state_dir("a").display().to_string();
     lab.write_config(&format!("statedir \"{statedir}\"\n{}", lab.standard_config()));
     let output = drill(&lab, "a", &["res"]);
-    assert!(output.code == USAGE && output.stderr.contains("here they took, last: start "), "{output:?}");
+    assert!(output.code == USAGE && output.stderr.contains("their last durations here: start "), "{output:?}");
     assert_eq!((lab.count("a", "stop res"), lab.running("a")), (0, 1));
 }
 

@@ -222,7 +222,7 @@ fn invalid_time_and_missing_directory_are_reported() {
     let history = |arguments: &[&str]| run(Command::new(hastmonctl()).arg("history").args(arguments));
     let output = history(&["--since", "yesterday", "-s", "/"]);
     assert_eq!(output.code, 64);
-    assert!(output.stderr.contains("\"yesterday\" is no time; it may be 30m, 2h, 3d"), "{}", output.stderr);
+    assert!(output.stderr.contains("\"yesterday\" is not a valid time; use 30m, 2h, 3d"), "{}", output.stderr);
     let output = history(&["-s", "/nonexistent/state"]);
     assert_eq!(output.code, 66);
     assert!(output.stderr.contains("Cannot read the history in /nonexistent/state: No such file"), "{}", output.stderr);

@@ -181,9 +181,9 @@ fn explain_gives_reasons_on_every_node_and_the_effect_of_losing_one() {
     let lab = cluster();
     wait_explain(&lab, "a", "res runs on a, which is primary, and holds the lease: epoch");
     for node in ["b", "w"] {
-        wait_explain(&lab, node, "res runs on a, which is primary, as a says.");
+        wait_explain(&lab, node, "res runs on a, which is primary, according to a.");
     }
-    wait_explain(&lab, "b", "b takes over when it has heard no primary for");
+    wait_explain(&lab, "b", "b takes over when the primary has been silent for");
     wait_explain(&lab, "b", "as long as it is, b stays secondary");
     lab.power_off("w");
     lab.power_off("a");
@@ -372,7 +372,10 @@ fn test_exec_passes_a_correct_script_and_leaves_nothing_running() {
     lab.start("a");
     lab.start("b");
     let output = lab.ctl("a", &["test-exec", "res"]);
-    assert!(output.code == REFUSED && output.stderr.contains("w cannot be asked, and res may run there"), "{output:?}");
+    assert!(
+        output.code == REFUSED && output.stderr.contains("w cannot be queried, and res may run there"),
+        "{output:?}"
+    );
     assert!(output.stderr.contains("add --yes") && !output.stderr.contains("b cannot"), "{output:?}");
     lab.start("w");
     let output = lab.ctl("a", &["test-exec", "res"]);
@@ -405,7 +408,7 @@ fn test_exec_is_refused_while_the_resource_runs_without_hastmon() {
     assert_eq!((lab.stop("a"), lab.running("a")), (0, 1));
     let output = lab.ctl("b", &["test-exec", "res"]);
     assert_eq!((output.code, lab.count("b", "start res")), (REFUSED, 0), "{output:?}");
-    for part in ["res is paused by ", "b keeps its vote for a", "a cannot be asked", "add --yes"] {
+    for part in ["res is paused by ", "b keeps its vote for a", "a cannot be queried", "add --yes"] {
         assert!(output.stderr.contains(part), "{part}: {output:?}");
     }
 }
@@ -543,7 +546,7 @@ fn status_waits_for_the_replacement_of_a_killed_daemon() {
         wait_for("it has died", || !process::alive(before));
         let output = lab.ctl("a", &["status"]);
         assert_eq!(output.code, 0, "{output:?}");
-        output.stderr.contains("was started again by itself")
+        output.stderr.contains("was restarted automatically")
     };
     assert!((0..10).any(is_waited_for));
     assert_eq!(lab.res("a").role, "init");

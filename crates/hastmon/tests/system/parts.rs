@@ -202,7 +202,7 @@ fn reload_refuses_an_unusable_part_and_the_resource_keeps_running() {
         .arg(lab.config()));
     assert_eq!(refused.code, 78, "{refused:?}");
     assert!(refused.stderr.contains("there is no interface eth7"), "{}", refused.stderr);
-    assert!(refused.stderr.contains("goes on with the configuration that it had"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("keeps its previous configuration"), "{}", refused.stderr);
     assert_eq!(lab.services(first), service);
     assert!(has_floating_address(&lab, first));
     // SIGHUP requests the same reload, but the refusal appears only in the log.

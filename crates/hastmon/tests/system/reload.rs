@@ -185,7 +185,7 @@ fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
         let output = lab.ctl("a", &["reload", "--control", &socket]);
         assert_eq!((output.code, output.stdout.as_str()), (CONFIG, ""), "{why}: {output:?}");
         assert!(output.stderr.contains(why), "{why}: {}", output.stderr);
-        assert!(output.stderr.contains("goes on with the configuration that it had"), "{}", output.stderr);
+        assert!(output.stderr.contains("keeps its previous configuration"), "{}", output.stderr);
         lab.signal("a", Signal::HUP);
         let expected =
             || lab.log_text("a").matches("reload failed, the previous configuration stays in effect: ").count();
@@ -347,7 +347,7 @@ fn resource_added_again_during_its_removal_is_stopped_first() {
         // The resource accepts no commands or connections while it is being removed.
         let output = lab.ctl("a", &["role", "secondary", "res"]);
         let expected = "[WARNING] [res] Received error 1 from hastmon.\n\
-            [ERROR] resource res has left the configuration of this node, which is stopping it\n";
+            [ERROR] resource res was removed from this node's configuration and is being stopped\n";
         assert_eq!((output.code, output.stderr.as_str()), (1, expected));
         assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
         lab.write_config(&with(role));

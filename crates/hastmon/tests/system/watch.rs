@@ -134,7 +134,7 @@ fn hung_daemon_blocks_neither_the_screen_nor_the_keys() {
     process::freeze(lab.pid("w"));
     terminal.wait_text("no answer from hastmon since ");
     terminal.press("?");
-    terminal.wait_text("Any key goes on.");
+    terminal.wait_text("Press any key to continue.");
     terminal.press("xq");
     assert_eq!(terminal.wait_exit(), Some(0));
     wait_for("the terminal is as before", || terminal.is_restored());

@@ -221,7 +221,10 @@ fn queued_primary_is_a_secondary_until_it_gets_a_slot() {
         supervisor_of(&bench, "r0"),
         bench.daemon.queue_reason(supervisor_of(&bench, "r0")),
     );
-    assert!(explained.why.iter().any(|sentence| *sentence == format!("a is to be primary: {why}.")), "{explained:?}");
+    assert!(
+        explained.why.iter().any(|sentence| *sentence == format!("a is waiting to become primary: {why}.")),
+        "{explained:?}"
+    );
     bench.hook_ends("r2");
     assert_eq!(roles(&bench), ["primary", "secondary", "primary"]);
     assert_eq!(supervisor_of(&bench, "r0").settings().role_on_start, Role::Primary);

@@ -19,11 +19,10 @@ impl Explainer<'_> {
         let (name, me) = (self.name(), self.me());
         let is_alone =
             redundancy::redundancy(self.now, self.supervisor).is_some_and(|r| r.is_isolated(self.detail.voters));
-        let first =
-            if is_alone { "Look at the network of this host first: it reaches none of the others. " } else { "" };
+        let first = if is_alone { "Check this host's network first: no other node is reachable. " } else { "" };
         format!(
-            "{first}Bring a node back: start hastmon there, or mend the network. Only if the others are off for certain, type on {me}: \
-             hastmonctl role --force primary {name}. If one of them runs it after all, it runs twice, and its data may be lost."
+            "{first}Bring a node back: start hastmon there, or repair the network. Only if the other nodes are certainly off, run on {me}: \
+             hastmonctl role --force primary {name}. If one of them is still running the resource, it will run twice and may lose data."
         )
     }
 
@@ -36,9 +35,9 @@ impl Explainer<'_> {
         let (name, me) = (self.name(), self.me());
         Vec::from([
             format!(
-                "A role given by an operator: hastmonctl role secondary {name} lets {me} take over, hastmonctl role primary {name} runs it there when a majority votes for that."
+                "A role given by an operator: hastmonctl role secondary {name} lets {me} take over, hastmonctl role primary {name} starts the resource there once a quorum votes for {me}."
             ),
-            format!("{me} votes nevertheless, as long as its daemon runs."),
+            format!("{me} still votes as long as its daemon runs."),
         ])
     }
 
@@ -47,24 +46,23 @@ impl Explainer<'_> {
         let mut change = Vec::new();
         if self.detail.is_lease_pinned {
             change.push(format!(
-                "It runs on, renewed or not, while {} nodes keep their votes for {me}.",
+                "The resource keeps running without lease renewals while {} nodes hold their votes for {me}.",
                 self.detail.needed
             ));
         } else if let Some(off) = redundancy::offline_peer(self.supervisor).filter(|_| self.state() == Some(State::Run))
         {
             let is_fenced = self.supervisor.inbound().fence.fenced_node().is_some();
-            let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was stopped in order" };
-            change.push(format!("{off} {how}: {me} runs it without the vote of {off} until that is back."));
+            let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was shut down cleanly" };
+            change.push(format!("{off} {how}: {me} runs the resource without the vote of {off} until {off} is back."));
         } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
-                "{away} is not heard. It keeps its vote for {me} until {me} has been turned off, so {me} runs it without that, also when the fence script \
-                 cannot turn {away} off."
+                "{away} is silent. Its vote stays pinned to {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."
             ));
         } else if self.detail.protection != Protection::None && !self.detail.is_forced {
             change.push(match (self.has_quorum(), self.state()) {
                 (Some(false), Some(State::Run)) => {
                     format!(
-                        "{}: unless that changes, {me} stops it when its lease ends.",
+                        "{}: unless that changes, {me} stops the resource when its lease ends.",
                         capitalize(&self.describe_reach())
                     )
                 }
@@ -72,15 +70,14 @@ impl Explainer<'_> {
                     format!("More nodes in reach: {}. {}", self.describe_reach(), self.no_quorum_advice())
                 }
                 _ => format!(
-                    "{me} stops it when fewer than {} of {} nodes have renewed the lease for {:?}.",
+                    "{me} stops the resource when fewer than {} of {} nodes have renewed the lease for {:?}.",
                     self.detail.needed, self.detail.voters, settings.lease
                 ),
             });
         }
         let attempts = settings.attempts;
         change.push(format!(
-            "After {attempts} starts in vain {me} leaves it to another node that can take it, and does not take it again for {:?}, unless \
-             an operator wants it there. On {me}: hastmonctl role primary {}.",
+            "After {attempts} failed starts, {me} leaves the resource to another node that can run it, and does not take it back for {:?} unless an operator requests that. On {me}: hastmonctl role primary {}.",
             settings.complaint_interval,
             self.name()
         ));
@@ -105,8 +102,7 @@ impl Explainer<'_> {
         let outbound_only = self.outbound_only_peers();
         if self.secondaries.is_empty() && !outbound_only.is_empty() {
             return Vec::from([format!(
-                "No secondary calls {me}, but {} can be reached. Either the file there does not have {me} any more, or a firewall keeps \
-                 calls from {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
+                "No secondary connects to {me}, but {} can be reached. Either the configuration there no longer lists {me}, or a firewall blocks connections to {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
                 outbound_only.join(" and ")
             )]);
         }
@@ -138,15 +134,15 @@ impl Explainer<'_> {
         change.push(match self.supervisor.takeover_status(self.now) {
             TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => self.describe_complaints(),
             _ if absent.is_some() => format!(
-                "{me} takes over only when {} has given back the votes that are kept for it, or is fenced.",
+                "{me} takes over only when {} has released its pinned votes or is fenced.",
                 absent.unwrap_or_default()
             ),
             TakeoverStatus::Manual => format!(
                 "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
             ),
-            TakeoverStatus::WaitsForSlot => format!("{me} takes over when it has its turn."),
-            TakeoverStatus::Campaigning => format!("No primary is heard: {me} takes over as soon as a majority has free votes."),
-            _ => format!("{me} takes over when it has heard no primary for {limit:?} and a majority has free votes."),
+            TakeoverStatus::WaitsForSlot => format!("{me} takes over when a start slot is free (max_hooks)."),
+            TakeoverStatus::Campaigning => format!("No primary is connected: {me} takes over as soon as a quorum can vote for it."),
+            _ => format!("{me} takes over when the primary has been silent for {limit:?} and a quorum can vote for {me}."),
         });
         match self.supervisor.why_stay_secondary(self.now) {
             Some(StaysSecondary::Connected) => {
@@ -156,13 +152,14 @@ impl Explainer<'_> {
                 ));
             }
             Some(why) => {
-                change.push(format!("Until then it stays secondary, whatever it hears: {why}."));
+                change.push(format!("For now, {me} stays secondary in any case: {why}."));
                 if matches!(why, StaysSecondary::HoldsOff(_)) {
-                    change.push(format!("To start it there now, type on {me}: hastmonctl role primary {name}."));
+                    change
+                        .push(format!("To start the resource there now, run on {me}: hastmonctl role primary {name}."));
                 }
                 if matches!(why, StaysSecondary::NotReady) {
                     change.push(format!(
-                        "To start it there all the same, and lose what it does not have, type on {me} when no better node will be back: \
+                        "If no better node will return, you can start the resource there anyway and lose the data that {me} lacks. Run on {me}: \
                          hastmonctl role primary {name}."
                     ));
                 }
@@ -177,8 +174,7 @@ impl Explainer<'_> {
                 change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}.")));
             }
             (_, Some(after)) => change.push(format!(
-                "From the last sign of a primary that loses its power, a takeover begins after about {:.1} s: votes for it are \
-                 bound for {:.1} s. One that stops it in order gives the lease back, and {me} need not wait.",
+                "If the primary loses power, a takeover begins about {:.1} s after its last heartbeat, because votes stay bound to it for {:.1} s. After a clean stop the primary releases the lease, and {me} need not wait.",
                 after.as_secs_f64(),
                 timing::votes_free_after(settings).as_secs_f64()
             )),
@@ -193,27 +189,26 @@ impl Explainer<'_> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let count = format_complaints(self.supervisor.complaints(self.now));
         let needed = timing::complaints_needed(settings);
-        format!("{me} has heard {count} and takes over at {needed} within {:?}.", settings.complaint_interval)
+        format!("{me} has received {count} and takes over at {needed} within {:?}.", settings.complaint_interval)
     }
 
     pub(super) fn change_witness(&self) -> Vec<String> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let count = self.supervisor.complaints(self.now);
         let follows = match self.supervisor.is_legacy() {
-            true => format!("a secondary that hears {} takes over", timing::complaints_needed(settings)),
+            true => format!("a secondary that receives {} takes over", timing::complaints_needed(settings)),
             false if !settings.auto_takeover => "auto_takeover is off, so an operator has to take over".to_string(),
             false => "secondaries take over by themselves".to_string(),
         };
         let first = format!(
-            "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs it \
-             and no node in reach says that it waits for its turn to start it; {follows}.",
+            "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs the resource and no reachable node has it queued to start; {follows}.",
             format_complaints(count),
             settings.complaint_interval,
             settings.heartbeat_interval,
         );
         let second = match self.secondaries.as_slice() {
             [] => format!("No secondary is connected to {me}: nobody would take over."),
-            nodes => format!("Secondaries that are connected to it: {}.", nodes.join(", ")),
+            nodes => format!("Connected secondaries: {}.", nodes.join(", ")),
         };
         Vec::from([first, second])
     }

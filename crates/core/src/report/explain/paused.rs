@@ -26,7 +26,7 @@ impl Explainer<'_> {
         let end = if is_timed { "" } else { ", until it is resumed" };
         let mut sentences = Vec::from([
             format!("{name} is {pause}{end}."),
-            "Meanwhile no node starts it, stops it or takes it over: if what runs it fails, it stays down.".to_string(),
+            "During the pause no node starts, stops or takes over the resource: if the resource or its host fails, it stays down.".to_string(),
         ]);
         sentences.extend(self.detail.pinned_votes.as_ref().map(|(node, pinned)| match pinned >= needed {
             true => format!(
@@ -34,19 +34,18 @@ impl Explainer<'_> {
                  no other node can start it."
             ),
             false => format!(
-                "Only {pinned} of {voters} nodes keep their votes for {node}, and {needed} are needed: do not stop hastmon there, it \
-                 would stop {name}, and so would the end of its lease."
+                "Only {pinned} of {voters} nodes keep their votes for {node}, and {needed} are needed: do not stop hastmon there, because that would stop {name}. The end of the lease would stop {name} too."
             ),
         }));
         sentences.push(match self.absent_holder() {
             Some(holder) if self.fences_after_pause() => format!(
-                "{} ends it, and the fence script then TURNS {holder} OFF: if that host is well, start hastmon there first.",
+                "{} ends the pause, and the fence script then TURNS {holder} OFF: if that host is healthy, start hastmon there first.",
                 self.resume_command()
             ),
             Some(holder) => {
-                format!("{} ends it; but no other node starts {name} then before {holder} is back.", self.resume_command())
+                format!("{} ends the pause, but no other node starts {name} until {holder} is back.", self.resume_command())
             }
-            None => format!("{} ends it.", self.resume_command()),
+            None => format!("{} ends the pause.", self.resume_command()),
         });
         sentences
     }
@@ -88,9 +87,7 @@ impl Explainer<'_> {
         let takes_over = matches!(standby, Some(TakeoverOutlook::TakesOver(_)));
         if takes_over && settings.fence.is_some() && pins_votes(settings) {
             let (name, me) = (self.name(), self.me());
-            return format!(
-                "{me} has {holder} turned off by the fence script first, and starts {name} as soon as that is done"
-            );
+            return format!("{me} first fences {holder}, and starts {name} as soon as that is done");
         }
         let left = self.supervisor.inbound().outlasts_pause(self.now).map(|bound| bound.left);
         self.supervisor.current_pause(self.now).pinned_vote_advice(self.name(), self.me(), holder, left)

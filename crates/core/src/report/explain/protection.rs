@@ -15,7 +15,7 @@ impl Explainer<'_> {
         let Some(reserve) = redundancy::redundancy(self.now, self.supervisor) else { return Vec::new() };
         let reach = capitalize(&self.describe_reach());
         let mut sentences = Vec::from([match (reserve.spare_votes, reserve.may_fail) {
-            (None, _) => format!("{reach}: nobody can take the lease here."),
+            (None, _) => format!("{reach}: no node on this side can acquire the lease."),
             _ if self.detail.runs_on.is_none() => format!("{reach}."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
@@ -34,28 +34,25 @@ impl Explainer<'_> {
         let mut sentences = Vec::new();
         match detail.protection {
             Protection::None if detail.is_forced => sentences.push(format!(
-                "Nothing keeps another node from running it, too: {} was forced by an operator, and nobody was asked. The lease protects it \
-                 again as soon as {needed} of {voters} nodes vote for {0}.",
+                "Nothing prevents another node from running the resource too: {} was forced by an operator, without a vote. The lease applies again as soon as {needed} of {voters} nodes vote for {0}.",
                 self.me()
             )),
             Protection::None => {
-                return Vec::from(["Nothing keeps two nodes from running it: the daemon was started with --legacy-peers, and \
-                                   hastmon 0.3 knows no lease."
+                return Vec::from(["Nothing prevents two nodes from running the resource: the daemon was started with --legacy-peers, and hastmon 0.3 has no lease."
                     .to_string()]);
             }
             // With two nodes and fencing, the surviving node needs no vote from the other.
             _ if is_fenced_pair(self.supervisor.settings()) => sentences.push(format!(
-                "Who runs it must have both votes ({}), or have had the other host turned off by the fence script, so two nodes cannot run it at \
-                 once.",
+                "The primary must have both votes ({}) or have fenced the other host, so two nodes cannot run the resource at once.",
                 self.supervisor.settings().nodes.join(", ")
             )),
             Protection::Lease | Protection::LeaseAndFencing => sentences.push(format!(
-                "Who runs it must hold a lease from {needed} of {voters} nodes ({}), so two nodes cannot run it at once.",
+                "The primary must hold a lease from {needed} of {voters} nodes ({}), so two nodes cannot run the resource at once.",
                 self.supervisor.settings().nodes.join(", ")
             )),
         }
         if detail.protection == Protection::LeaseAndFencing {
-            sentences.push("A node that may still run it can be turned off by the fence script.".to_string());
+            sentences.push("A node that may still run the resource can be turned off by the fence script.".to_string());
         }
         sentences.extend(self.describe_redundancy());
         sentences

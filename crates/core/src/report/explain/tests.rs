@@ -67,7 +67,7 @@ fn running_primary_explains_its_lease_and_what_would_end_it() {
     assert_contains(&why, "r runs on a, which is primary, and holds the lease: epoch 7, 3 of 3 votes, for 3.0 s");
     assert_contains(&protection, "a lease from 2 of 3 nodes (a, b, c)");
     assert_contains(&protection, "1 more may fail");
-    assert_contains(&change, "a stops it when fewer than 2 of 3 nodes have renewed the lease for 3s");
+    assert_contains(&change, "a stops the resource when fewer than 2 of 3 nodes have renewed the lease for 3s");
     assert_contains(&change, "b takes over after about 4.0 s");
 }
 
@@ -96,7 +96,7 @@ fn crash_loop_is_reported_with_the_last_output() {
         bench.release_hooks();
     }
     let Explanation { why, script, .. } = explained(&bench);
-    assert!(why[0].starts_with("r does not stay up: it has ended by itself 34 times"), "{why:?}");
+    assert!(why[0].starts_with("r keeps exiting: 34 times"), "{why:?}");
     assert_contains(&script, output);
     assert_eq!(bench.line("script").as_deref(), Some(&*format!("status: {output}")));
     let detail = bench.detail();
@@ -111,10 +111,10 @@ fn missing_part_is_distinguished_from_a_pending_status_call() {
     let mut bench = DaemonBench::made_of("address 192.0.2.9/24").hanging(Hook::Status);
     bench.on("b", |b| b.reply.state = State::Run);
     bench.set_role(Role::Primary);
-    assert_contains(&explained(&bench).why, "`status` has not said");
+    assert_contains(&explained(&bench).why, "`status` has not reported");
     bench.answers(Hook::Status, Exit::Code(2), &["address 192.0.2.9/24: does not run"]);
     bench.release_hooks();
-    assert_contains(&explained(&bench).why, "A part of r is not as it should be");
+    assert_contains(&explained(&bench).why, "A part of r has a problem");
 }
 
 #[test]
@@ -142,14 +142,14 @@ fn pause_is_explained_first_with_its_effect_and_how_to_end_it() {
         &explained(&bench).paused,
         "Only 0 of 3 nodes keep their votes for a, and 2 are needed: do not stop hastmon there",
     );
-    assert_contains(&explained(&bench).paused, "hastmonctl resume r on any node ends it.");
+    assert_contains(&explained(&bench).paused, "hastmonctl resume r on any node ends the pause.");
     bench.lose("c", "no answer");
     bench.wait(s(1));
     let Explanation { paused, why, change, .. } = explained(&bench);
     assert_contains(&paused, "2 of 3 nodes keep their votes for a: hastmon may be stopped there and leaves r running");
-    assert_contains(&why, "holds the lease: epoch 7, 2 of 3 votes are kept for it without end");
+    assert_contains(&why, "holds the lease: epoch 7, 2 of 3 votes are pinned to it and do not expire");
     assert!(change[0].starts_with("The end of the pause"), "{change:?}");
-    assert_contains(&change, "It runs on, renewed or not, while 2 nodes keep their votes for a.");
+    assert_contains(&change, "keeps running without lease renewals while 2 nodes hold their votes for a.");
 }
 
 #[test]
@@ -165,10 +165,7 @@ fn timed_pause_shows_its_remaining_time_and_pause_prevents_takeover() {
     }
     let mut bench = bench_in(Role::Secondary, State::Stopped, 3);
     pause(&mut bench, None);
-    assert_contains(
-        &explained(&bench).change,
-        "Until then it stays secondary, whatever it hears: the resource is paused.",
-    );
+    assert_contains(&explained(&bench).change, "For now, a stays secondary in any case: the resource is paused.");
 }
 
 #[test]
@@ -188,21 +185,18 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
         &explained(&bench).why,
         "run this on the node that should run r: hastmonctl role --force primary r.",
     );
-    assert_contains(
-        &explained(&bench).change,
-        "a takes over only when b has given back the votes that are kept for it, or is fenced.",
-    );
-    assert!(explained(&bench).change.iter().all(|sentence| !sentence.contains("as soon as a majority has free votes")));
+    assert_contains(&explained(&bench).change, "a takes over only when b has released its pinned votes or is fenced.");
+    assert!(explained(&bench).change.iter().all(|sentence| !sentence.contains("as soon as a quorum can vote for it")));
     // Role changes are refused during a pause, so the advice must include `resume`.
     pause(&mut bench, None);
-    assert_contains(&explained(&bench).paused, "ends it; but no other node starts r then before b is back.");
+    assert_contains(&explained(&bench).paused, "ends the pause, but no other node starts r until b is back.");
     assert_contains(&explained(&bench).why, "hastmonctl resume r, then hastmonctl role --force primary r.");
 }
 
 #[test]
 fn primary_without_votes_explains_what_it_waits_for() {
     let Explanation { why, change, .. } = explained(&bench_in(Role::Primary, State::Stopped, 1));
-    assert_contains(&why, "It is not started: waiting for votes: 1 of 3 nodes in reach, needs 2.");
+    assert_contains(&why, "r has not been started: waiting for votes: 1 of 3 nodes in reach, needs 2.");
     assert_contains(&change, "More nodes in reach: 1 of 3 nodes are in reach, and 2 are needed.");
 }
 
@@ -210,10 +204,10 @@ fn primary_without_votes_explains_what_it_waits_for() {
 fn node_without_a_quorum_explains_that_no_takeover_is_possible() {
     for role in [Role::Secondary, Role::Primary] {
         let change = explained(&bench_in(role, State::Stopped, 1)).change;
-        assert_contains(&change, "1 of 3 nodes are in reach, and 2 are needed. Look at the network of this host first");
+        assert_contains(&change, "1 of 3 nodes are in reach, and 2 are needed. Check this host's network first");
         assert_contains(
             &change,
-            "Only if the others are off for certain, type on a: hastmonctl role --force primary r.",
+            "Only if the other nodes are certainly off, run on a: hastmonctl role --force primary r.",
         );
     }
     assert_contains(
@@ -227,12 +221,11 @@ fn switchover_refusal_without_the_lease_names_the_known_holder() {
     let message = |bench: &DaemonBench| explain_refusal(bench.now, &bench.daemon.resources()[0], "no".to_string());
     assert_eq!(message(&bench_in(Role::Primary, State::Run, 3)), "no");
     let mut bench = bench_in(Role::Primary, State::Stopped, 1);
-    let unknown =
-        "no: 1 of 3 nodes are in reach of it; who does is not known here: hastmonctl explain r, on another node, too";
+    let unknown = "no: 1 of 3 nodes are reachable; the lease holder is unknown: run hastmonctl explain r here and on another node";
     assert_eq!(message(&bench), unknown);
     bench.peer("b", Role::Primary, 100, State::Run);
     assert!(
-        message(&bench).ends_with("b has it, as far as a knows: hastmonctl switchover r there"),
+        message(&bench).ends_with("b holds the lease, as far as a knows: hastmonctl switchover r there"),
         "{}",
         message(&bench)
     );
@@ -267,7 +260,7 @@ fn resource_left_running_during_a_pause_is_not_reported_as_down() {
 
 #[test]
 fn resume_warns_about_fencing_only_if_a_fence_script_is_set() {
-    for (fence, message) in [("", "no other node starts r then before b is back"), ("fence /off", "TURNS b OFF")] {
+    for (fence, message) in [("", "no other node starts r until b is back"), ("fence /off", "TURNS b OFF")] {
         let mut bench = DaemonBench::with_lease("", fence);
         bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Primary, 100, State::Run);
@@ -309,7 +302,7 @@ fn isolated_node_does_not_claim_that_the_resource_is_down() {
     assert_eq!(status_problems(&bench).1[0], "may run on b, which last held the lease and is now silent");
     assert_contains(
         &explained(&bench).why,
-        "b may run r, and is not heard by a. It had the lease a moment ago, as other nodes say.",
+        "b may run r, but a has no contact with it. Other nodes report that b held the lease a moment ago.",
     );
     // A primary that has lost the lease may have been replaced.
     let bench = bench_in(Role::Primary, State::Stopped, 1);
@@ -351,7 +344,7 @@ fn primary_removed_from_peer_configurations_does_not_rule_out_takeover() {
     let change = explained(&bench).change;
     assert_contains(
         &change,
-        "No secondary calls a, but b and c can be reached. Either the file there does not have a any more",
+        "No secondary connects to a, but b and c can be reached. Either the configuration there no longer lists a",
     );
     assert_contains(&change, "If a fails, one of them may take over");
     assert!(change.iter().all(|sentence| !sentence.contains("nobody takes over")), "{change:?}");
@@ -364,7 +357,7 @@ fn switchover_refusal_names_a_primary_removed_from_the_configuration() {
     bench.reload(crate::testing::lease::lease_config(&["b"], "", ""));
     assert_eq!(bench.daemon.resources()[0].settings().nodes, ["a", "b"]);
     let message = explain_refusal(bench.now, &bench.daemon.resources()[0], "no primary is connected".to_string());
-    assert!(message.starts_with("c runs r, and is not among its nodes in the file of a"), "{message}");
+    assert!(message.starts_with("c runs r, but the configuration of a does not list c"), "{message}");
     assert!(message.ends_with("On c: hastmonctl switchover r a"), "{message}");
 }
 
@@ -417,7 +410,7 @@ fn peer_that_runs_the_resource_is_named() {
     for role in [Role::Init, Role::Secondary, Role::Witness] {
         let mut bench = bench_in(role, State::Stopped, 3);
         bench.peer("b", Role::Primary, 100, State::Run);
-        assert_contains(&explained(&bench).why, "r runs on b, which is primary, as b says.");
+        assert_contains(&explained(&bench).why, "r runs on b, which is primary, according to b.");
     }
 }
 
@@ -427,7 +420,10 @@ fn secondary_campaigns_after_the_silence_that_it_predicts() {
     for (count, limit) in [(3, s(3)), (0, s(2)), (7, s(7))] {
         let mut bench = DaemonBench::with_lease("", &format!("complaint_count {count}"));
         bench.set_role(Role::Secondary);
-        assert_contains(&explained(&bench).change, &format!("takes over when it has heard no primary for {limit:?}"));
+        assert_contains(
+            &explained(&bench).change,
+            &format!("takes over when the primary has been silent for {limit:?}"),
+        );
         bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
         bench.wait(limit - Duration::from_nanos(1));
         assert!(!bench.is_campaigning(), "{count}");
@@ -435,7 +431,7 @@ fn secondary_campaigns_after_the_silence_that_it_predicts() {
         assert!(bench.is_campaigning(), "{count}");
         assert_contains(
             &explained(&bench).change,
-            "No primary is heard: a takes over as soon as a majority has free votes",
+            "No primary is connected: a takes over as soon as a quorum can vote for it",
         );
     }
 }
@@ -453,9 +449,9 @@ fn connected_primary_or_auto_takeover_off_explains_staying_secondary() {
 #[test]
 fn hold_off_after_failed_starts_names_a_command_that_ends_it() {
     let mut bench = bench_in(Role::Primary, State::Stopped, 3);
-    assert_contains(&explained(&bench).change, "unless an operator wants it there. On a: hastmonctl role primary r.");
+    assert_contains(&explained(&bench).change, "unless an operator requests that. On a: hastmonctl role primary r.");
     bench.gives_up();
-    let now = "type on a: hastmonctl role primary r.";
+    let now = "run on a: hastmonctl role primary r.";
     assert_contains(&explained(&bench).change, now);
     bench.set_role(Role::Primary);
     bench.set_role(Role::Secondary);
@@ -471,9 +467,9 @@ fn primary_that_only_connects_outbound_is_not_reported_as_unreachable() {
     bench.peer("b", Role::Primary, 100, State::Run);
     let Explanation { protection, change, .. } = explained(&bench);
     assert_contains(&change, "b is primary and connected to a: as long as it is, a stays secondary.");
-    assert_contains(&protection, "b is heard, but does not answer: nothing listens.");
+    assert_contains(&protection, "b connects to this node, but does not answer: nothing listens.");
     assert_contains(&protection, "c is not in reach: nothing listens.");
-    assert_eq!(bench.line("lacks").as_deref(), Some("b is heard, but does not answer: nothing listens"));
+    assert_eq!(bench.line("lacks").as_deref(), Some("b connects to this node, but does not answer: nothing listens"));
 }
 
 #[test]
@@ -523,9 +519,6 @@ fn two_node_explanation_promises_fencing_only_if_it_will_happen() {
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.give(Input::PeerClosed { conn: b, why: None });
     bench.lose("b", "no answer");
-    assert_contains(&explained(&bench).why, "a has b turned off by the fence script first");
-    assert_contains(
-        &explained(&bench).protection,
-        "must have both votes (a, b), or have had the other host turned off",
-    );
+    assert_contains(&explained(&bench).why, "a first fences b");
+    assert_contains(&explained(&bench).protection, "must have both votes (a, b) or have fenced the other host");
 }

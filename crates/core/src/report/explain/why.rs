@@ -16,16 +16,16 @@ impl Explainer<'_> {
     fn where_else(&self) -> String {
         let (name, me) = (self.name(), self.me());
         let holder = match locate(self.now, self.supervisor, &self.detail) {
-            Location::Running(node) => return format!("{name} runs on {node}, which is primary, as {node} says."),
+            Location::Running(node) => return format!("{name} runs on {node}, which is primary, according to {node}."),
             Location::NotRunning(node, state) => {
                 return format!(
-                    "No primary says that it runs {name}: {node} is primary and connected to {me}, and its state there is {state}."
+                    "No primary reports that it runs {name}: {node} is primary and connected to {me}, and its state there is {state}."
                 );
             }
             Location::LeftPaused(node) => {
                 let next = self.detail.is_vote_pinned.then(|| format!(" {}.", self.describe_blocking_vote(&node)));
                 return format!(
-                    "{name} may still run on {node}: it was paused there, and hastmon is off there now, so nobody can tell. Look on {node}.{}",
+                    "{name} may still run on {node}: it was paused there, and hastmon is off there now, so its state is unknown. Check on {node}.{}",
                     next.unwrap_or_default()
                 );
             }
@@ -46,23 +46,22 @@ impl Explainer<'_> {
         match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
             Some(_) if self.detail.is_vote_pinned || self.supervisor.inbound().outlasts_pause(self.now).is_some() => {
                 format!(
-                    "{holder} may run {name}, and is not heard by {me}. It had the lease last{}. {}.",
+                    "{holder} may run {name}, but {me} has no contact with it. {holder} last held the lease{}. {}.",
                     if pins_votes(self.supervisor.settings()) { "" } else { ", and was paused" },
                     self.describe_blocking_vote(&holder)
                 )
             }
             Some((_, left)) if self.detail.is_vote_recovered => format!(
-                "{holder} may run {name}, and is not heard by {me} yet. Before its start {me} voted for {holder}, and waits to hear of it \
-                 for another {:.1} s.",
+                "{holder} may run {name}, but {me} has no contact with it yet. {me} voted for {holder} before it restarted, and waits for {holder} for another {:.1} s.",
                 left.as_secs_f64()
             ),
             Some((_, left)) => format!(
-                "{holder} may run {name}, and is not heard by {me}. It had the lease last: the vote of {me} is bound to it for \
+                "{holder} may run {name}, but {me} has no contact with it. {holder} last held the lease: the vote of {me} is bound to it for \
                  another {:.1} s.",
                 left.as_secs_f64()
             ),
             None => format!(
-                "{holder} may run {name}, and is not heard by {me}. It had the lease a moment ago, as other nodes say."
+                "{holder} may run {name}, but {me} has no contact with it. Other nodes report that {holder} held the lease a moment ago."
             ),
         }
     }
@@ -76,10 +75,10 @@ impl Explainer<'_> {
             // earlier.
             let since = match role {
                 Role::Primary => String::new(),
-                _ => format!(" It speaks every {idle_interval:?} when all is well, so it was lost up to {idle_interval:?} after that."),
+                _ => format!(" An idle node sends a heartbeat every {idle_interval:?}, so contact was lost up to {idle_interval:?} later."),
             };
             format!(
-                "{} heard {node} last {:.1} s ago: it was {role} then, state {state}.{since}",
+                "{} last heard from {node} {:.1} s ago: it was {role} then, state {state}.{since}",
                 self.me(),
                 silent_for.as_secs_f64()
             )
@@ -105,7 +104,7 @@ impl Explainer<'_> {
     pub(super) fn why_left_running(&self) -> Vec<String> {
         let (name, me) = (self.name(), self.me());
         let here = format!(
-            "{name} is not to run on {me}, but stop has failed: it MAY STILL RUN there, also beside another node. Mend the script, or stop it by \
+            "{name} must not run on {me}, but stop has failed: it MAY STILL RUN there, even while another node runs it. Fix the script, or stop it by \
              hand; {me} tries again every few seconds."
         );
         // This node receives no more information about a resource that was removed from the configuration.
@@ -113,7 +112,7 @@ impl Explainer<'_> {
     }
 
     pub(super) fn why_init(&self) -> Vec<String> {
-        let here = format!("{} has the role init for it: nothing is run or checked there.", self.me());
+        let here = format!("{} has the role init for this resource: nothing is run or checked there.", self.me());
         Vec::from([here, self.where_else()])
     }
 
@@ -123,14 +122,14 @@ impl Explainer<'_> {
         match (role, self.state()) {
             (Role::Witness, Some(State::Run)) if self.detail.runs_on.is_none() => {
                 why.push(format!(
-                    "Some primary runs {name}, as {me}, a watchdog, has heard within the last heartbeat."
+                    "A primary runs {name}: it reported that to the witness {me} within the last heartbeat."
                 ));
             }
             _ => why.push(self.where_else()),
         }
         match (role, self.state()) {
-            (Role::Witness, _) => why.push(format!("{me} is watchdog: it watches, and never runs it.")),
-            (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and it does not run there.")),
+            (Role::Witness, _) => why.push(format!("{me} is a witness (role watchdog): it monitors the resource and never runs it.")),
+            (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and {name} does not run there.")),
             (_, Some(State::Failed)) => why.push(format!(
                 "{me} is secondary, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
                  heartbeat."
@@ -140,7 +139,7 @@ impl Explainer<'_> {
         }
         if let Some(waits) = self.detail.waiting_for.as_ref().filter(|_| role == Role::Secondary) {
             why.push(match self.supervisor.is_pending_primary() {
-                true => format!("{me} is to be primary: {waits}."),
+                true => format!("{me} is waiting to become primary: {waits}."),
                 false => format!("{me} wants to take over: {waits}."),
             });
         }
@@ -150,12 +149,12 @@ impl Explainer<'_> {
     fn describe_lease(&self) -> String {
         let detail = &self.detail;
         match detail.lease_left {
-            _ if detail.is_forced => "by the word of an operator (--force), without waiting for votes".to_string(),
+            _ if detail.is_forced => "forced by an operator (--force), without waiting for votes".to_string(),
             _ if detail.protection == Protection::None => "without a lease".to_string(),
             None if detail.is_lease_pinned => {
                 let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned);
                 format!(
-                    "and holds the lease: epoch {}, {pinned} of {} votes are kept for it without end",
+                    "and holds the lease: epoch {}, {pinned} of {} votes are pinned to it and do not expire",
                     detail.epoch, detail.voters
                 )
             }
@@ -175,9 +174,7 @@ impl Explainer<'_> {
         let settings = self.supervisor.settings();
         let attempts = self.supervisor.role_machine().map_or(0, |machine| machine.attempts());
         let ended = self.detail.recent_exits.map(|times| {
-            format!(
-                "{name} does not stay up: it has ended by itself {times} times of late, and is started again each time."
-            )
+            format!("{name} keeps exiting: {times} times in the last 10 minutes. It is restarted each time.")
         });
         let mut why: Vec<String> = ended.into_iter().collect();
         why.push(match self.state() {
@@ -191,18 +188,18 @@ impl Explainer<'_> {
             }
             Some(State::Stopped) => format!("{me} is primary, {lease}. {name} does not run there."),
             Some(State::Unknown) if self.supervisor.failures(self.now).any(|failure| !failure.parts.is_empty()) => {
-                format!("{me} is primary, {lease}. A part of {name} is not as it should be there: see below.")
+                format!("{me} is primary, {lease}. A part of {name} has a problem there: see below.")
             }
             Some(State::Unknown | State::Ready) | None => {
-                format!("{me} is primary, {lease}. `status` has not said whether {name} runs there.")
+                format!("{me} is primary, {lease}. `status` has not reported whether {name} runs there.")
             }
         });
         if self.state() != Some(State::Run) {
             if let Some(waits) = &self.detail.waiting_for {
-                why.push(format!("It is not started: {waits}."));
+                why.push(format!("{name} has not been started: {waits}."));
             }
             if let Some(node) = self.detail.runs_on.as_ref().filter(|node| *node != me) {
-                why.push(format!("{node} says that it runs {name}."));
+                why.push(format!("{node} reports that it runs {name}."));
             } else if self.detail.is_location_uncertain {
                 why.push(self.where_else());
             }

@@ -90,7 +90,12 @@ fn peer_that_connects_but_refuses_connections_gets_configuration_advice() {
     bench.on("b", |b| b.away = Some(crate::node::LinkError::NotListening("any wording".into())));
     bench.wait(crate::testing::s(1));
     let message = report(&bench).1.remove(0);
-    assert!(message.starts_with("b is heard, but does not answer: connection refused. Either its file"), "{message}");
+    assert!(
+        message.starts_with(
+            "b connects to this node, but does not answer: connection refused. Either that node is configured"
+        ),
+        "{message}"
+    );
     assert!(message.contains("hastmonctl reload there; or hastmon does not run there: start it"), "{message}");
 }
 
@@ -126,7 +131,7 @@ fn vote_of_a_cleanly_stopped_peer_is_not_needed_with_two_nodes() {
     assert!(!troubles.is_empty() && troubles.iter().all(|trouble| !trouble.is_severe), "{troubles:?}");
     let message = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None);
     assert!(
-        message.change.iter().any(|change| change.contains("runs it without the vote of b")),
+        message.change.iter().any(|change| change.contains("runs the resource without the vote of b")),
         "{:?}",
         message.change
     );
@@ -139,7 +144,7 @@ fn peer_whose_connections_are_rejected_is_named_although_it_replies() {
     bench.give(crate::node::Input::PeerClosed { conn: b, why: Some("the keys differ".to_string()) });
     assert_eq!(
         report(&bench),
-        (0, Vec::from(["b answers, but is not heard when it calls: the keys differ".to_string()]))
+        (0, Vec::from(["b answers, but cannot connect to this node: the keys differ".to_string()]))
     );
     assert!(bench.line("lacks").is_some());
     bench.peer("b", Role::Secondary, 100, State::Stopped);

@@ -144,10 +144,9 @@ fn explain_shows_when_a_silent_node_was_last_heard() {
         crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None).into_sentences()
     };
     bench.wait(ms(3900));
-    assert!(why(&bench).iter().all(|(_, sentence)| !sentence.contains("heard b last")));
+    assert!(why(&bench).iter().all(|(_, sentence)| !sentence.contains("last heard from b")));
     bench.wait(ms(200));
-    let message = "a heard b last 4.1 s ago: it was secondary then, state stopped. It speaks every 3s when all is well, so it was lost up to 3s \
-                after that.";
+    let message = "a last heard from b 4.1 s ago: it was secondary then, state stopped. An idle node sends a heartbeat every 3s, so contact was lost up to 3s later.";
     assert!(why(&bench).iter().any(|(_, sentence)| sentence == message), "{:#?}", why(&bench));
 }
 

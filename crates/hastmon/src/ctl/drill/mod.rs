@@ -205,7 +205,7 @@ impl<C: DrillCluster> DrillRun<'_, C> {
             self.report.legs.push(leg);
             if let Some(node) = has_arrived.then(|| self.crashed_on()).flatten() {
                 self.report.end = DrillOutcome::DoesNotStay(format!(
-                    "it has ended on {node} right after its start, and a failover to {node} would not work. See there: hastmonctl explain {}",
+                    "the resource exited on {node} right after it started, so a failover to {node} would not work. Run there: hastmonctl explain {}",
                     self.report.resource
                 ));
             }
@@ -337,7 +337,7 @@ impl DrillCluster for LocalDaemon {
         let Some(Entry { outcome: Ok(status), .. }) = entries.first() else {
             return Err(format!("there is no resource {} on this node", self.resource));
         };
-        DrillView::of(&self.resource, status).ok_or_else(|| "hastmon is of another version than hastmonctl".to_string())
+        DrillView::of(&self.resource, status).ok_or_else(|| "hastmon and hastmonctl are different versions".to_string())
     }
 
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String> {
@@ -430,7 +430,7 @@ fn watch_signals(is_interrupted: Arc<AtomicBool>) -> io::Result<()> {
     thread::spawn("signals", move || {
         for _ in signals.forever() {
             is_interrupted.store(true, Ordering::Relaxed);
-            let message = "Interrupted: the switchover that runs is waited for, then the resource comes back.";
+            let message = "Interrupted: waiting for the current switchover, then moving the resource back.";
             // stderr may be closed.
             let _ = writeln!(io::stderr(), "{message}");
         }
@@ -459,7 +459,7 @@ fn warning(options: &DrillArgs, timings: &ScriptTimings) -> String {
     let took: Vec<String> =
         took.iter().filter_map(|(hook, took)| took.map(|took| format!("{hook} {}", format_secs(took)))).collect();
     if !took.is_empty() {
-        text += &format!("; here they took, last: {}", took.join(", "));
+        text += &format!("; their last durations here: {}", took.join(", "));
     }
     if let Some((stop, start)) = timings.limits {
         text += &format!(" (at most {} s and {} s)", stop.as_secs_f64(), start.as_secs_f64());

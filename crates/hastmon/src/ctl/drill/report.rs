@@ -69,7 +69,7 @@ impl Leg {
         let to = self.node.as_ref().map_or_else(String::new, |node| format!(" (to {node})"));
         let mut text = format!("round {}, {}{to}: ", self.round, self.direction.as_str());
         text += &match (&self.outcome, self.interruption()) {
-            (Ok(()), None) => "it has come by itself, which was not measured".to_string(),
+            (Ok(()), None) => "the resource moved by itself; not measured".to_string(),
             (Ok(()), Some(interruption)) => {
                 format!("{}, interrupted for {}", format_secs(self.total()), format_secs(interruption))
             }
@@ -158,7 +158,7 @@ impl DrillReport {
         match &self.runs_on {
             Some(node) if self.is_home() => format!("{name} runs on {node}, where it was."),
             Some(node) => format!("{name} runs on {node}. To bring it back, here: hastmonctl switchover {name} {from}"),
-            None => format!("{name} is not known to run anywhere. Ask why: hastmonctl explain {name}"),
+            None => format!("{name} is not known to run anywhere. For the reason: hastmonctl explain {name}"),
         }
     }
 
@@ -330,7 +330,7 @@ mod tests {
     fn automatic_return_is_not_measured() {
         let leg = Leg { steps: Vec::new(), ..leg(1, Direction::Back, 0) };
         assert_eq!(leg.interruption(), None);
-        assert_eq!(leg.text(), "round 1, back (to a): it has come by itself, which was not measured\n");
+        assert_eq!(leg.text(), "round 1, back (to a): the resource moved by itself; not measured\n");
         let report = report(vec![leg], DrillOutcome::Done, Some("a"));
         assert_eq!((report.completed(), report.summary()), (1, String::new()));
     }

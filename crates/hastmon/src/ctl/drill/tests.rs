@@ -202,7 +202,7 @@ fn confirmation_shows_rounds_and_expected_durations() {
     let ms = Duration::from_millis;
     let known = ScriptTimings { stop: Some(ms(120)), start: Some(ms(1500)), limits: Some((ms(30_000), ms(60_000))) };
     let text = "This moves web to the best other node and back, 3 times: 6 switchovers.\nEach interrupts the service while \
-                stop and start run; here they took, last: stop 0.120 s, start 1.500 s (at most 30 s and 60 s).\n";
+                stop and start run; their last durations here: stop 0.120 s, start 1.500 s (at most 30 s and 60 s).\n";
     assert_eq!(warning(&what, &known), text);
     assert!(warning(&what, &ScriptTimings::default()).ends_with("while stop and start run.\n"));
     let line =
@@ -217,7 +217,7 @@ fn resource_that_crashes_on_the_target_returns_and_fails_the_drill() {
     let mut fake = FakeCluster { crashes_on_b: true, ..fake() };
     let report = run(&mut fake, 3, None);
     assert!(
-        matches!(&report.end, DrillOutcome::DoesNotStay(why) if why.starts_with("it has ended on b")),
+        matches!(&report.end, DrillOutcome::DoesNotStay(why) if why.starts_with("the resource exited on b")),
         "{:?}",
         report.end
     );

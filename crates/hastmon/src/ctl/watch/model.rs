@@ -297,7 +297,7 @@ impl WatchModel {
     /// Begins an operation on the selected resource, or shows why that is not possible.
     fn begin(&mut self, what: impl FnOnce(&Self, String, &ResourceStatus) -> Result<Mode, String>) {
         if let Some(running) = self.running.as_ref().filter(|running| !running.is_finished) {
-            self.notice = Some(format!("{} is still at work.", running.command.text()));
+            self.notice = Some(format!("{} is still running.", running.command.text()));
             return;
         }
         let Some(entry) = self.entries().get(self.selected()) else { return };
@@ -314,14 +314,16 @@ impl WatchModel {
             let runs_on = status.detail.as_ref().and_then(|detail| detail.runs_on.as_deref());
             return Err(match runs_on {
                 Some(node) => format!("{resource} runs on {node}: switch it over there."),
-                None => format!("{resource} does not run here: a switchover begins where it runs."),
+                None => format!("{resource} does not run here: start the switchover on the node that runs it."),
             });
         }
         let is_standby = |node: &&NodeDetail| node.role == Some(Role::Secondary);
         let standbys = nodes(status).iter().filter(is_standby).cloned().map(Some);
         let targets: Vec<_> = [None].into_iter().chain(standbys).collect();
         if targets.len() == 1 {
-            return Err(format!("No secondary of {resource} is connected to this node: there is nowhere to go."));
+            return Err(format!(
+                "No secondary of {resource} is connected to this node, so there is no switchover target."
+            ));
         }
         Ok(Mode::Choose { resource, targets, at: 0 })
     }
@@ -372,7 +374,7 @@ impl WatchModel {
         let waits = self.polling_since.is_some_and(|asking| now.at.since(asking) >= SILENT_AFTER);
         let why = match &self.failure {
             Some(why) => why.as_str(),
-            None if waits => "it has taken the question",
+            None if waits => "the request was accepted",
             None => return None,
         };
         Some(Silence { since_unix_ms: self.answered_unix_ms, why })
@@ -625,13 +627,13 @@ pub(super) mod tests {
             assert_eq!(model.mode, Mode::Table);
             model.notice.unwrap()
         };
-        assert_eq!(notice(stopped("web")), "web does not run here: a switchover begins where it runs.");
+        assert_eq!(notice(stopped("web")), "web does not run here: start the switchover on the node that runs it.");
         let mut elsewhere = stopped("web");
         elsewhere.outcome.as_mut().unwrap().detail.as_mut().unwrap().runs_on = Some("b".to_string());
         assert_eq!(notice(elsewhere), "web runs on b: switch it over there.");
         let mut alone = entry("web");
         alone.outcome.as_mut().unwrap().detail.as_mut().unwrap().nodes.truncate(1);
-        assert!(notice(alone).contains("nowhere to go"));
+        assert!(notice(alone).contains("no switchover target"));
     }
 
     #[test]
@@ -639,7 +641,7 @@ pub(super) mod tests {
         let mut model = answered(vec![entry("web")]);
         typed(&mut model, "py");
         assert_eq!(typed(&mut model, "u"), None);
-        assert_eq!(model.notice.as_deref(), Some("hastmonctl pause web is still at work."));
+        assert_eq!(model.notice.as_deref(), Some("hastmonctl pause web is still running."));
         press(&mut model, &[Key::Escape]);
         for line in 0..MAX_OUTPUT_LINES + 5 {
             model.handle(at(1), WatchInput::Printed(line.to_string()));

@@ -45,18 +45,18 @@ const PROMPT_LINES: usize = 3;
 const KEYS: &str = "j/k select  s switch over  p pause  u resume  ? help  q quit";
 const HELP: [&str; 13] = [
     "j, k, arrows   select a resource",
-    "s              switch it over to another node; the node is asked for",
+    "s              switch it over; prompts for the target node",
     "p              pause it: no start, stop or takeover",
     "u              resume it: end the pause",
-    "Esc            put away what a command has printed",
-    "Ctrl-L         draw everything again",
-    "Ctrl-Z         stop watching for a while; fg goes on",
+    "Esc            dismiss the output of a command",
+    "Ctrl-L         redraw the screen",
+    "Ctrl-Z         suspend; fg resumes",
     "q, Ctrl-C      quit",
     "",
-    "Before anything is changed there is a question. y does it; every other",
-    "key, Enter too, does nothing. What began goes on when you quit.",
-    "> selected   ! something is wrong: it is said below the table",
-    "LEASE: how long it is held here; with a node: whom our vote is bound to",
+    "Every change asks for confirmation: y confirms; any other key,",
+    "including Enter, cancels. A running command continues if you quit.",
+    "> selected   ! has a problem, shown below the table",
+    "LEASE: time left here, or the node that this node's vote is bound to",
 ];
 
 /// Display settings that are not part of the model: colours and the time zone.
@@ -163,10 +163,10 @@ fn prompt(model: &WatchModel, width: usize) -> Vec<String> {
             format!("Really? y = yes, every other key = no: {}", clean(&command.text()))
         }
         (Mode::Choose { resource, .. }, _) => {
-            format!("To which node with {}? j/k, Enter; Esc = none", clean(resource))
+            format!("Move {} to which node? j/k, Enter; Esc = cancel", clean(resource))
         }
         (_, Some(notice)) => clean(notice),
-        (Mode::Help, None) => return vec!["Any key goes on.".to_string()],
+        (Mode::Help, None) => return vec!["Press any key to continue.".to_string()],
         (Mode::Table, None) => return vec![KEYS.to_string()],
     };
     wrap(&text, width).into_iter().take(PROMPT_LINES).collect()
@@ -211,7 +211,7 @@ fn parts(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     let share = if page.area.height < SMALL_HEIGHT { page.area.height } else { page.area.height.saturating_mul(2) / 5 };
     table(&mut page.take(rows.min(share)), model, now, theme);
     if let Some(running) = &model.running {
-        let how = if running.is_finished { "over; Esc puts this away" } else { "at work" };
+        let how = if running.is_finished { "finished; Esc to dismiss" } else { "running" };
         let printed = u16::try_from(running.lines.len()).unwrap_or(u16::MAX).saturating_add(1);
         let mut page = page.take(printed.min(COMMAND_LINES));
         page.heading(&format!("{} ({how})", clean(&running.command.text())));
@@ -382,7 +382,7 @@ fn choice(page: &mut Page<'_>, targets: &[Option<NodeDetail>], chosen: usize) {
     for (at, target) in targets.iter().enumerate().skip(first) {
         let mark = if at == chosen { ">" } else { " " };
         match target {
-            None => page.cells(mark, &[(page.area.width, "the best that is ready".to_string(), PLAIN)]),
+            None => page.cells(mark, &[(page.area.width, "the best ready node".to_string(), PLAIN)]),
             Some(node) => page.cells(mark, &node_cells(node, false)),
         }
     }
@@ -539,8 +539,8 @@ j/k select  s switch";
         let mut model = cluster();
         press(&mut model, &[Key::Char('s')]);
         let found = screen(&model, at(0), (80, 24));
-        assert!(found.contains("\n> the best that is ready\n  b            secondary stopped "), "{found}");
-        assert!(found.ends_with("\nTo which node with web? j/k, Enter; Esc = none"), "{found}");
+        assert!(found.contains("\n> the best ready node\n  b            secondary stopped "), "{found}");
+        assert!(found.ends_with("\nMove web to which node? j/k, Enter; Esc = cancel"), "{found}");
         press(&mut model, &[Key::Char('j'), Key::Enter]);
         let found = screen(&model, at(0), (80, 24));
         let question = "\nReally? y = yes, every other key = no: hastmonctl switchover web b";
@@ -555,11 +555,11 @@ j/k select  s switch";
         press(&mut model, &[Key::Char('p'), Key::Char('y')]);
         model.handle(at(0), WatchInput::Printed("paused on a b w".to_string()));
         let found = screen(&model, at(0), (80, 24));
-        assert!(found.contains("\n-- hastmonctl pause web (at work) ---"), "{found}");
+        assert!(found.contains("\n-- hastmonctl pause web (running) ---"), "{found}");
         assert!(found.contains("\npaused on a b w\n"), "{found}");
         model.handle(at(0), WatchInput::Ended("exit status: 1".to_string()));
         let found = screen(&model, at(0), (80, 24));
-        assert!(found.contains("(over; Esc puts this away)") && found.contains("\nexit status: 1\n"), "{found}");
+        assert!(found.contains("(finished; Esc to dismiss)") && found.contains("\nexit status: 1\n"), "{found}");
     }
 
     #[test]

@@ -157,7 +157,7 @@ fn status_reports_a_stuck_worker_and_its_last_known_state() {
         slowest = slowest.max(now_ns() - start);
         assert_eq!(output.code, 0);
         status = output.stdout;
-        status.contains("\n  stuck: the worker has said nothing for ")
+        status.contains("\n  stuck: the worker has been silent for ")
     });
     for line in ["  role: primary", &format!("  workerpid: {worker}"), "  state: run"] {
         assert!(status.lines().any(|have| have == line), "{line:?} in {status}");

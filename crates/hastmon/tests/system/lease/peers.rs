@@ -51,7 +51,7 @@ fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
         for (command, other) in
             ["status", "explain", "check"].into_iter().flat_map(|c| others.iter().map(move |o| (c, o)))
         {
-            let what = format!("{other} has another secret: copy the file");
+            let what = format!("{other} has a different secret: copy the configuration");
             let arguments = if command == "explain" { vec![command, "res"] } else { vec![command] };
             wait_for(&format!("{command} of {node} says that {what}"), || {
                 lab.ctl(node, &arguments).stdout.contains(&what)
@@ -67,7 +67,7 @@ fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
     lab.write_config(&good);
     assert_eq!(lab.ctl("w", &["reload"]).code, 0);
     wait_for("it is mended", || {
-        ["b", "w"].iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("another secret"))
+        ["b", "w"].iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("different secret"))
     });
     assert_eq!(lab.count("b", "stop res"), 0);
 }
