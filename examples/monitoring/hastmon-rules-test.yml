@@ -33,7 +33,7 @@ tests:
         alertname: HastmonFailover
         exp_alerts:
           - exp_labels: {severity: ticket, instance: b, resource: web}
-            exp_annotations: {summary: "b has taken web over"}
+            exp_annotations: {summary: "b has taken over web"}
 
   - name: nobody runs it
     interval: 15s
@@ -49,7 +49,7 @@ tests:
           - exp_labels: {severity: page, resource: web}
             exp_annotations:
               summary: "No node runs web"
-              description: "Ask each node: hastmonctl status web, hastmonctl history --since 30m --resource web"
+              description: "Run on each node: hastmonctl status web, hastmonctl history --since 30m --resource web"
 
   - name: votes
     interval: 15s
@@ -69,12 +69,12 @@ tests:
         alertname: HastmonVoteMissing
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, resource: web}
-            exp_annotations: {summary: "a reaches only 2 of the nodes that vote on web"}
+            exp_annotations: {summary: "a reaches only 2 of the voters for web"}
       - eval_time: 18m
         alertname: HastmonNoTakeoverPossible
         exp_alerts:
           - exp_labels: {severity: page, instance: a, resource: web}
-            exp_annotations: {summary: "a reaches no majority of the nodes that vote on web"}
+            exp_annotations: {summary: "a cannot reach a quorum of the voters for web"}
 
   - name: paused
     interval: 5m
@@ -99,15 +99,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, resource: web}
             exp_annotations:
-              summary: "web has been paused for more than 4 hours: nothing is taken over when a node fails"
-              description: "Who did it: hastmonctl status web. What ends it: hastmonctl resume web"
+              summary: "web has been paused for more than 4 hours and will not fail over"
+              description: "To see who paused it: hastmonctl status web. To end the pause: hastmonctl resume web"
       - eval_time: 4h30m
         alertname: HastmonPausedVotesMissing
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, resource: web}
             exp_annotations:
-              summary: "web is paused, but no majority keeps its votes for a"
-              description: "hastmon stops it if it is stopped itself, or loses its lease."
+              summary: "web is paused, but no quorum has pinned its votes for a"
+              description: "Despite the pause, the resource is stopped if hastmon stops or the lease expires."
 
   - name: slow and late
     interval: 15s
@@ -127,7 +127,7 @@ tests:
         alertname: HastmonLate
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, resource: web}
-            exp_annotations: {summary: "hastmon on a comes 750ms late: a busy host looks like a dead one"}
+            exp_annotations: {summary: "hastmon on a sends heartbeats 750ms late: an overloaded host can be mistaken for a dead one"}
       - eval_time: 20m
         alertname: HastmonStatusSlow
         exp_alerts:

@@ -10,95 +10,95 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "No node runs {{ $labels.resource }}"
-          description: "Ask each node: hastmonctl status {{ $labels.resource }}, hastmonctl history --since 30m --resource {{ $labels.resource }}"
+          description: "Run on each node: hastmonctl status {{ $labels.resource }}, hastmonctl history --since 30m --resource {{ $labels.resource }}"
 
       - alert: HastmonTwoRun
         expr: sum by (resource) (hastmon_state{state="run"} * on (instance, resource) hastmon_role{role="primary"}) > 1
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} nodes run {{ $labels.resource }} at once"
-          description: "What they write may be lost. (A single scrape in the middle of a switchover cannot show this.)"
+          description: "Data that they write may be lost or corrupted. (A single scrape during a switchover cannot trigger this alert.)"
 
       - alert: HastmonNodeGone
         expr: up{job="hastmon"} == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "hastmon on {{ $labels.instance }} does not answer"
+          summary: "hastmon on {{ $labels.instance }} cannot be scraped"
 
       - alert: HastmonStopFailed
         expr: hastmon_state{state="failed"} == 1
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.resource }} could not be stopped on {{ $labels.instance }} and may still run there"
-          description: "Stop it by hand; hastmon notices at the next heartbeat."
+          description: "Stop the resource by hand. hastmon detects that at the next heartbeat."
 
       - alert: HastmonForced
         expr: hastmon_lease_forced == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} runs {{ $labels.resource }} without a majority, by the word of an operator"
+          summary: "{{ $labels.instance }} runs {{ $labels.resource }} without a quorum, because an operator forced it"
 
       - alert: HastmonPausedLong
         expr: max by (resource) (hastmon_paused) == 1
         for: 4h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.resource }} has been paused for more than 4 hours: nothing is taken over when a node fails"
-          description: "Who did it: hastmonctl status {{ $labels.resource }}. What ends it: hastmonctl resume {{ $labels.resource }}"
+          summary: "{{ $labels.resource }} has been paused for more than 4 hours and will not fail over"
+          description: "To see who paused it: hastmonctl status {{ $labels.resource }}. To end the pause: hastmonctl resume {{ $labels.resource }}"
 
       - alert: HastmonPausedVotesMissing
         expr: hastmon_paused == 1 and (hastmon_lease_held == 1) and hastmon_votes_kept * 2 <= hastmon_voters
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.resource }} is paused, but no majority keeps its votes for {{ $labels.instance }}"
-          description: "hastmon stops it if it is stopped itself, or loses its lease."
+          summary: "{{ $labels.resource }} is paused, but no quorum has pinned its votes for {{ $labels.instance }}"
+          description: "Despite the pause, the resource is stopped if hastmon stops or the lease expires."
 
       - alert: HastmonNoTakeoverPossible
         expr: (hastmon_votes_reachable > 0) * 2 <= hastmon_voters
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} reaches no majority of the nodes that vote on {{ $labels.resource }}"
+          summary: "{{ $labels.instance }} cannot reach a quorum of the voters for {{ $labels.resource }}"
 
       - alert: HastmonVoteMissing
         expr: (hastmon_votes_reachable > 0) < hastmon_voters
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} reaches only {{ $value }} of the nodes that vote on {{ $labels.resource }}"
+          summary: "{{ $labels.instance }} reaches only {{ $value }} of the voters for {{ $labels.resource }}"
 
       - alert: HastmonFailover
         expr: increase(hastmon_failovers_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has taken {{ $labels.resource }} over"
+          summary: "{{ $labels.instance }} has taken over {{ $labels.resource }}"
 
       - alert: HastmonFlapping
         expr: sum by (resource) (increase(hastmon_failovers_total[1h])) > 3
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.resource }} moves again and again"
+          summary: "{{ $labels.resource }} has failed over more than 3 times in an hour"
 
       - alert: HastmonLeaseLost
         expr: increase(hastmon_events_total{kind="lease_lost"}[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has lost a lease: it did not hear a majority in time"
+          summary: "{{ $labels.instance }} has lost a lease: a quorum did not reply in time"
 
       - alert: HastmonVotesNotRecorded
         expr: min by (instance) (hastmon_gives_votes) == 0
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} gives no votes: look after its state directory"
+          summary: "{{ $labels.instance }} cannot vote: check its state directory"
 
       - alert: HastmonHookFails
         expr: increase(hastmon_hook_failures_total{hook=~"start|stop"}[15m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.hook }} of {{ $labels.resource }} fails on {{ $labels.instance }}"
-          description: "What it printed: hastmonctl history --since 15m --resource {{ $labels.resource }}"
+          description: "To see its output: hastmonctl history --since 15m --resource {{ $labels.resource }}"
 
       - alert: HastmonStatusSlow
         expr: >-
@@ -114,21 +114,21 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "hastmon on {{ $labels.instance }} comes {{ $value | humanizeDuration }} late: a busy host looks like a dead one"
+          summary: "hastmon on {{ $labels.instance }} sends heartbeats {{ $value | humanizeDuration }} late: an overloaded host can be mistaken for a dead one"
 
       - alert: HastmonWorkerStuck
         expr: hastmon_worker_silent_seconds > 0
         for: 30s
         labels: {severity: ticket}
         annotations:
-          summary: "The worker of {{ $labels.resource }} on {{ $labels.instance }} says nothing"
+          summary: "The worker of {{ $labels.resource }} on {{ $labels.instance }} does not respond"
 
       - alert: HastmonRefusesCallers
         expr: sum by (instance) (rate(hastmon_refused_callers_total[10m])) > 1
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} refuses callers again and again: a wrong key or address, or a scan"
+          summary: "{{ $labels.instance }} keeps refusing connections: a wrong key or address, or a port scan"
 
       - alert: HastmonHistoryIncomplete
         expr: >-
@@ -136,7 +136,7 @@ groups:
           or on (instance) increase(hastmon_events_total{kind="history_failed"}[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "The history of {{ $labels.instance }} is not complete"
+          summary: "The history of {{ $labels.instance }} is incomplete"
 
       - alert: HastmonNotifyFails
         expr: increase(hastmon_notifications_total{result="failed"}[1h]) > 0
