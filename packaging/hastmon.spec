@@ -1,13 +1,13 @@
-# Packs what packaging/build has laid out: that defines `packed_version`, and `packaging` as its own directory.
+# Packages the files that packaging/build has staged. That script defines `packed_version`, and `packaging` as its own directory.
 Name: hastmon
 Version: %{packed_version}
 Release: 1
 Summary: Runs a service on one node of a small cluster, never on two
 License: BSD-2-Clause
-# The programs need no library.
+# The programs are statically linked.
 AutoReqProv: no
 
-# The files go in as they are, packed in a way that any rpm can read.
+# Package the files unchanged, with a compression that every rpm version can read.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none
@@ -15,8 +15,8 @@ AutoReqProv: no
 
 %description
 hastmon runs a service on one node of a small cluster and starts it on another
-node when that one fails, and never on two: whoever runs it holds a lease from
-a majority of the nodes.
+node when that one fails. A lease from a majority of the nodes prevents two
+nodes from running the service at once.
 
 %install
 cp -a '%{_topdir}/../files/.' '%{buildroot}'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs hastmon from this directory, as the packages do; with "remove", removes it.
+# Installs hastmon from this directory, as the packages do. With the argument "remove", uninstalls it.
 set -eu
 cd "$(dirname "$0")/files"
 
@@ -10,7 +10,7 @@ find . -type f | while IFS= read -r file; do
         rm -f "$to"
     else
         mkdir -p "${to%/*}"
-        # A program that runs is replaced, not written to.
+        # Replace the file instead of writing to it, because the program may be running.
         cp -p "$file" "$to.new"
         mv "$to.new" "$to"
     fi
