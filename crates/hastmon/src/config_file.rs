@@ -33,7 +33,8 @@ pub(crate) struct ConfigSource {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     /// The file does not exist.
-    #[error("Cannot read the configuration {}, because there is none: copy it from another node, or write the first one with hastmonctl setup", path.display())]
+    #[error("Cannot read the configuration {}, because there is none: copy it from another node, or write the first one \
+         with hastmonctl setup", path.display())]
     Missing {
         /// The path of the file.
         path: PathBuf,
@@ -47,7 +48,7 @@ pub(crate) enum LoadError {
         source: io::Error,
     },
     /// The host name is not a valid node name.
-    #[error("{0:?} cannot be the name of a node; name this one with -n")]
+    #[error("{0:?} is not a valid node name; name this node with -n")]
     InvalidNodeName(String),
     /// The file has errors. Holds all of them, formatted with their locations.
     #[error("{summary}")]
@@ -182,18 +183,18 @@ impl ConfigSource {
         let mode = std::fs::metadata(&self.path).map(|file| file.permissions().mode());
         if keys().next().is_some() && mode.is_ok_and(|mode| mode & OTHERS_MAY_READ != 0) {
             let path = self.path.display();
-            let warning =
-                format!("{path} holds a secret and may be read by everybody on this machine: chmod 600 {path}");
+            let warning = format!("{path} holds a secret and is readable by all users: chmod 600 {path}");
             found.push((None, warning));
         }
         for (resource, _) in keys().filter(|(_, key)| EXAMPLE_SECRETS.contains(&key.secret.as_bytes())) {
-            let warning = "the secret of its key is that of an example, which everybody knows: put in one of your own, the same on all nodes";
+            let warning = "the secret is a publicly known example: replace it with your own, the same on all nodes";
             found.push((Some(resource.name.as_str()), warning.to_string()));
         }
         for (resource, key) in keys().filter(|(_, key)| key.secret.as_bytes().len() < MIN_SECRET_LEN) {
             let length = key.secret.as_bytes().len();
             let warning = format!(
-                "the secret of its key has {length} bytes, so it can be guessed from recorded traffic: use {MIN_SECRET_LEN} or more"
+                "the secret has {length} bytes, so it can be guessed from recorded traffic: use {MIN_SECRET_LEN} or \
+                 more"
             );
             found.push((Some(resource.name.as_str()), warning));
         }
@@ -203,7 +204,8 @@ impl ConfigSource {
             found.push((
                 None,
                 format!(
-                    "no key for {first}{rest}: who can use the address of a friend or remote can speak for it; set a `secret`, or keep strangers off the network"
+                    "no key for {first}{rest}: anyone who can use the address of a friend or remote can impersonate \
+                     it; set a `secret`, or keep untrusted hosts off the network"
                 ),
             ));
         }

@@ -362,7 +362,7 @@ fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T
     let received = recvmsg(socket, &mut [IoSliceMut::new(&mut *buffer)], &mut control, flags)?;
     // Descriptors beyond this process's limit are dropped, but the message is still valid.
     if received.flags.contains(ReturnFlags::TRUNC) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet between daemon and worker was cut short"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet between daemon and worker was truncated"));
     }
     let packet = buffer.get_mut(..received.bytes).unwrap_or_default();
     if packet.is_empty() {

@@ -56,11 +56,12 @@ pub(crate) enum NetError {
     Peer(i16),
     /// The other side closes the connection instead of answering.
     #[error(
-        "it closes the connection without an answer: is this node in its friends, and the resource in its configuration?"
+        "the peer closes the connection without an answer: is this node in its `friends`, and the resource in its \
+         configuration?"
     )]
     Unanswered,
     /// The other side sent an unexpected message.
-    #[error("it sent {0} out of turn")]
+    #[error("the peer unexpectedly sent {0}")]
     Unexpected(&'static str),
     /// A name resolves to no address, or to none of the right family.
     #[error("{0}")]
@@ -72,7 +73,7 @@ pub(crate) enum NetError {
 
 /// Advice for a host that does not answer.
 const UNREACHABLE_ADVICE: &str =
-    "look at the power, the cable and the firewall of that host, and at its address in the file here";
+    "check the power, cable and firewall of that host, and its address in the local configuration";
 
 /// Explains a connection error and what to check. The system's error number and text say neither.
 pub(crate) fn describe_io_error(error: &io::Error) -> String {
@@ -82,11 +83,11 @@ pub(crate) fn describe_io_error(error: &io::Error) -> String {
         Kind::HostUnreachable => ("that host is not found", "no route to host", UNREACHABLE_ADVICE),
         Kind::TimedOut => ("that host does not answer", "timed out", UNREACHABLE_ADVICE),
         Kind::NetworkUnreachable | Kind::NetworkDown => {
-            ("this host has no way there", "network unreachable", "look at its cable, addresses and routes")
+            ("this host has no route there", "network unreachable", "check its cable, addresses and routes")
         }
-        Kind::PermissionDenied => ("this host may not call there", "not permitted", "look at its own firewall"),
+        Kind::PermissionDenied => ("this host may not connect there", "not permitted", "check its own firewall"),
         Kind::AddrNotAvailable => {
-            ("this host cannot call from its address", "address not available", "does it have the one in `listen`?")
+            ("this host cannot connect from its address", "address not available", "does it have the one in `listen`?")
         }
         Kind::ConnectionReset | Kind::ConnectionAborted | Kind::BrokenPipe => {
             return "hastmon there has ended, or was killed (connection reset)".to_string();
@@ -296,7 +297,7 @@ impl Dialer {
         .await
         {
             Some(connected) => Ok(connected?),
-            None => Err(NetError::NoAddress(format!("{address} has no address of the family that it asks for"))),
+            None => Err(NetError::NoAddress(format!("{address} has no address of the required family"))),
         }
     }
 
@@ -304,7 +305,8 @@ impl Dialer {
     pub(crate) fn timeout_error(&self, address: &Address, limit: Duration) -> NetError {
         match &address.host {
             Host::Name(name) if !self.resolver.knows(name) => NetError::NoAddress(format!(
-                "the name {name} cannot be looked up: no answer within {limit:?}: look at the name service of this host (/etc/resolv.conf)"
+                "the name {name} cannot be looked up: no answer within {limit:?}: check the name service of this \
+                 host (/etc/resolv.conf)"
             )),
             _ => NetError::Timeout(limit),
         }
@@ -350,7 +352,8 @@ pub(crate) fn why_nobody_reaches(listen: &Address, ip: IpAddr) -> Option<String>
 /// Rejects a loopback source for a remote host, for which the system would only say "Invalid argument".
 fn check_source(source: IpAddr, to: IpAddr) -> io::Result<()> {
     if source.is_loopback() && !to.is_loopback() && source_to(to).is_ok_and(|own| own != to) {
-        let why = format!("no other host can be called from {source}, the address of `listen` here: leave that out");
+        let why =
+            format!("no other host is reachable from {source}, the `listen` address of this node: remove `listen`");
         return Err(io::Error::other(why));
     }
     Ok(())
@@ -463,7 +466,8 @@ mod tests {
         let late = NetError::Timeout(Duration::from_secs(1)).to_string();
         assert_eq!(
             late,
-            "no answer within 1s: look at the power, the cable and the firewall of that host, and at its address in the file here"
+            "no answer within 1s: check the power, cable and firewall of that host, and its address in the local \
+             configuration"
         );
     }
 

@@ -50,8 +50,8 @@ const UNFINISHED: &str = "~";
 pub(crate) enum StoreError {
     /// Another daemon uses the directory. Two daemons would overwrite each other's votes.
     #[error(
-        "hastmon runs here already, pid: {}: hastmonctl status shows what it does. It uses the state directory {}; a second one beside it needs \
-         another one (-s)",
+        "hastmon runs here already, pid: {}: hastmonctl status shows what it does. It uses the state directory {}; a \
+         second daemon needs its own (-s)",
         pid.map_or_else(|| "unknown".to_string(), |pid| pid.to_string()), directory.display()
     )]
     Held {
@@ -61,10 +61,11 @@ pub(crate) enum StoreError {
         pid: Option<u32>,
     },
     /// The path exists and is not a directory.
-    #[error("{} is not a directory, and votes are to be kept there: remove it, or name another directory with -s", .0.display())]
+    #[error("{} is not a directory, so votes cannot be stored there: remove it, or name another directory with -s", .0.display())]
     NotADirectory(PathBuf),
     /// Other users could write votes to the directory.
-    #[error("others may write to the state directory {}, and so make two primaries: take that right from them (chmod 700), or name another directory with -s", .0.display())]
+    #[error("others may write to the state directory {}, which could cause two primaries: run chmod 700 on it, or name \
+         another directory with -s", .0.display())]
     Insecure(PathBuf),
     /// The lock's path holds something other than a lock.
     #[error("{} is not the lock of a state directory (a plain file with the pid of a hastmon): remove it, or name another directory with -s", .0.display())]
@@ -80,7 +81,7 @@ pub(crate) enum StoreError {
         source: io::Error,
     },
     /// A vote record exists but cannot be parsed.
-    #[error("the recorded vote in {} makes no sense: {source}", path.display())]
+    #[error("the recorded vote in {} is invalid: {source}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -88,10 +89,11 @@ pub(crate) enum StoreError {
         source: RecordError,
     },
     /// A pause record cannot be parsed. The resource takes its configured role, and its votes are not affected.
-    #[error("the record of a pause in {} is damaged and was not used: see with hastmonctl status whether the resource is paused elsewhere", .0.display())]
+    #[error("the record of a pause in {} is damaged and was not used: check with hastmonctl status whether the resource \
+         is paused on other nodes", .0.display())]
     DamagedPause(PathBuf),
     /// The name of the holder is longer than any configuration allows.
-    #[error("a vote for a node with so long a name is not recorded")]
+    #[error("cannot record the vote: the node name is too long")]
     TooLong,
     /// Too many writes are queued for the disk.
     #[error("too many votes wait to be written: is the disk of the state directory slow?")]
@@ -125,7 +127,7 @@ pub(crate) fn check_lock(directory: &Path) -> Result<(), StoreError> {
 /// Advice for the administrator about `error`.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::NotFound => "create the directory in which it is to be, or name another state directory with -s",
+        io::ErrorKind::NotFound => "create its parent directory, or name another state directory with -s",
         io::ErrorKind::PermissionDenied => "start hastmon as root, or name another state directory with -s",
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "make room there, or name a state directory elsewhere with -s"
@@ -133,7 +135,7 @@ fn advice(error: &io::Error) -> &'static str {
         io::ErrorKind::ReadOnlyFilesystem => {
             "mount it for writing, or name a state directory on another file system with -s"
         }
-        _ => "look after the disk, or name another state directory with -s",
+        _ => "check the disk, or name another state directory with -s",
     }
 }
 
@@ -290,7 +292,7 @@ impl Store {
         };
         let found = str::from_utf8(&text).ok().and_then(DnsCache::from_text);
         if found.is_none() && !text.is_empty() {
-            log::info!("{} is damaged: the names in it are looked up", path.display());
+            log::info!("{} is damaged: the names in it are looked up again", path.display());
         }
         found.unwrap_or_default()
     }

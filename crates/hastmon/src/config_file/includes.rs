@@ -94,8 +94,10 @@ impl IncludeReader {
         if self.files.has(&path.to_string_lossy()) {
             return Err("it is read already".to_string());
         }
-        self.files
-            .warn_skipped(include, "this file is read already by another path, and is not read again".to_string());
+        self.files.warn_skipped(
+            include,
+            "this file was already read through another path, and is not read again".to_string(),
+        );
         Ok(None)
     }
 
@@ -214,7 +216,7 @@ mod tests {
         for lines in ["include ./*.conf", "include ../*/*.conf", "include w*\ninclude *.conf"] {
             assert_eq!(messages(&etc, lines), "", "{lines}");
         }
-        assert!(messages(&etc, "include ./main.conf").starts_with("Warning: this file is read already"));
+        assert!(messages(&etc, "include ./main.conf").starts_with("Warning: this file was already read"));
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl ScriptResult {
         let has_meaning = self.event == Hook::Status.name() && !self.is_of_parts;
         let meaning = |code| if has_meaning { explain_status_code(code) } else { None };
         match &self.exit {
-            _ if self.timed_out => format!("did not end in its time limit and was ended after {took:.2} s"),
+            _ if self.timed_out => format!("timed out and was ended after {took:.2} s"),
             Exit::Code(code) => {
                 let meaning = meaning(*code).map_or(String::new(), |meaning| format!(", {meaning}"));
                 format!("exit {code} after {took:.2} s{meaning}")
@@ -163,17 +163,17 @@ pub(crate) struct ContractReport {
 pub(crate) fn test_contract(resource: &Resource, node: &str) -> io::Result<ContractReport> {
     let mut test = TestRun { resource, node, report: ContractReport { text: String::new(), violations: 0 } };
     if !test.step("status", 1, "it must exit with 1 while the resource does not run")? {
-        test.add_line("It was not started: it may run, or its status does not tell.");
+        test.add_line("The resource was not started: it may be running, or its status is unclear.");
         return Ok(test.report);
     }
     let steps = [
         ("start", 0, "it must exit with 0 when the resource runs"),
         ("status", 0, "it must exit with 0 while the resource runs"),
-        ("start", 0, "a start of what runs already must change nothing and exit with 0"),
+        ("start", 0, "starting a running resource must change nothing and exit with 0"),
         ("status", 0, "it must still run after a second start"),
         ("stop", 0, "it must exit with 0 when nothing of the resource runs any more"),
         ("status", 1, "it must exit with 1 when the resource is stopped"),
-        ("stop", 0, "a stop of what does not run must exit with 0"),
+        ("stop", 0, "stopping a stopped resource must exit with 0"),
         ("status", 1, "it must exit with 1 when the resource is stopped"),
     ];
     let kills = [
@@ -181,7 +181,8 @@ pub(crate) fn test_contract(resource: &Resource, node: &str) -> io::Result<Contr
         (
             "kill",
             0,
-            "it must exit with 0 when nothing of the resource runs any more: kill_timeout says that it knows this event",
+            "it must exit with 0 when nothing of the resource runs any more: kill_timeout is set, so it must handle \
+             this event",
         ),
         ("status", 1, "it must exit with 1 when the resource was killed"),
     ];
@@ -256,16 +257,19 @@ impl TestRun<'_> {
         }
         if event == "start" && ran.holds_output {
             self.report.violations += 1;
-            self.add_line("BREAKS  start: what it has left running holds its output open");
-            self.add_line("        begin it with >/dev/null 2>&1 (or a log): it would die of SIGPIPE with the worker");
+            self.add_line("BREAKS  start: a process that it left running holds its output open");
+            self.add_line(
+                "        start that process with >/dev/null 2>&1 (or a log file), or it gets SIGPIPE when the worker \
+                 exits",
+            );
         }
         if matches!(event, "stop" | "kill")
             && passed
             && let Some(left) = left_running()
         {
             self.report.violations += 1;
-            self.add_line(&format!("BREAKS  {event}: it has left running what start has begun: {left}"));
-            self.add_line("        it must wait until that has ended: another node may start the resource at once");
+            self.add_line(&format!("BREAKS  {event}: processes launched by start are still running: {left}"));
+            self.add_line("        it must wait until they have exited: another node may start the resource at once");
         }
         Ok(passed)
     }

@@ -31,9 +31,9 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
             log::error!(
                 "The next hastmon would refuse the configuration. {}",
                 if for_service {
-                    "So what runs here is stopped, for another node to start it."
+                    "The resources that run here are therefore stopped, so that another node can start them."
                 } else {
-                    "Nothing was done, and the daemon goes on."
+                    "Nothing was done, and the daemon keeps running."
                 }
             );
         })?;
@@ -42,7 +42,8 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     let leaves = about(&control).is_some_and(|about| about.can_leave);
     if !leaves && for_service {
         log::info!(
-            "The daemon that runs here does not answer, or is of an earlier version: what is not paused is stopped with it."
+            "The running daemon does not answer, or is an earlier version: resources that are not paused are stopped \
+             with it."
         );
         return Ok(sysexits::OK);
     }
@@ -50,19 +51,20 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         // If there is no daemon at all, fail with the usual error.
         query(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
         log::error!(
-            "The daemon that runs here cannot leave its resources running without a pause: it is of an earlier version, or runs with --legacy-peers. \
-             Nothing was done. See: hastmonctl man hastmon"
+            "The running daemon cannot leave its resources running without a pause: it is an earlier version, or \
+             runs with --legacy-peers. Nothing was done. See: hastmonctl man hastmon"
         );
         return Ok(sysexits::REFUSED);
     }
     if !request_leave(&control)? {
-        log::error!("The daemon is being stopped already, with what runs here.");
+        log::error!("The daemon is already shutting down and stopping its resources.");
         return Ok(sysexits::REFUSED);
     }
     if !for_service {
         print(
-            "hastmon has ended. What runs here goes on for the length of its lease, and is stopped then unless it is paused or hastmon is started again.\n\
-             Where a resource has `fence`, another node may turn this host off then.\n",
+            "hastmon has ended. Its resources keep running until their lease expires, and are then stopped unless \
+             they are paused or hastmon is started again.\nIf a resource has `fence`, another node may then fence \
+             this host.\n",
         )?;
     }
     Ok(sysexits::OK)

@@ -21,7 +21,7 @@ mod watch;
 
 pub use commands::main;
 
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
+#[expect(clippy::disallowed_methods, reason = "hastmonctl has no event loop to block")]
 fn sleep(span: std::time::Duration) {
     std::thread::sleep(span);
 }

@@ -17,14 +17,15 @@ pub(crate) fn shorten(files: &ConfigFiles) -> Result<(ShortConfig, Option<&'stat
     let found = config::short(files).map_err(|why| match why {
         ShortenError::Invalid(node, messages) => {
             let rendered = messages.iter().map(|message| files.render(message) + "\n");
-            let report =
-                rendered.collect::<String>() + &format!("So it is read by node {node}. Nothing was written.\n");
+            let report = rendered.collect::<String>()
+                + &format!("This is how node {node} reads the configuration. Nothing was written.\n");
             LoadError::Invalid { summary: report.clone(), report }.into()
         }
         ShortenError::NotEquivalent => ControlError::NotEquivalent,
     })?;
     let hint = (!found.has_lines).then_some(
-        "It has no `node` lines: which address is whose does not follow from the file, or its resources have different nodes.",
+        "The result has no `node` lines: the configuration does not show which address belongs to which node, or its \
+         resources have different nodes.",
     );
     Ok((found, hint))
 }

@@ -22,10 +22,12 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
     let control: PathBuf = args.control.clone().unwrap_or_else(|| config.control.clone().into());
     let unsure = |possible| Objections { possible, ..Objections::default() };
     let objections = match status(&control, &[name.to_string()]) {
-        Err(error) => unsure(vec![error, format!("Without a daemon nobody knows whether {name} runs on another node")]),
+        Err(error) => {
+            unsure(vec![error, format!("Without a daemon, it is unknown whether {name} runs on another node")])
+        }
         Ok(entries) => match entries.into_iter().next().map(|entry| entry.outcome) {
             Some(Ok(here)) => Objections::collect(name, &here, &query_peers(&config, resource)?),
-            _ => unsure(vec![format!("The daemon here has not read of {name} yet (hastmonctl reload)")]),
+            _ => unsure(vec![format!("The daemon here has not loaded {name} yet (hastmonctl reload)")]),
         },
     };
     if let Some(why) = why_not(name, &objections, yes) {

@@ -85,11 +85,11 @@ fn upgraded_on(me: &str, pause: Option<&(String, PauseDetails)>) -> Option<Strin
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
     let source = ConfigSource::new(&args.common)?;
     let (config, checked) = crate::ctl::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
-        log::error!("Nothing was done, and the daemon goes on: hastmon {VERSION} cannot use the configuration.");
+        log::error!("Nothing was done, and the daemon keeps running: hastmon {VERSION} cannot use the configuration.");
     })?;
     if checked.has_errors() {
         print(&checked.text())?;
-        log::error!("Nothing was done, and the daemon goes on: mend the errors first.");
+        log::error!("Nothing was done, and the daemon keeps running: fix the errors first.");
         return Ok(sysexits::CONFIG);
     }
     let control = control_path(args)?;
@@ -120,7 +120,7 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         (false, true) => {
             return refuse(
                 sysexits::REFUSED,
-                "the daemon that runs here can be replaced during a pause alone. For that: hastmonctl upgrade",
+                "the running daemon can be replaced only during a pause. To allow the pause, run: hastmonctl upgrade",
             );
         }
         (false, false) => match after_other_upgrades(&control, before) {
@@ -136,7 +136,7 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
 
 /// The message to print if the service already runs the installed version.
 fn already_upgraded(service: &Service) -> Option<String> {
-    (service.runs_installed() == Some(true)).then(|| format!("hastmon {VERSION} is in force here already"))
+    (service.runs_installed() == Some(true)).then(|| format!("hastmon {VERSION} is already running here"))
 }
 
 /// Whether the daemon on `control` belongs to the service. Assumes so if a PID is unknown.
@@ -157,8 +157,8 @@ fn version_mismatch(service: &Service) -> Option<String> {
     match service::version_of(&service.program) {
         Ok(version) if version == VERSION => None,
         Ok(version) => Some(format!(
-            "{file} starts {program}, which is hastmon {version}; this hastmonctl is {VERSION}.\n\
-             If that is left from an installation by hand, remove both, then: systemctl daemon-reload; hastmonctl upgrade"
+            "{file} starts {program}, which is hastmon {version}; this hastmonctl is {VERSION}.\nIf they are left \
+             from a manual installation, remove both, then: systemctl daemon-reload; hastmonctl upgrade"
         )),
         Err(error) => Some(format!("{file} starts {program}, which cannot be run: {error}")),
     }
@@ -174,13 +174,14 @@ fn restart(
     let began = clock::now();
     if let Err(error) = restart() {
         log::error!(
-            "hastmon does not start again: {error}. What runs here is stopped, and started on another node. See: {log}"
+            "hastmon does not start again: {error}. The resources that run here will be stopped, and started on \
+             another node. See: {log}"
         );
         return Ok(sysexits::UNAVAILABLE);
     }
     if let Some(name) = wait_until_settled(control, before) {
         log::error!(
-            "{name} is not as it was before, after {} s. See: hastmonctl explain {name}",
+            "{name} has not returned to its previous state after {} s. See: hastmonctl explain {name}",
             SETTLE_TIMEOUT.as_secs()
         );
         return Ok(sysexits::REFUSED);
@@ -198,7 +199,8 @@ fn after_other_upgrades(control: &Path, mut seen: Vec<ResourceSnapshot>) -> Resu
     while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
         if clock::now() >= until {
             return Err(format!(
-                "{name} is paused for the upgrade of {node}. Wait until that has ended; if it has failed, mend it, then: hastmonctl resume all"
+                "{name} is paused for the upgrade of {node}. Wait until that upgrade has ended; if it has failed, \
+                 fix the cause, then run: hastmonctl resume all"
             ));
         }
         crate::ctl::sleep(POLL_INTERVAL);
@@ -226,7 +228,7 @@ fn restart_with_pause(control: &Path, service: &Service, before: &[ResourceSnaps
     print(&format!("paused: {}\n", list(&ours)))?;
     if let Err(error) = service.restart() {
         log::error!(
-            "hastmon does not start again: {error}. What runs goes on, and nothing fails over. See: {}. \
+            "hastmon does not start again: {error}. The resources keep running, but nothing fails over. See: {}. \
              When hastmon runs again: hastmonctl resume all",
             service.log
         );
@@ -236,8 +238,8 @@ fn restart_with_pause(control: &Path, service: &Service, before: &[ResourceSnaps
     print(&format!("restarted: hastmon {VERSION} runs after {:.1} s\n", restarted.as_secs_f64()))?;
     if let Some(name) = wait_until_settled(control, before) {
         log::error!(
-            "{name} is not as it was before, after {} s. It stays paused for another {} minutes at most, and nothing fails over meanwhile. \
-             See: hastmonctl status {name}. Then: hastmonctl resume all",
+            "{name} has not returned to its previous state after {} s. It stays paused for another {} minutes at \
+             most, and nothing fails over meanwhile. See: hastmonctl status {name}. Then: hastmonctl resume all",
             SETTLE_TIMEOUT.as_secs(),
             PAUSE_DURATION.saturating_sub(clock::now().since(began)).as_secs() / 60
         );
@@ -302,7 +304,8 @@ fn list(names: &[String]) -> String {
 fn leftover_pause_notice(entries: &[Entry<ResourceStatus>]) -> &'static str {
     let mut details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
     if details.any(|detail| is_of_upgrade_on(&detail.node, detail.pause.as_ref())) {
-        "The pause of an upgrade here still stands, and nothing fails over. If all is well: hastmonctl resume all\n"
+        "The pause set by an upgrade on this node is still active, so nothing fails over. If all is well, run: \
+         hastmonctl resume all\n"
     } else {
         ""
     }
@@ -320,7 +323,7 @@ fn next_steps(entries: &[Entry<ResourceStatus>]) -> String {
     let others = Vec::from_iter(BTreeSet::from_iter(others));
     match others.as_slice() {
         [] => String::new(),
-        others => format!("The same on the other nodes, one after the other: {}\n", others.join(" ")),
+        others => format!("Repeat this on the other nodes, one at a time: {}\n", others.join(" ")),
     }
 }
 

@@ -132,7 +132,7 @@ impl EventSink {
     pub(super) fn adopt(&mut self, daemon: &Daemon) {
         self.metrics.forget_gone(daemon);
         if !self.history.set_limit(daemon.config().history_bytes) {
-            log::warn!("the history keeps its size until the next reload: the disk does not keep up");
+            log::warn!("the history keeps its size limit until the next reload: the disk is too slow");
         }
     }
 

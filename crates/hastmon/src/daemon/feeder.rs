@@ -81,7 +81,7 @@ async fn supervise(setup: FeederSetup, to_loop: mpsc::Sender<LoopEvent>, starter
         let pause = match feed(&setup, &to_loop, &starter).await {
             Ok(pause) => pause,
             Err(error) => {
-                report(&to_loop, Some(Err(format!("the process that feeds it: {error}")))).await;
+                report(&to_loop, Some(Err(format!("the feeder process: {error}")))).await;
                 RETRY_DELAY
             }
         };
@@ -100,9 +100,7 @@ async fn feed(setup: &FeederSetup, to_loop: &mpsc::Sender<LoopEvent>, starter: &
     if process.wait().await?.success() && !is_armed {
         return Ok(RETRY_DELAY);
     }
-    log::error!(
-        "the process that feeds the hardware watchdog has ended: starting the next one before this host is reset"
-    );
+    log::error!("the process that feeds the hardware watchdog has ended: starting a new one before this host is reset");
     Ok(RESTART_DELAY)
 }
 

@@ -65,12 +65,13 @@ impl RuntimeFiles {
         if !gone.is_empty() {
             let gone: Vec<String> = gone.iter().map(|path| path.display().to_string()).collect();
             ::log::warn!(
-                "{} had gone, by which hastmon is found, and what lies beside: made again; what has emptied that place, or hidden it?",
+                "{} had disappeared, so it and the files beside it were recreated; hastmon is found through them, so \
+                 check what emptied or hid that directory",
                 gone.join(" and ")
             );
         }
         if let Some(why) = failed.as_ref().filter(|why| self.logged_error.as_ref() != Some(*why)) {
-            ::log::error!("a file by which others find hastmon is gone, and cannot be made again: {why}");
+            ::log::error!("a file through which other processes find hastmon is gone, and cannot be recreated: {why}");
         }
         self.logged_error = failed;
     }

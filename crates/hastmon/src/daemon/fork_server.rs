@@ -109,7 +109,7 @@ impl WorkerSpawner {
         if self.is_supervised {
             tokio::task::spawn_local(async move {
                 if let Err(error) = self.live_server().await {
-                    log::debug!("nobody would start this daemon again: {error}");
+                    log::debug!("this daemon will not be restarted if it dies: {error}");
                 }
             });
         }
@@ -135,7 +135,7 @@ impl WorkerSpawner {
             return Ok(Rc::clone(server));
         }
         if self.has_ended.get() {
-            return Err(io::Error::other("the daemon ends"));
+            return Err(io::Error::other("the daemon is exiting"));
         }
         // With one heap for all threads, a realtime thread would wait for the others.
         let sparing = heap::low_memory_env().filter(|_| !self.realtime);
@@ -196,8 +196,8 @@ impl ForkServerHandle {
             Err(io::Error::other("the process that starts workers has ended"))
         } else {
             tokio::time::timeout(REPLY_TIMEOUT, answer).await.unwrap_or_else(|_| {
-                let why = format!("the process that starts workers has said nothing for {REPLY_TIMEOUT:?}");
-                log::warn!("{why}: killing it, another one takes its place");
+                let why = format!("the process that starts workers has not answered for {REPLY_TIMEOUT:?}");
+                log::warn!("{why}: killing it; a new one will be started");
                 Err(io::Error::other(why))
             })
         };

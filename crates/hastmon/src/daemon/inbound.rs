@@ -221,7 +221,7 @@ impl InboundConnections {
             // A client that does not read its reply in time loses it.
             let sent = tokio::time::timeout(CLIENT_TIMEOUT, stream.send(&message)).await;
             if let (Ok(Err(NetError::TooLarge(error))), Some(address)) = (sent, slot.address) {
-                let why = format!("its answer would be {error}: it has to ask for less at once");
+                let why = format!("the reply would be {error}: the client must request less at once");
                 let _ = to_loop.send(LoopEvent::Input(Input::Refused(address, why))).await;
             }
             drop(slot);
@@ -264,7 +264,7 @@ impl InboundConnections {
                     run_link(conn, line, unsent, &to_loop).await
                 }
                 Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some(format!("its handshake is not over after {CLIENT_TIMEOUT:?}")),
+                Err(_) => Some(format!("the handshake did not finish within {CLIENT_TIMEOUT:?}")),
             };
             let _ = to_loop.send(LoopEvent::Input(Input::PeerClosed { conn, why })).await;
         });

@@ -454,7 +454,7 @@ impl Shell {
                 Action::Welcome { conn, answer, key } => self.inbound.welcome(conn, answer, key),
                 Action::Send { conn, message } => {
                     if self.inbound.send(conn, message) {
-                        let why = Some("it does not read what it is told".to_string());
+                        let why = Some("it does not read the messages sent to it".to_string());
                         self.queue_input(Input::PeerClosed { conn, why });
                     }
                 }
@@ -494,7 +494,7 @@ fn seed() -> u64 {
 /// Handles a stop signal. The first starts an orderly shutdown, and the second exits at once.
 fn stop(stopping: &mut bool) -> Option<Input> {
     if std::mem::replace(stopping, true) {
-        ::log::warn!("told to stop a second time: leaving; the workers stop what still runs");
+        ::log::warn!("second request to stop: exiting now; the workers stop the resources that still run");
         return None;
     }
     ::log::info!("told to stop");

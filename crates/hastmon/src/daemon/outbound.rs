@@ -142,25 +142,28 @@ fn why_unknown_to_peer(from: &IpAddr, called: &[Address], has_key: bool) -> Stri
     let is_elsewhere = !paths.is_empty() && paths.iter().all(|path| matches!(path.host, Host::Ip(ip) if ip != *from));
     let names = paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
     let known = if names.is_empty() {
-        "its log says who may call".to_string()
+        "its log shows which addresses it accepts".to_string()
     } else {
-        format!("the file here says that it is {names}")
+        format!("the local configuration lists this node as {names}")
     };
     if has_key {
         return format!(
-            "As a rule the file there does not have this node yet, or has another secret: copy the file there, and type there: hastmonctl reload. Or it \
-             is being restarted, or is of a version that knows nodes by their addresses alone ({known})"
+            "Usually its configuration does not list this node yet, or has another secret: copy the configuration \
+             there and run there: hastmonctl reload. Or it is restarting, or its version identifies nodes only by \
+             address ({known})"
         );
     }
     if is_elsewhere {
         return format!(
-            "The file here says that this node is {names}, and so do the others, as a rule: if it has moved, correct its address in the file, copy \
-             that to all nodes, and type there: hastmonctl reload. With a `secret` it is heard from any address"
+            "The local configuration lists this node as {names}, and the others probably do too: if this node has \
+             moved, correct its address, copy the configuration to all nodes, and run there: hastmonctl reload. With \
+             a `secret`, it is accepted from any address"
         );
     }
     format!(
-        "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload. Or it is being restarted, or \
-         knows this node by another address ({known}); with a `secret` it is heard from any"
+        "Usually its configuration does not list this node yet: copy the configuration there and run there: \
+         hastmonctl reload. Or it is restarting, or knows this node by another address ({known}); with a `secret`, \
+         any address is accepted"
     )
 }
 
@@ -172,7 +175,8 @@ mod tests {
     fn node_unknown_to_its_peer_gets_advice() {
         let hung_up = DialError::HungUp { from: IpAddr::from([192, 0, 2, 1]) };
         let LinkError::HandshakeFailed(text) = loss_of(&hung_up, &[], false) else { panic!() };
-        let usual = "As a rule the file there does not have this node yet: copy the file there, and type there: hastmonctl reload.";
+        let usual = "Usually its configuration does not list this node yet: copy the configuration there and run there: \
+                     hastmonctl reload.";
         assert!(
             text.starts_with("it closes the connection from 192.0.2.1 without an answer. ") && text.contains(usual),
             "{text}"
@@ -180,8 +184,8 @@ mod tests {
         let called = ["192.0.2.7", "192.0.2.1"].map(|address| address.parse().unwrap());
         let of = |called: &[Address]| why_unknown_to_peer(&IpAddr::from([192, 0, 2, 1]), called, false);
         assert!(of(&called).starts_with(usual), "it calls from one of its addresses");
-        assert!(of(&called[..1]).starts_with("The file here says that this node is 192.0.2.7"));
+        assert!(of(&called[..1]).starts_with("The local configuration lists this node as 192.0.2.7"));
         let with_key = why_unknown_to_peer(&IpAddr::from([192, 0, 2, 1]), &called[..1], true);
-        assert!(with_key.contains("another secret") && with_key.contains("it is 192.0.2.7"), "{with_key}");
+        assert!(with_key.contains("another secret") && with_key.contains("lists this node as 192.0.2.7"), "{with_key}");
     }
 }

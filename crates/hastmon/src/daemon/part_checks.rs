@@ -136,7 +136,7 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
                     let _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await;
                 }
                 // The system cannot start processes right now, which says nothing about the parts.
-                Err(error) => log::debug!(target: &subject.resource, "its parts were not looked at: {error}"),
+                Err(error) => log::debug!(target: &subject.resource, "the parts were not checked: {error}"),
             }
             tokio::time::sleep((clock::now().since(began) * IDLE_FACTOR).min(CHECK_INTERVAL)).await;
         }
@@ -161,7 +161,7 @@ pub(super) async fn reserve_output_space(to_loop: mpsc::Sender<LoopEvent>, start
         let lack = match lacking_output_space(&starter, &targets).await {
             Ok(lack) => lack,
             Err(error) => {
-                log::debug!("no room was kept for what programs print: {error}");
+                log::debug!("no disk space was reserved for program output: {error}");
                 continue;
             }
         };
@@ -207,7 +207,7 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &
         }
     };
     if tokio::time::timeout(CHECK_TIMEOUT, check_all).await.is_err() {
-        log::warn!("it takes too long to see whether all new parts can work here: some were not looked at");
+        log::warn!("checking whether the new parts can work here takes too long: some were not checked");
     }
     faults
 }
@@ -222,7 +222,7 @@ async fn check_parts(starter: &Starter, target: &CheckTarget, is_new: bool) -> i
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, CHECK_TIMEOUT), reason)?;
     command.args([CHECK, resource]).args(is_new.then_some(NEW));
     let Some(output) = run(starter, command).await? else {
-        return Ok(Err(format!("a look at its parts has not ended after {CHECK_TIMEOUT:?}: does a disk hang?")));
+        return Ok(Err(format!("the check of the parts has not finished after {CHECK_TIMEOUT:?}: does a disk hang?")));
     };
     let printed = printable::lines(&output.stdout).join("; ");
     match output.status.code() {

@@ -26,7 +26,7 @@ pub(super) enum ReloadError {
     Load(#[from] LoadError),
     #[error(transparent)]
     Socket(#[from] SocketError),
-    #[error("Cannot read the configuration in a thread of its own: {0}")]
+    #[error("Cannot read the configuration in a separate thread: {0}")]
     System(#[from] io::Error),
     /// Faults with which the new configuration would not work on this node.
     #[error("{}", .0.join("; "))]

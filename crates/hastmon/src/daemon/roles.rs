@@ -54,7 +54,10 @@ impl RolesFile {
         note::remove(&self.path);
         let failure = roles.to_text().and_then(|text| note::write(&self.path, &text).err());
         if let Some(error) = failure.as_ref().filter(|_| !self.is_failing) {
-            log::warn!("cannot write {}: {error}; the next daemon takes the roles of the file", self.path.display());
+            log::warn!(
+                "cannot write {}: {error}; the next daemon will use the roles from the configuration",
+                self.path.display()
+            );
         }
         (self.written, self.is_failing) = (Some((roles, now)), failure.is_some());
     }

@@ -34,7 +34,8 @@ pub(super) enum SocketError {
     #[error(transparent)]
     Control(#[from] ControlError),
     #[error(
-        "Cannot listen on {address}: {source}. Is the address one of this host, and free? See `listen` in hastmon.conf(5)."
+        "Cannot listen on {address}: {source}. Does the address belong to this host, and is the port free? See \
+         `listen` in hastmon.conf(5)."
     )]
     Listen { address: String, source: io::Error },
 }
@@ -62,7 +63,8 @@ pub(super) fn listen_addresses(listen: &Address) -> Result<Vec<SocketAddr>, Sock
         Host::Ip(ip) => Ok(vec![SocketAddr::new(*ip, listen.port)]),
         Host::Name(name) => (name.as_str(), listen.port).to_socket_addrs().map(Iterator::collect),
     };
-    let none = || Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address of its family"));
+    let none =
+        || Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address of the required family"));
     let found = found.and_then(|mut found: Vec<SocketAddr>| {
         found.retain(|address| is_of_family(listen.family, &address.ip()));
         if found.is_empty() { none() } else { Ok(found) }
@@ -125,7 +127,7 @@ fn open_metrics(address: &Address, in_use: Option<&Sockets>) -> Option<Rc<TcpLis
     let wanted = [SocketAddr::new(ip, address.port)];
     bind_first(&wanted, in_use.and_then(|in_use| in_use.metrics.as_ref()))
         .inspect_err(|error| {
-            log::error!("no metrics: cannot listen on {address}: {error}; when that is mended: hastmonctl reload")
+            log::error!("no metrics: cannot listen on {address}: {error}; fix that, then run: hastmonctl reload")
         })
         .ok()
 }

@@ -56,10 +56,11 @@ enum StartError {
     Store(#[from] StoreError),
     #[error("Cannot go to the background: {0}")]
     Background(io::Error),
-    #[error("Cannot begin: {0}")]
+    #[error("Cannot start: {0}")]
     System(#[from] io::Error),
     #[error(
-        "hastmon has ended, but could not stop {0}: it MAY STILL RUN on this node, and another one starts it when the votes are over"
+        "hastmon has ended, but could not stop {0}: it MAY STILL RUN on this node, and another node will start it \
+         when the votes expire"
     )]
     MayStillRun(String),
 }
@@ -124,7 +125,7 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Recovere
 }
 
 /// Acquires the pidfile, waiting up to `timeout`. A previous daemon that was killed or has left may still be exiting.
-#[expect(clippy::disallowed_methods, reason = "the loop has not begun")]
+#[expect(clippy::disallowed_methods, reason = "the event loop has not started")]
 fn acquire_pidfile(path: &Path, timeout: Duration) -> Result<Pidfile, PidfileError> {
     let until = clock::now() + timeout;
     loop {
@@ -250,7 +251,7 @@ fn notify_ready(readiness: Option<Readiness>) -> Result<ServiceManager, StartErr
 /// compete for the CPU.
 fn raise_priority() {
     if let Err(error) = realtime::raise_priority() {
-        ::log::debug!("no precedence over other processes: {error}");
+        ::log::debug!("cannot raise the scheduling priority: {error}");
     }
 }
 

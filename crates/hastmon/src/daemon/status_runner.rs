@@ -122,7 +122,7 @@ impl StatusClient {
                 self.known.clear();
                 let (failed, to_loop) = (run_ids(&packet).collect(), self.to_loop.clone());
                 tokio::task::spawn_local(async move {
-                    send_results(&to_loop, not_started(failed, "the process that calls it does not listen")).await;
+                    send_results(&to_loop, not_started(failed, "the status runner does not accept requests")).await;
                 });
             }
         }
@@ -141,10 +141,10 @@ impl StatusClient {
             tokio::time::sleep(pause).await;
             let mut task = RunnerTask { unsent, running: BTreeSet::new() };
             let why = match task.run(&to_loop, &starter).await {
-                Ok(()) => "the process that calls it has ended".to_string(),
-                Err(error) => format!("the process that calls it: {error}"),
+                Ok(()) => "the status runner has ended".to_string(),
+                Err(error) => format!("the status runner: {error}"),
             };
-            log::warn!("the calls of status for calm resources: {why}; the workers call the script themselves");
+            log::warn!("cannot run status for steady resources: {why}; the workers call the script themselves");
             send_results(&to_loop, not_started(task.take_unfinished(), &why)).await;
         });
     }
@@ -185,7 +185,7 @@ impl RunnerTask {
                 }
                 () = tokio::time::sleep((silent_since + SILENCE_TIMEOUT).since(clock::now())), if is_busy => {
                     runner.start_kill()?;
-                    return Err(io::Error::other(format!("it has said nothing for {SILENCE_TIMEOUT:?}")));
+                    return Err(io::Error::other(format!("the status runner has not answered for {SILENCE_TIMEOUT:?}")));
                 }
             }
         }

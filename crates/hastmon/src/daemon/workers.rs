@@ -216,8 +216,8 @@ impl Workers {
             let how = if is_held { "has not ended yet" } else { "was killed" };
             log::error!(
                 target: name,
-                "its last worker (pid {pid}) {how}: the resource MAY STILL RUN on this node, and nobody looks after it in the role init \
-                 (to have it stopped: hastmonctl role secondary {name})"
+                "the last worker (pid {pid}) {how}: the resource MAY STILL RUN on this node, and is not monitored in \
+                 the role init (to stop it: hastmonctl role secondary {name})"
             );
         }
     }

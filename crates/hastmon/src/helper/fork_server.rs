@@ -121,7 +121,7 @@ fn restart_daemon(end: &ServeEnd, pidfile: &Path, restart: &[OsString], lived: D
     ExitCode::from(code)
 }
 
-#[expect(clippy::disallowed_methods, reason = "nobody asks this process for anything any more")]
+#[expect(clippy::disallowed_methods, reason = "this process serves no more requests")]
 fn try_to_start(pidfile: &Path, restart: &[OsString], lived: Duration) -> u8 {
     let [deaths, directory, name, args @ ..] = restart else { return sysexits::SOFTWARE };
     let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
@@ -144,7 +144,7 @@ fn try_to_start(pidfile: &Path, restart: &[OsString], lived: Duration) -> u8 {
         }
         thread::sleep(RETRY_DELAY);
     }
-    ::log::error!("hastmon is not tried any more");
+    ::log::error!("giving up on restarting hastmon");
     sysexits::TEMPFAIL
 }
 

@@ -87,7 +87,7 @@ pub fn main() -> ExitCode {
     }
     let parts = std::env::var(PARTS_VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
     let (Some(event), Some(parts)) = (args.next(), parts) else {
-        eprintln!("this is a part of hastmon, and not to be started by hand");
+        eprintln!("this is an internal process of hastmon; do not start it by hand");
         return ExitCode::from(crate::os::sysexits::USAGE);
     };
     let args: Vec<String> = args.collect();
@@ -275,7 +275,7 @@ fn program_fault(args: &[String]) -> Option<String> {
             }
             _ => error.to_string(),
         }),
-        Ok(file) if !file.is_file() => Some("it is no file".to_string()),
+        Ok(file) if !file.is_file() => Some("it is not a file".to_string()),
         Ok(file) if file.permissions().mode() & 0o111 == 0 => Some(format!("it is not executable: chmod +x {path}")),
         Ok(_) => None,
     }

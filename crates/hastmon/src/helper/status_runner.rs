@@ -90,7 +90,7 @@ pub fn main() -> ExitCode {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         LocalSet::new().block_on(&runtime, run())
     };
-    finish_process("the calls of status for calm resources cannot go on", run())
+    finish_process("the status runner cannot continue", run())
 }
 
 async fn run() -> io::Result<()> {

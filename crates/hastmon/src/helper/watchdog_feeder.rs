@@ -184,8 +184,8 @@ impl Device {
         };
         if limit > setup.limit {
             ::log::warn!(
-                "{path} resets this host after {limit:?}, and not after {:?}{why}: one that stands still may run its resources beside \
-                 another node for the difference",
+                "{path} resets this host after {limit:?}, and not after {:?}{why}: if this host hangs, its resources \
+                 may run on two nodes for the difference",
                 setup.limit
             );
         }
@@ -197,7 +197,7 @@ impl Device {
         let path = &setup.device;
         // A regular file is created if something writes to the path without a driver, as `echo >/dev/watchdog` does.
         if path.starts_with("/dev") && path.is_file() {
-            let why = "is an ordinary file, and no device: remove it, and load the driver of the hardware";
+            let why = "is an ordinary file, not a device: remove it, and load the watchdog driver";
             return Err(io::Error::other(format!("{} {why}", path.display())));
         }
         let began = clock::now();
@@ -292,7 +292,7 @@ impl FeedLoop {
                     log::flush();
                     std::process::exit(0);
                 }
-                Err(error) => ::log::debug!("the hardware watchdog hears what it does not understand: {error}"),
+                Err(error) => ::log::debug!("the feeder of the hardware watchdog received an invalid message: {error}"),
             }
         }
         false
@@ -310,7 +310,8 @@ impl FeedLoop {
             self.has_warned = true;
             ::log::error!(
                 target: resource,
-                "its lease is not renewed, and it has not been stopped: the hardware watchdog resets this host in {}",
+                "the lease is not renewed, and the resource has not been stopped: the hardware watchdog resets this \
+                 host in {}",
                 HumanDuration(left)
             );
             log::flush();

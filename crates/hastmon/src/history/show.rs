@@ -31,7 +31,7 @@ pub(crate) struct ShowOptions {
 ///
 /// # Errors
 /// If a file cannot be read or the output cannot be written.
-#[expect(clippy::disallowed_methods, reason = "hastmonctl has no loop that this could hold up")]
+#[expect(clippy::disallowed_methods, reason = "hastmonctl has no event loop to block")]
 pub(crate) fn show(directory: &Path, show: ShowOptions, out: impl Write) -> io::Result<()> {
     let mut reader = HistoryReader::new(directory, show.filter, show.last)?;
     let mut printer = Printer {

@@ -136,7 +136,7 @@ impl Resolver {
 
     async fn wait(name: &str, mut pending: watch::Receiver<Option<LookupResult>>) -> LookupResult {
         let found = pending.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
-        found.unwrap_or_else(|| Err(format!("looking up {name} was cut short")))
+        found.unwrap_or_else(|| Err(format!("the lookup of {name} was interrupted")))
     }
 
     /// The lookup in progress, or a new one. It continues even if no caller waits any more.

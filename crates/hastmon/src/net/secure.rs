@@ -52,7 +52,7 @@ pub(crate) enum SessionError {
     #[error("refused: {}", refusal_text(.0))]
     Refused(List),
     /// This node has a key, and the peer has none.
-    #[error("not keyed: the peer has no key configured for this resource, and here is one: {SAME_SECRET}")]
+    #[error("not keyed: the peer has no key configured for this resource, but this node has one: {SAME_SECRET}")]
     PeerNotKeyed,
     /// The peer has a key, and this node has none.
     #[error("the peer uses a key for this resource, here none is configured: {SAME_SECRET}")]
@@ -63,11 +63,12 @@ pub(crate) enum SessionError {
     /// The client got an answer that only the right key opens, and disconnected. A client with another secret would
     /// have said so first.
     #[error(
-        "the peer has hung up before it has proved that it has the key: as a rule it has waited too long for this node"
+        "the peer closed the connection before proving that it has the key: it probably timed out waiting for this \
+         node"
     )]
     Unproven,
     /// The session has reached its message limit.
-    #[error("the session has carried as many messages as it may, and a new one is due")]
+    #[error("the session has reached its message limit and must be replaced")]
     Exhausted,
     /// This network path timed out, while another path of the link still works.
     #[error("no answer for {} s", PATH_LAG_TIMEOUT.as_secs())]

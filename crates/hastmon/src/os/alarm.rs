@@ -63,7 +63,7 @@ mod system {
         /// Waits until `deadline`, or forever without one. After a cancellation, only the new deadline counts.
         pub async fn until(&mut self, deadline: Option<Instant>) {
             if let Err(error) = self.wait(deadline).await {
-                log::error!("cannot set a timer of the system: {error}; going on with those of the runtime");
+                log::error!("cannot set a system timer: {error}; using the timers of the runtime instead");
                 self.set = None;
                 super::sleep_until(deadline).await;
             }

@@ -129,7 +129,7 @@ impl Pidfile {
             // The previous daemon removed the file between our open and our lock, so the locked file is no longer in
             // the directory.
         }
-        Err(failed("lock")(io::Error::other("it is replaced again and again")))
+        Err(failed("lock")(io::Error::other("the file keeps being replaced")))
     }
 
     /// The absolute path of the file.

@@ -128,7 +128,7 @@ pub fn signal_process(process: Pid, signal: Signal) -> bool {
 
 /// The explanation when hastmon may not kill the processes of its scripts.
 pub const NOT_PERMITTED_TO_KILL: &str =
-    "Operation not permitted: hastmon lacks the capability CAP_KILL, which its container or unit must leave it";
+    "Operation not permitted: hastmon lacks the capability CAP_KILL; grant it in the container or unit";
 
 /// The capabilities that scripts need, above all for file systems and addresses, in numerical order (capabilities(7)).
 #[cfg(target_os = "linux")]

@@ -71,7 +71,7 @@ pub(crate) async fn wait(
     let cut = async {
         tokio::select! {
             () = tokio::time::sleep(limit) => format!("it took longer than {limit:?} and was killed"),
-            Ok(()) = stop => "that node is heard again, and the script was ended".to_string(),
+            Ok(()) = stop => "that node responds again, so the script was ended".to_string(),
         }
     };
     let (ended, stderr) = one_shot::wait(child, cut).await;

@@ -21,10 +21,10 @@ const SHEBANG: &[u8] = b"#!";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScriptFault {
     /// The kernel and the shell treat the CR as part of the line.
-    #[error("it was saved with the line ends of Windows (CR LF): save it with LF alone, as dos2unix does")]
+    #[error("it has Windows line endings (CR LF): convert them to LF, for example with dos2unix")]
     WindowsLines,
     /// The kernel does not find `#!` at the start.
-    #[error("it begins with a byte order mark, so its first line does not count: save it as UTF-8 without one")]
+    #[error("it begins with a byte order mark, so its first line is ignored: save it as UTF-8 without one")]
     ByteOrderMark,
     /// No shell reads UTF-16.
     #[error("it was saved in UTF-16: save it as UTF-8")]
@@ -33,7 +33,7 @@ pub(crate) enum ScriptFault {
     #[error("it has no first line such as #!/bin/sh")]
     NoFirstLine,
     /// The interpreter does not exist.
-    #[error("its first line asks for {0}, which is not there")]
+    #[error("its first line asks for {0}, which does not exist")]
     NoInterpreter(String),
     /// Its interpreter is there, but cannot be run.
     #[error("its first line asks for {0}, which is not an executable file")]
@@ -76,7 +76,7 @@ impl ScriptFile {
 pub(crate) fn why_it_cannot_start(path: &Path) -> Option<String> {
     match path.metadata() {
         Err(error) => return Some(error.to_string()),
-        Ok(file) if !file.is_file() => return Some("it is no file".to_string()),
+        Ok(file) if !file.is_file() => return Some("it is not a file".to_string()),
         Ok(_) if access(path, Access::EXEC_OK).is_err() => {
             return Some("it is not executable: chmod +x, on a file system without noexec".to_string());
         }
@@ -122,7 +122,7 @@ pub(crate) fn why_not_started(exec: &str, error: &io::Error) -> String {
         Some(Errno::AGAIN) => "; no more processes may be started (ulimit -u, pids.max)",
         Some(Errno::NOMEM) => "; there is not enough memory for another process",
         Some(Errno::MFILE | Errno::NFILE) => "; no more files may be opened (ulimit -n)",
-        Some(Errno::TXTBSY) => "; somebody is writing to it (replace it with mv, not with cp)",
+        Some(Errno::TXTBSY) => "; another process is writing to it (replace it with mv, not with cp)",
         _ => "",
     };
     format!("{exec}: {error}{hint}")
@@ -147,7 +147,7 @@ mod tests {
             (b"\xff\xfe#\0!\0", "UTF-16"),
             (b"exit 0\n", "no first line"),
             (b"", "no first line"),
-            (b"#!/bin/bash\n", "/bin/bash, which is not there"),
+            (b"#!/bin/bash\n", "/bin/bash, which does not exist"),
         ] {
             let found = fault(text);
             assert!(found.contains(part) && found.is_empty() == part.is_empty(), "{}: {found}", text.escape_ascii());

@@ -74,7 +74,7 @@ impl HookOutput {
         let reader = match self.reader.try_clone().and_then(pipe::Receiver::from_owned_fd) {
             Ok(reader) => reader,
             Err(error) => {
-                log::warn!(target: &self.lines.borrow().resource, "what the script prints cannot be read: {error}");
+                log::warn!(target: &self.lines.borrow().resource, "cannot read the output of the script: {error}");
                 return;
             }
         };

@@ -18,7 +18,7 @@ fn path_beside(lock: &Path) -> PathBuf {
 /// Writes the file. Call it while the lock is held.
 pub(crate) fn write(lock: &Path, resource: &Resource) -> io::Result<()> {
     let text = Leftover::text(&resource.name, &StartedBy::of(resource))
-        .ok_or_else(|| io::Error::other("a word has a line end"))?;
+        .ok_or_else(|| io::Error::other("an argument contains a line break"))?;
     note::write(&path_beside(lock), &text)
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn read(lock: &Path) -> Option<Leftover> {
     let gone: Vec<String> =
         left.started_by.exec.scripts().filter(|path| !Path::new(path).exists()).map(str::to_owned).collect();
     for path in &gone {
-        log::warn!(target: &left.resource, "{path} is gone, and what it has started may still run on this node: look, and stop it by hand");
+        log::warn!(target: &left.resource, "{path} is gone, but processes that it started may still run on this node: check, and stop them by hand");
     }
     left.without(&gone)
 }

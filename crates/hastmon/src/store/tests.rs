@@ -101,7 +101,7 @@ fn missing_parent_directory_is_reported_with_advice() {
     let path = path.join("deeper");
     let error = Store::open(&path).unwrap_err().to_string();
     assert!(error.starts_with(&format!("cannot create the state directory {}: ", path.display())), "{error}");
-    assert!(error.ends_with("create the directory in which it is to be, or name another state directory with -s"));
+    assert!(error.ends_with("create its parent directory, or name another state directory with -s"));
 }
 
 #[test]

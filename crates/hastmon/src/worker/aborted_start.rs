@@ -109,8 +109,8 @@ impl AbortedStarts {
             marks.pop_front();
             log::warn!(
                 target: &self.resource,
-                "more than {MAX_ABORTED} starts were cut short, and it is not known that nothing of them is left: the oldest is forgotten, and what \
-                 it may have left running is not looked for any more"
+                "more than {MAX_ABORTED} starts were cut short and may have left processes: the oldest is no longer \
+                 tracked, so its processes will not be found"
             );
         }
         marks.push_back(mark.to_string());
@@ -123,7 +123,7 @@ impl AbortedStarts {
     /// Fails if leftovers of an earlier start are not gone, although the script finds nothing.
     pub(super) fn permit_start(&self) -> io::Result<()> {
         if self.is_stuck.get() {
-            return Err(io::Error::other("not called beside what an earlier start, which was cut short, has left"));
+            return Err(io::Error::other("not called while processes of an earlier, aborted start remain"));
         }
         Ok(())
     }
@@ -240,7 +240,8 @@ impl AbortedStarts {
         if stop_not_started {
             log::warn!(
                 target: &self.resource,
-                "stop cannot be started: killing process {}, which start has left running, so that it does not run here and elsewhere",
+                "stop cannot be started: killing process {}, which start left running, so that the resource does not \
+                 run on two nodes",
                 numbers(&left)
             );
             return;
@@ -248,8 +249,8 @@ impl AbortedStarts {
         let says = if hook.is_stop() { "stop has succeeded" } else { "status says stopped" };
         log::warn!(
             target: &self.resource,
-            "{says}, but a start that was cut short before has left process {} running: killing it \
-             (what start puts into the background must be on record before it leaves the process group)",
+            "{says}, but an aborted start left process {} running: killing it (start must record a background \
+             process before it leaves the process group)",
             numbers(&left)
         );
     }
@@ -258,7 +259,8 @@ impl AbortedStarts {
         if !self.logged_error.replace(true) {
             log::warn!(
                 target: &self.resource,
-                "a start was cut short, and what it may have left outside of its process group cannot be looked for: {error}"
+                "a start was cut short, and processes that it may have left outside its process group cannot be \
+                 searched for: {error}"
             );
         }
     }
@@ -269,22 +271,22 @@ impl AbortedStarts {
         }
         let found = self.found.borrow();
         let (what, to_do) = if found.is_empty() {
-            ("what a start that was cut short has left could not be looked for".to_string(), "look for it by hand (ps)")
+            ("the processes of an aborted start could not be searched for".to_string(), "look for them by hand (ps)")
         } else if self.is_denied.get() {
             let what = format!(
-                "process {}, left by a start that was cut short, cannot be killed ({}), so it is not gone",
+                "process {}, left by an aborted start, cannot be killed ({}), so it is not gone",
                 numbers(&found),
                 process::NOT_PERMITTED_TO_KILL
             );
             (what, "kill it by hand")
         } else {
-            let what =
-                format!("process {}, left by a start that was cut short, was killed and is not gone", numbers(&found));
+            let what = format!("process {}, left by an aborted start, was killed but is not gone", numbers(&found));
             (what, "see where it hangs (ps -o pid,stat,wchan,args), and restart this host if it does not end")
         };
         log::error!(
             target: &self.resource,
-            "{what} within the time of {hook}, whose answer does not count: the resource MAY STILL RUN on this node; {to_do}"
+            "{what} within the timeout of {hook}, so its result is ignored: the resource MAY STILL RUN on this node; \
+             {to_do}"
         );
     }
 }

@@ -56,7 +56,8 @@ impl WorkerFiles {
         if let Err(error) = leftover::write(lock, worker.resource()) {
             log::warn!(
                 target: &self.resource,
-                "cannot note beside {} what runs: {error}; if all of hastmon is killed, start it with the same file",
+                "cannot record the running resource beside {}: {error}; if all hastmon processes are killed, restart \
+                 it with the same configuration",
                 lock.display()
             );
         }
@@ -97,7 +98,7 @@ impl WorkerFiles {
 
     pub(super) fn log_unadoptable(&self, error: &io::Error) {
         let beside = self.lock().map_or(String::new(), |lock| format!(" beside {}", lock.display()));
-        log::error!(target: &self.resource, "the next daemon cannot find this worker{beside}: {error}; so what runs is stopped");
+        log::error!(target: &self.resource, "the next daemon cannot find this worker{beside}: {error}; the resource will therefore be stopped");
     }
 
     /// Recreates the files if the lock is gone, and returns whether it was. `is_logged` means that the loss has already
@@ -108,7 +109,7 @@ impl WorkerFiles {
         match lock.renew() {
             Ok(false) => return false,
             Ok(true) if is_logged => {}
-            Ok(true) => log::warn!(target: &self.resource, "{} had gone, and is made again", path.display()),
+            Ok(true) => log::warn!(target: &self.resource, "{} had disappeared and was recreated", path.display()),
             Err(error) => {
                 log::error!(target: &self.resource, "the next worker will not find this one: {error}");
                 self.lock = None;
@@ -118,7 +119,7 @@ impl WorkerFiles {
         self.saved = None;
         let noted = self.run_file.as_ref().map_or(Ok(()), |run_file| run_file.renew(&path));
         if let Err(error) = noted {
-            log::warn!(target: &self.resource, "cannot note beside {} which call of the script runs: {error}", path.display());
+            log::warn!(target: &self.resource, "cannot record the running script call beside {}: {error}", path.display());
         }
         true
     }

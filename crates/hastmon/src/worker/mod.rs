@@ -89,7 +89,7 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("hastmon: a worker cannot begin: {error}");
+            eprintln!("hastmon: a worker cannot start: {error}");
             return ExitCode::from(sysexits::TEMPFAIL);
         }
     };
@@ -100,7 +100,7 @@ pub(crate) fn main(daemon: OwnedFd) -> ExitCode {
         }
         Ok(())
     };
-    crate::ipc::finish_process("a worker cannot go on", LocalSet::new().block_on(&runtime, shell))
+    crate::ipc::finish_process("a worker cannot continue", LocalSet::new().block_on(&runtime, shell))
 }
 
 /// Keeps a step out of its caller's future and stack frame. A stack page that was used once stays allocated for the
@@ -226,7 +226,8 @@ fn open_run_file(path: &Path, resource: &str) -> Option<HookRunFile> {
         .inspect_err(|error| {
             ::log::warn!(
                 target: resource,
-                "cannot note beside {} which call of the script runs: {error}; if this worker is killed, that call is not ended",
+                "cannot record the running script call beside {}: {error}; if this worker is killed, that call will \
+                 not be ended",
                 path.display()
             );
         })

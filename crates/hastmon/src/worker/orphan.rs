@@ -108,7 +108,7 @@ impl HookRunFile {
         self.current.set(Some(id));
         // A failure matters only if this worker dies at the wrong moment.
         if let Err(error) = self.write(&format!("{mark} {} {hook}", self.session)) {
-            log::warn!("cannot note in {} which call of the script runs: {error}", self.path.display());
+            log::warn!("cannot record the running script call in {}: {error}", self.path.display());
         }
         mark
     }
@@ -140,7 +140,7 @@ impl HookRunFile {
         line.push('\n');
         // A failure matters only if this worker dies at the wrong moment.
         if let Err(error) = self.file.borrow().write_all_at(line.as_bytes(), MARKS_AT) {
-            log::warn!("cannot note in {} which starts were cut short: {error}", self.path.display());
+            log::warn!("cannot record aborted starts in {}: {error}", self.path.display());
         }
     }
 
@@ -161,7 +161,8 @@ impl HookRunFile {
                 Err(error) => {
                     log::error!(
                         target: resource,
-                        "the worker before this one was killed while it called {hook}, which MAY STILL RUN: it cannot be looked for: {error}"
+                        "the previous worker was killed while it called {hook}, which MAY STILL RUN: cannot search \
+                         for it: {error}"
                     );
                     return;
                 }
@@ -179,7 +180,7 @@ impl HookRunFile {
                 OrphanAction::KillAndContinue => (Some(Signal::KILL), "killing it, and going on"),
             };
             if logged.replace(text) != Some(text) {
-                log::warn!(target: resource, "the worker before this one was killed while it called {hook}, which still runs: {text}");
+                log::warn!(target: resource, "the previous worker was killed while it called {hook}, which still runs: {text}");
             }
             if let Some(signal) = signal {
                 for group in groups {

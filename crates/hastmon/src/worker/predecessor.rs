@@ -48,7 +48,7 @@ pub(super) async fn wait_for_predecessor(
                 }
             }
             Err(error) => {
-                ::log::warn!(target: &setup.worker.resource.name, "going on without a lock against a second worker: {error}");
+                ::log::warn!(target: &setup.worker.resource.name, "continuing without a lock against a second worker: {error}");
                 return Ok((None, false));
             }
         }

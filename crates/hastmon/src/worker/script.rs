@@ -225,8 +225,8 @@ impl HookProcesses {
         if !self.logged_output_limit.replace(true) {
             log::warn!(
                 target: &resource.name,
-                "{open} calls of the script have left processes behind that hold its output open: what it prints is not logged \
-                 until they close it (begin what stays with >/dev/null 2>&1)"
+                "{open} calls of the script have left processes behind that hold its output open: script output is \
+                 not logged until they close it (start background processes with >/dev/null 2>&1)"
             );
         }
         Ok((None, File::options().write(true).open("/dev/null")?.into()))
@@ -312,7 +312,7 @@ fn permission_hint(hook: Hook, exit: &Exit, output: &[String], is_denied: bool) 
     }
     let lacks = process::missing_capabilities();
     (!lacks.is_empty())
-        .then(|| format!("the script was refused something; hastmon, and so its scripts, lack {}", lacks.join(", ")))
+        .then(|| format!("the script was denied a permission; hastmon, and so its scripts, lack {}", lacks.join(", ")))
 }
 
 /// Reboots this host, in a thread if possible. The kernel may wait for devices, and `stop` is still retried meanwhile.

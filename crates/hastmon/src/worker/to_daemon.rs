@@ -144,7 +144,7 @@ impl DaemonChannel {
 
     fn push_received(&mut self, received: io::Result<Received>) {
         let received = received.unwrap_or_else(|error| {
-            log::error!("the daemon cannot be understood: {error}");
+            log::error!("invalid message from the daemon: {error}");
             None
         });
         if received.is_none() {

@@ -44,7 +44,9 @@ impl PromiseSender {
         // If the feeder is being replaced, the promise is sent again next time.
         match send_to_feeder(feeder, &FeederMessage::Promise(promise)) {
             Ok(()) => self.sent = deadline,
-            Err(error) => log::debug!(target: &self.resource, "the hardware watchdog does not listen: {error}"),
+            Err(error) => {
+                log::debug!(target: &self.resource, "cannot reach the feeder of the hardware watchdog: {error}")
+            }
         }
     }
 }

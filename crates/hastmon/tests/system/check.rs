@@ -96,7 +96,7 @@ fn check_finds_a_script_with_windows_line_endings() {
     let files = Files::new();
     files.assert_check(&files.config("", USUAL), 0, "\n0 errors");
     files.write_script("#!/bin/sh\r\nexit 1\r\n");
-    files.assert_check(&files.config("", USUAL), CONFIG, "line ends of Windows (CR LF)");
+    files.assert_check(&files.config("", USUAL), CONFIG, "Windows line endings (CR LF)");
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn daemon_listening_on_loopback_reports_why_it_reaches_no_peer() {
     lab.write_config(&lab.standard_config().replacen(&listens, "listen 127.0.1.1", 1));
     lab.start("a");
     lab.role("a", "secondary");
-    wait_for("a says why", || lab.ctl("a", &["status"]).stdout.contains("from 127.0.1.1, the address of `listen`"));
+    wait_for("a says why", || lab.ctl("a", &["status"]).stdout.contains("from 127.0.1.1, the `listen` address"));
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn eight_times_as_many_resources_do_not_cost_sixty_four_times_as_much() {
 fn check_finds_an_example_or_truncated_secret() {
     let files = Files::new();
     let with = |secret: &str| files.config(&format!("key {{\n algorithm SHA256\n secret {secret}\n}}"), USUAL);
-    files.assert_check(&with("\"put a long random text here\""), 0, "the secret of its key is that of an example");
+    files.assert_check(&with("\"put a long random text here\""), 0, "the secret is a publicly known example");
     files.assert_check(&with("0123456789abcdef#ghi"), 0, "the secret ends before this `#`");
     let output = files.ctl("check", with("Wq8ZkT3u}Lm0RxV7yN2s").as_bytes());
     assert!(output.code == CONFIG && output.stderr.contains("the secret ends before this"), "{output:?}");

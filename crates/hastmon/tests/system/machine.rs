@@ -438,7 +438,11 @@ fn read_only_file_system_is_an_error_only_at_startup() {
     };
     inside("mount --bind DISK DISK && mount -o remount,bind,ro DISK");
     process::signal(old, Signal::KILL);
-    wait_logged(&lab, "a", "[WARNING] [res] going on without a lock against a second worker: cannot open the pidfile");
+    wait_logged(
+        &lab,
+        "a",
+        "[WARNING] [res] continuing without a lock against a second worker: cannot open the pidfile",
+    );
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
 
@@ -448,7 +452,7 @@ fn read_only_file_system_is_an_error_only_at_startup() {
     wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != second));
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
-    assert_eq!(times_logged(&lab, "a", "going on without a lock"), 1, "it has its lock again");
+    assert_eq!(times_logged(&lab, "a", "continuing without a lock"), 1, "it has its lock again");
     inside("mount --bind DISK DISK && mount -o remount,bind,ro DISK");
     assert_eq!(lab.stop("a"), 0);
     assert_eq!(lab.running("a"), 0);

@@ -427,19 +427,19 @@ fn test_exec_reports_contract_violations_with_the_scripts_output() {
         ),
         (
             "case $1 in start) touch $up ;; stop) rm $up || exit 1 ;; status) [ -e $up ] || exit 1 ;; *) sleep 60 ;; esac; exit 0",
-            &["BREAKS  stop: exit 1", "BREAKS  no-such-event: did not end in its time limit", "2 places."],
+            &["BREAKS  stop: exit 1", "BREAKS  no-such-event: timed out and was ended", "2 places."],
         ),
         (
             "case $1 in start) touch $up; sleep 5 & ;; stop) rm -f $up ;; status) [ -e $up ] || exit 1 ;; esac; exit 0",
-            &["what it has left running holds its output open"],
+            &["a process that it left running holds its output open"],
         ),
         // The service needs a second to exit, and `stop` does not wait for it.
         (
             "case $1 in start) [ -e $up ] || { sh -c 'trap \"sleep 1; exit\" TERM; while :; do sleep 0.1; done' slow >/dev/null 2>&1 & echo $! >$up; } ;; \
              stop) [ ! -e $up ] || kill $(cat $up); rm -f $up ;; status) [ -e $up ] || exit 1 ;; esac; exit 0",
-            &["ok      stop: exit 0", "BREAKS  stop: it has left running what start has begun: ", " slow)"],
+            &["ok      stop: exit 0", "BREAKS  stop: processes launched by start are still running: ", " slow)"],
         ),
-        ("exit 0", &["BREAKS  status: exit 0", "It was not started"]),
+        ("exit 0", &["BREAKS  status: exit 0", "The resource was not started"]),
     ];
     for (text, parts) in cases {
         let output = body(text);
@@ -505,8 +505,8 @@ fn upgrade_is_refused_if_configuration_changes_would_interrupt_the_service() {
     for (old, new, why) in [
         ("all of them have", "nobody has reloaded", "runs with another secret"),
         (&format!("remote {}", lab.address("b")), &format!("remote {}:1", lab.address("b")), "would not reach b"),
-        (&script, "/bin/true", "has another script"),
-        ("resource res {", "resource renamed {", "is not in the file any more"),
+        (&script, "/bin/true", "has a different script"),
+        ("resource res {", "resource renamed {", "is no longer in the configuration"),
     ] {
         lab.write_config(&config.replace(old, new));
         let output = lab.ctl("a", &["upgrade"]);
@@ -520,7 +520,7 @@ fn upgrade_without_a_service_manager_keeps_the_resource_running() {
     let lab = plan(&["a", "b", "w"]).loopback();
     let program = run_by_hand(&lab);
     let output = lab.ctl("a", &["upgrade"]);
-    assert!(output.code == 0 && output.stdout.contains("in force here already"), "{output:?}");
+    assert!(output.code == 0 && output.stdout.contains("is already running here"), "{output:?}");
     let before = pid_in_file(&lab).unwrap();
     install_another(&program);
     let output = lab.ctl("a", &["upgrade"]);

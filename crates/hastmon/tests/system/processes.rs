@@ -209,7 +209,7 @@ fn start_left_by_a_killed_worker_is_killed_before_the_next_worker_begins() {
     wait_logged(
         &lab,
         "a",
-        "[WARNING] [res] the worker before this one was killed while it called start, which still runs: ending it first",
+        "[WARNING] [res] the previous worker was killed while it called start, which still runs: ending it first",
     );
     assert_eq!(lab.count("a", "up res"), 1);
 }
@@ -242,7 +242,7 @@ fn assert_started_after_the_unknown_service(lab: &Lab) {
     let service = number(lab, "service");
     assert!(!process::alive(service));
     assert_eq!((lab.count("a", "up res"), lab.count("a", "beside")), (1, 0));
-    let message = "status says stopped, but a start that was cut short before has left process";
+    let message = "status says stopped, but an aborted start left process";
     wait_logged(lab, "a", &format!("[WARNING] [res] {message} {service} running: killing it"));
 }
 
@@ -308,10 +308,10 @@ fn daemon_in_role_init_reports_what_a_killed_worker_may_have_left_running() {
     kill_both(&lab, old);
     lab.start("a");
     let message = format!(
-        "[ERROR] [res] its last worker (pid {old}) was killed: the resource MAY STILL RUN on this node, and nobody looks"
+        "[ERROR] [res] the last worker (pid {old}) was killed: the resource MAY STILL RUN on this node, and is not monitored"
     );
     wait_logged(&lab, "a", &message);
-    assert!(!lab.log_text("a").contains("[calm] its last worker"));
+    assert!(!lab.log_text("a").contains("[calm] the last worker"));
     assert_eq!((lab.res("a").role.as_str(), lab.running("a")), ("init", 1));
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");

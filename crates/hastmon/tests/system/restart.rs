@@ -78,7 +78,7 @@ fn daemon_recreates_its_runtime_files_and_the_next_one_finds_the_worker() {
     files.iter().for_each(|file| fs::remove_file(file).unwrap());
     wait_for("it is found again", || lab.ctl("a", &["status"]).code == 0 && runtime_files(&lab) == files);
     let log = lab.log_text("a");
-    assert_eq!(log.matches("had gone").count(), 1, "{log}");
+    assert_eq!(log.matches("had disappeared").count(), 1, "{log}");
     lab.kill("a");
     lab.start("a");
     lab.wait_status("a", "primary", "run");

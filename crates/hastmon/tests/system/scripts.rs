@@ -67,8 +67,8 @@ fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
     let cases = [
         ("missing", "No such file or directory (os error 2); does it exist?"),
         ("dangling", "No such file or directory (os error 2); does it exist?"),
-        ("interpreter", "its first line asks for /nonexistent/sh, which is not there"),
-        ("windows", "it was saved with the line ends of Windows (CR LF): save it with LF alone, as dos2unix does"),
+        ("interpreter", "its first line asks for /nonexistent/sh, which does not exist"),
+        ("windows", "it has Windows line endings (CR LF): convert them to LF, for example with dos2unix"),
         (
             "mode",
             "Permission denied (os error 13); is it executable (chmod +x), and its file system not mounted noexec?",
@@ -274,9 +274,7 @@ fn leftovers_of_an_aborted_start_that_stop_misses_are_killed() {
     wait_logged(
         &lab,
         "a",
-        &format!(
-            "[WARNING] [res] stop has succeeded, but a start that was cut short before has left process {service} running: killing it"
-        ),
+        &format!("[WARNING] [res] stop has succeeded, but an aborted start left process {service} running: killing it"),
     );
 }
 
@@ -305,7 +303,7 @@ fn check_leftovers_killed(stop: &str) {
         &lab,
         "a",
         &format!(
-            "[WARNING] [res] status says stopped, but a start that was cut short before has left process {service} running: killing it"
+            "[WARNING] [res] status says stopped, but an aborted start left process {service} running: killing it"
         ),
     );
 }
@@ -376,7 +374,7 @@ fn children_holding_hook_output_do_not_exhaust_the_descriptors() {
     wait_logged(
         &lab,
         "a",
-        "of the script have left processes behind that hold its output open: what it prints is not logged",
+        "of the script have left processes behind that hold its output open: script output is not logged",
     );
     assert_eq!(lab.log_text("a").matches("that hold its output open").count(), 1, "said once");
     assert_eq!((lab.count("a", "start res"), lab.running("a")), (1, 1));

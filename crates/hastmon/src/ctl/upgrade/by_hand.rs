@@ -64,7 +64,7 @@ impl RunningDaemon {
     pub(super) fn already_upgraded(&self) -> Option<String> {
         let program =
             self.started.as_ref().filter(|started| self.about.is_some() && !started.is_replaced)?.program.display();
-        Some(format!("{program} is in force here already: nothing was installed there since hastmon was started"))
+        Some(format!("{program} is already running here: that file has not been replaced since hastmon was started"))
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) fn replace(
     }
     let code = restart(control, "the system's log (facility daemon)", &ResourceSnapshot::all(entries), || {
         if !leave::request_leave(control).map_err(io::Error::other)? {
-            return Err(io::Error::other("it is being stopped already"));
+            return Err(io::Error::other("the daemon is already shutting down"));
         }
         started.start()
     })?;
@@ -105,7 +105,8 @@ fn manual_steps(pid: Option<u32>, options: &str, leaves: bool) -> String {
         ),
     };
     format!(
-        "no service manager has started the hastmon that runs here, and its options cannot be read. With those that it has{shown}:\n  {steps}"
+        "the running hastmon was not started by a service manager, and its options cannot be read. Run this, adding \
+         its options{shown}:\n  {steps}"
     )
 }
 
@@ -158,26 +159,27 @@ impl Invocation {
         let given = [self.args.common.config.as_deref(), self.args.statedir.as_deref(), Some(&self.args.pidfile)];
         if !leaves && self.args.legacy_peers {
             return Some(format!(
-                "with --legacy-peers what runs here is stopped with hastmon, and another node may start it:\n  \
-                 kill {pid}     and wait until it has ended\n  {command}"
+                "with --legacy-peers, the resources here stop with hastmon, and another node may start them:\n  kill \
+                 {pid}     and wait until it has ended\n  {command}"
             ));
         }
         if !leaves {
             return Some(format!(
-                "the hastmon that runs here can be replaced during a pause alone, and no service manager has started it:\n  \
-                 hastmonctl pause all\n  kill {pid}     and wait until it has ended\n  {command}\n  hastmonctl resume all"
+                "the running hastmon can be replaced only during a pause, and was not started by a service \
+                 manager:\n  hastmonctl pause all\n  kill {pid}     and wait until it has ended\n  {command}\n  \
+                 hastmonctl resume all"
             ));
         }
         if self.args.foreground {
             return Some(format!(
-                "hastmon runs in the foreground, and whoever has started it starts it again. What runs here goes on for the length of its lease:\n  \
-                 hastmonctl leave\n  {command}     unless that is done by itself"
+                "hastmon runs in the foreground, so whatever started it must restart it. Its resources keep running \
+                 until their lease expires:\n  hastmonctl leave\n  {command}     unless it is restarted automatically"
             ));
         }
         given.into_iter().flatten().any(Path::is_relative).then(|| {
             format!(
-                "a path that hastmon was started with is relative to a directory that is not known any more. In that directory:\n  \
-                 hastmonctl leave && {command}"
+                "hastmon was started with a relative path, and its working directory is no longer known. Run in that \
+                 directory:\n  hastmonctl leave && {command}"
             )
         })
     }
@@ -228,7 +230,7 @@ mod tests {
         let typed = "'/opt/my programs/hastmon'";
         for (line, can_leave, parts) in [
             ("hastmon -F -n a", true, ["hastmonctl leave\n", " -F -n a"]),
-            ("hastmon -c x", true, ["In that directory", " -c x"]),
+            ("hastmon -c x", true, ["Run in that directory", " -c x"]),
             ("hastmon -c /x", false, ["kill 17", " -c /x\n  hastmonctl resume all"]),
             ("hastmon --legacy-peers", false, ["kill 17", " --legacy-peers"]),
         ] {

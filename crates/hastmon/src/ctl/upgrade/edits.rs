@@ -31,15 +31,16 @@ pub(super) fn why_interrupts(
             answers.iter().find(|(_, reply)| reply.as_ref().is_err_and(|why| why.kind == NoContact::SecretsDiffer))
         {
             return Ok(Some(format!(
-                "{node} runs with another secret than the file here has, and the next daemon would be cut off from it.\n\
-                 First put the same file on all nodes, and type on each: hastmonctl reload"
+                "{node} runs with another secret than the one in the local configuration, so the next daemon would \
+                 be cut off from it.\nFirst copy the same configuration to all nodes, and run on each: hastmonctl \
+                 reload"
             )));
         }
         let mut lost = answers.iter().filter(|(node, _)| is_edited && is_connected(entries, &resource.name, node));
         if let Some((node, _)) = lost.find(|(_, reply)| reply.is_err()) {
             return Ok(Some(format!(
-                "the file has changes that are not in force, and with them the next daemon would not reach {node}.\n\
-                 First put the same file on all nodes, and type on each: hastmonctl reload"
+                "the configuration has changes that are not loaded yet, and with them the next daemon would not \
+                 reach {node}.\nFirst copy the same configuration to all nodes, and run on each: hastmonctl reload"
             )));
         }
     }
@@ -57,11 +58,11 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
 /// Why the restart would stop this resource, if it runs here.
 fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
     let what = match stop_cause(config, name, outcome.as_ref().ok()?)? {
-        StopCause::Removed => "is not in the file any more",
-        StopCause::Changed { is_paused: false } => "has another script or other parts in the file",
+        StopCause::Removed => "is no longer in the configuration",
+        StopCause::Changed { is_paused: false } => "has a different script or different parts in the configuration",
         StopCause::Changed { is_paused: true } => return None,
     };
     Some(format!(
-        "{name} runs here, and {what}: the restart would stop it.\nIf that is meant, first: hastmonctl reload"
+        "{name} runs here, but {what}: the restart would stop it.\nIf that is intended, first run: hastmonctl reload"
     ))
 }

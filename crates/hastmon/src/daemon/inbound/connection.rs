@@ -79,7 +79,7 @@ pub(super) async fn read_first_message(mut stream: ClientStream, slot: Connectio
         Ok(Ok((version, message))) => Ok((version, message, stream, slot)),
         Ok(Err(NetError::Closed)) => Err(None),
         Ok(Err(error)) => Err(Some(error.to_string())),
-        Err(_) => Err(Some(format!("no whole message for {CLIENT_TIMEOUT:?}"))),
+        Err(_) => Err(Some(format!("no complete message for {CLIENT_TIMEOUT:?}"))),
     };
     FirstMessage { conn, client, message }
 }

@@ -79,7 +79,7 @@ impl ConnectionLimits {
         let is_full = address.is_some() && self.on_network() >= all;
         let count = self.counts.entry(group.clone()).or_default();
         if is_full || Rc::strong_count(count) > limit {
-            return Err(format!("more than {limit} connections of it, or {all} of all"));
+            return Err(format!("more than {limit} connections from this address, or {all} in total"));
         }
         Ok(ConnectionSlot { _count: Rc::clone(count), address })
     }

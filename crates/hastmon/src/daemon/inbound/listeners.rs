@@ -128,7 +128,7 @@ async fn accept_network(listener: Rc<TcpListener>) -> io::Result<Accepted> {
 }
 
 /// The name of the metrics socket in the log.
-const METRICS: &str = "the address of metrics";
+const METRICS: &str = "the metrics address";
 
 async fn accept_metrics(listener: Rc<TcpListener>) -> io::Result<Accepted> {
     listener.accept().await.map(|(stream, _)| Accepted::Metrics(stream))
@@ -142,7 +142,7 @@ async fn pause_accepting(error: &io::Error, name: &str, logged_at: &mut Option<I
     let now = clock::now();
     if logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
         *logged_at = Some(now);
-        log::warn!("cannot accept connections on {name}: {error}; those who come have to wait");
+        log::warn!("cannot accept connections on {name}: {error}; new connections must wait");
     }
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }

@@ -134,19 +134,19 @@ impl Metrics {
 
     fn counters(&self, text: &mut MetricsText, daemon: &Daemon, notified: &NotifyCounts) {
         let of = |supervisor: &Supervisor| self.resources.get(&supervisor.settings().name);
-        text.family("hastmon_failovers_total", MetricType::Counter, "How often this node has taken the resource over.");
+        text.family(
+            "hastmon_failovers_total",
+            MetricType::Counter,
+            "Number of takeovers of the resource by this node.",
+        );
         each(text, daemon, |supervisor| of(supervisor).map_or(0, |of| of.takeovers) as f64);
         text.family(
             "hastmon_complaints_total",
             MetricType::Counter,
-            "Complaints that this node has heard, or as a watchdog has made.",
+            "Complaints that this node has received, or has sent as a witness.",
         );
         each(text, daemon, |supervisor| of(supervisor).map_or(0, |of| of.complaints) as f64);
-        text.family(
-            "hastmon_refused_callers_total",
-            MetricType::Counter,
-            "Callers on the network that were sent away.",
-        );
+        text.family("hastmon_refused_callers_total", MetricType::Counter, "Network connections that were refused.");
         text.sample(&[("reason", "stranger")], self.strangers as f64);
         text.sample(&[("reason", "refused")], self.refused as f64);
         text.family(
@@ -162,7 +162,7 @@ impl Metrics {
         text.family(
             "hastmon_notifications_total",
             MetricType::Counter,
-            "Calls of the notify script, and those that were left out.",
+            "Calls of the notify script, and calls that were dropped.",
         );
         let results = [("done", &notified.done), ("failed", &notified.failed), ("left_out", &notified.left_out)];
         for (result, count) in results {
@@ -186,11 +186,7 @@ impl Metrics {
             let labels = [("resource", resource), ("hook", hook)];
             text.histogram(&labels, &BOUNDS, &durations.counts, durations.sum.as_secs_f64());
         }
-        text.family(
-            "hastmon_hook_failures_total",
-            MetricType::Counter,
-            "Calls of the script that did not do what was asked.",
-        );
+        text.family("hastmon_hook_failures_total", MetricType::Counter, "Script calls that failed.");
         for (resource, hook) in all() {
             text.sample(&[("resource", resource), ("hook", hook)], of(resource, hook).failures as f64);
         }
@@ -221,7 +217,7 @@ fn states(text: &mut MetricsText, daemon: &Daemon) {
             text.sample(&labels, one_if(now == state));
         }
     }
-    text.family("hastmon_start_attempts", MetricType::Gauge, "Attempts to start the resource since it ran last.");
+    text.family("hastmon_start_attempts", MetricType::Gauge, "Attempts to start the resource since it last ran.");
     each(text, daemon, |supervisor| supervisor.role_machine().map_or(0.0, |machine| f64::from(machine.attempts())));
 }
 
@@ -235,13 +231,13 @@ fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
     text.family(
         "hastmon_lease_held",
         MetricType::Gauge,
-        "1 if this node holds the lease, by votes or by the word of an operator.",
+        "1 if this node holds the lease, by votes or forced by an operator.",
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.holds_lease(now))));
     text.family(
         "hastmon_lease_remaining_seconds",
         MetricType::Gauge,
-        "For how long this node holds the lease if nobody renews it; +Inf while a majority keeps its votes for it.",
+        "Time until this node's lease expires if it is not renewed; +Inf while a quorum keeps its votes for it.",
     );
     each(text, daemon, |supervisor| {
         let until = supervisor.held_until().filter(|_| supervisor.role() == Role::Primary);
@@ -277,7 +273,7 @@ fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
     text.family(
         "hastmon_gives_votes",
         MetricType::Gauge,
-        "0 while this node gives no votes: it cannot read or write what it promises.",
+        "0 while this node cannot vote because it cannot read or write its recorded votes.",
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.can_vote())));
     text.family("hastmon_votes", MetricType::Gauge, "Votes that this node has.");
@@ -285,12 +281,12 @@ fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
 }
 
 fn workers(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
-    text.family("hastmon_complaints", MetricType::Gauge, "Complaints that count now.");
+    text.family("hastmon_complaints", MetricType::Gauge, "Complaints that have not expired.");
     each(text, daemon, |supervisor| f64::from(supervisor.complaints(now)));
     text.family(
         "hastmon_complaints_threshold",
         MetricType::Gauge,
-        "With more complaints than this a secondary takes over.",
+        "A secondary takes over when it has more complaints than this.",
     );
     each(text, daemon, |supervisor| f64::from(supervisor.settings().complaint_count));
     text.family(
@@ -302,13 +298,13 @@ fn workers(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
     text.family(
         "hastmon_heartbeat_lateness_seconds",
         MetricType::Gauge,
-        "How late the worker was at worst in the last minute; 0 below a tenth of a heartbeat.",
+        "The worker's longest delay in the last minute; 0 if below a tenth of a heartbeat.",
     );
     each(text, daemon, |supervisor| supervisor.lateness(now).map_or(0.0, |late| late.as_secs_f64()));
     text.family(
         "hastmon_worker_silent_seconds",
         MetricType::Gauge,
-        "For how long a worker that should speak is silent; 0 while it does.",
+        "How long the worker has been unresponsive; 0 while it responds.",
     );
     each(text, daemon, |supervisor| supervisor.stuck_for(now).map_or(0.0, |silent| silent.as_secs_f64()));
 }

@@ -106,13 +106,15 @@ fn poll_worker(lock: &Path, worker: Option<FoundWorker>) -> PollResult {
         Ok(Some((Greeting { version: VERSION, waiting: Some(waiting) }, _))) => {
             return PollResult::Waits(worker, waiting);
         }
-        Ok(Some((Greeting { version, .. }, _))) => format!("it speaks version {version}, and this daemon {VERSION}"),
+        Ok(Some((Greeting { version, .. }, _))) => {
+            format!("it uses protocol version {version}, but this daemon uses {VERSION}")
+        }
         Ok(None) => return PollResult::NotYet(None),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => return PollResult::NotYet(Some(worker)),
         Err(error) => error.to_string(),
     };
     log::error!(
-        "the worker that holds {} cannot be taken over: {why}; what it runs is stopped unless it is paused",
+        "cannot adopt the worker that holds {}: {why}; its resource is stopped unless it is paused",
         lock.display()
     );
     worker.dismiss();

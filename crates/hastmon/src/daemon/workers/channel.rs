@@ -86,7 +86,7 @@ impl WorkerChannel {
                 // The receiving side detects the worker's exit.
                 Ok(()) | Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
                 Err(io::ErrorKind::InvalidInput) => {
-                    self.give_up("cannot be told so much at once");
+                    self.give_up("cannot receive so much data at once");
                     break;
                 }
                 Err(_) => return self.is_behind.notify_one(),
@@ -99,7 +99,7 @@ impl WorkerChannel {
     fn give_up(&self, why: &str) {
         log::error!(
             target: &self.resource,
-            "the worker {why} and would miss what it must know: killing it; another one takes its place"
+            "the worker {why} and would miss messages: killing it; a new one will be started"
         );
         self.kill.notify_one();
     }

@@ -148,7 +148,7 @@ impl WorkerTask {
             }
         };
         let received = received.inspect_err(|error| {
-            log::error!(target: &self.worker.resource, "the worker cannot be understood: {error}");
+            log::error!(target: &self.worker.resource, "invalid message from the worker: {error}");
             self.kill(pid);
         });
         received.ok()?.map(|(message, _)| message)
@@ -175,7 +175,7 @@ impl WorkerTask {
             held.remove()
         });
         if let Err(error) = removed {
-            log::debug!("what a worker has left stays: {error}");
+            log::debug!("cannot clean up after a worker: {error}");
         }
     }
 }

@@ -29,7 +29,8 @@ pub(crate) enum DialError {
     Net(#[from] NetError),
     /// A different node answered. Its replies, including votes, would be mistaken for those of the intended node.
     #[error(
-        "{0} answers at that address, which the file gives to another node: correct it on all nodes, and type there: hastmonctl reload"
+        "{0} answers at that address, but the configuration assigns it to another node: correct it on all nodes, and \
+         run there: hastmonctl reload"
     )]
     WrongNode(String),
     /// No address works, for one common reason or for a separate one each.
@@ -128,8 +129,7 @@ impl DialError {
     pub(super) fn describe_for_path(&self) -> String {
         match self {
             Self::Net(error) if error.is_refused() => {
-                "hastmon does not listen at that address (connection refused): look at `listen` on that host"
-                    .to_string()
+                "hastmon does not listen at that address (connection refused): check `listen` on that host".to_string()
             }
             error => error.to_string(),
         }

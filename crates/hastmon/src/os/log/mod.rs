@@ -144,7 +144,7 @@ fn log_panics() {
         let payload = panic.payload();
         let text =
             payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-        log::error!("This is a fault of hastmon, please report it: panic{location}: {}", text.unwrap_or("no text"));
+        log::error!("This is a bug in hastmon, please report it: panic{location}: {}", text.unwrap_or("no text"));
         flush();
         if !cfg!(test) {
             std::process::abort();

@@ -101,7 +101,7 @@ fn per_address_limit_rejects_only_the_newest_connections() {
     let before = history(&lab);
     let connections = open_silent_connections(&lab, [last_octet(&lab, "w")], MAX_PER_ADDRESS + 14);
     assert_eq!(rejected(&connections), Vec::from_iter(MAX_PER_ADDRESS..MAX_PER_ADDRESS + 14), "those who came last");
-    let why = format!("refused {}: more than {MAX_PER_ADDRESS} connections of it", lab.ip("w"));
+    let why = format!("refused {}: more than {MAX_PER_ADDRESS} connections from this address", lab.ip("w"));
     wait_line(&lab, "a", &why);
     assert!(peer::poll(lab.ip("v"), lab.listen_address("a"), "res", None).is_some(), "another address");
     // The remaining connections are closed when their timeout expires.
@@ -120,7 +120,7 @@ fn total_limit_rejects_the_newest_connections_but_not_the_administrator() {
     let before = history(&lab);
     let connections = open_silent_connections(&lab, 100..110, MAX_CONNECTIONS + 20);
     assert_eq!(rejected(&connections), Vec::from_iter(MAX_CONNECTIONS..MAX_CONNECTIONS + 20), "those who came last");
-    wait_line(&lab, "a", &format!("or {MAX_CONNECTIONS} of all"));
+    wait_line(&lab, "a", &format!("or {MAX_CONNECTIONS} in total"));
     assert_eq!(lab.res("a").role, "primary");
     assert_stays(Duration::from_secs(2), "the session goes on", || {
         lab.res("b").remotes[0].1.as_deref() == Some("connected")
@@ -149,7 +149,7 @@ fn first_message_must_arrive_within_five_seconds() {
     let lasted = seconds(slow_ended.expect("the slow one is sent away"));
     // Check only the lower bound, because a busy machine may close the connection later.
     assert!(lasted >= 4.0, "a byte a second was heard for {lasted:.1} s");
-    wait_line(&lab, "a", &format!("refused {w}: no whole message for {REQUEST_TIMEOUT:?}"));
+    wait_line(&lab, "a", &format!("refused {w}: no complete message for {REQUEST_TIMEOUT:?}"));
     assert_undisturbed(&lab, &before);
 }
 
@@ -222,6 +222,6 @@ fn stuck_worker_receives_its_stop_request_despite_a_flood_of_complaints() {
     crate::support::process::signal(worker, rustix::process::Signal::CONT);
     wait_for("the worker has ended", || !crate::support::process::alive(worker));
     lab.wait_call("b", "role res secondary init", 1);
-    assert_eq!(log_lines(&lab, "b", "would miss what it must know").len(), 0, "there was a place for it");
+    assert_eq!(log_lines(&lab, "b", "would miss messages").len(), 0, "there was a place for it");
     assert!(log_lines(&lab, "b", "complaint").len() < 60, "and the log is no longer for it");
 }

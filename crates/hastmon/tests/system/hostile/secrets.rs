@@ -175,8 +175,8 @@ fn secret_appears_in_no_log_or_output_even_on_errors() {
 
 #[test]
 fn security_weaknesses_are_logged_at_startup() {
-    const READABLE: &str = "may be read by everybody on this machine: chmod 600";
-    const SHORT: &str = "[res] the secret of its key has 7 bytes";
+    const READABLE: &str = "is readable by all users: chmod 600";
+    const SHORT: &str = "[res] the secret has 7 bytes";
     const NO_KEY: &str = "no key for res";
     let lab = Plan::new(&["a", "b"]).loopback();
     let warnings = |key: &str, mode: u32| {

@@ -149,7 +149,7 @@ fn permission_error_in_a_script_names_the_missing_capability() {
     lab.start_under("a", &["setpriv", "--inh-caps=-net_admin", "--bounding-set=-net_admin"]);
     ["b", "w"].iter().for_each(|node| lab.start(node));
     lab.role("a", "primary");
-    wait_line(&lab, "a", &["[WARNING] [res] start: the script was refused something", "lack", "CAP_NET_ADMIN"]);
+    wait_line(&lab, "a", &["[WARNING] [res] start: the script was denied a permission", "lack", "CAP_NET_ADMIN"]);
     wait_field(&lab, "a", "script", "start: exit code 2");
 }
 

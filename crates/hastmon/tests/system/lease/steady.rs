@@ -112,7 +112,7 @@ fn workers_run_status_when_the_status_runner_dies_or_hangs() {
         lab.wait_call("a", "status res", calls + 4);
         let new = wait_some("there is another one", || status_runner(&lab, "a").filter(|new| *new != old));
         assert!(process::alive(new));
-        wait_line(&lab, "a", &["the calls of status for calm resources", "the workers call the script themselves"]);
+        wait_line(&lab, "a", &["cannot run status for steady resources", "the workers call the script themselves"]);
         assert_untouched(&lab);
     }
 }
