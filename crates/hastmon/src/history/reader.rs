@@ -83,7 +83,7 @@ impl HistoryReader {
                 found += 1;
                 ControlFlow::Continue(())
             })?;
-            self.line.clear();
+            self.discard_unfinished_line();
             from = Some(segment);
         }
         self.skip = found.saturating_sub(last);
@@ -108,9 +108,15 @@ impl HistoryReader {
             }
             let Some((number, file)) = next else { return Ok(ControlFlow::Continue(())) };
             // An unfinished last line of a segment will never be completed.
-            self.line.clear();
+            self.discard_unfinished_line();
             self.open = Some((number, file));
         }
+    }
+
+    /// Forgets the unfinished last line of a segment, before another segment is opened.
+    fn discard_unfinished_line(&mut self) {
+        self.line.clear();
+        self.is_too_long = false;
     }
 
     fn next_after(&self, number: Option<u64>) -> io::Result<Option<(u64, BufReader<File>)>> {
@@ -231,6 +237,15 @@ mod tests {
         let directory = history(&[(1, [first, torn(6)].concat()), (2, second)]);
         assert_eq!(read(&directory, EventFilter::default(), None), [1, 3, 4]);
         assert_eq!(read(&directory, EventFilter::default(), Some(2)), [3, 4]);
+    }
+
+    #[test]
+    fn overlong_unfinished_line_does_not_hide_an_event_of_another_segment() {
+        let segment = |number| (number, [line(number, "web"), vec![b'x'; 2 * MAX_LINE_LEN]].concat());
+        let directory = history(&[segment(1), segment(2), segment(3)]);
+        assert_eq!(read(&directory, EventFilter::default(), None), [1, 2, 3]);
+        assert_eq!(read(&directory, EventFilter::default(), Some(1)), [3]);
+        assert_eq!(read(&directory, EventFilter::default(), Some(2)), [2, 3]);
     }
 
     #[test]
