@@ -1,5 +1,6 @@
 //! A user script as a part. It is called with the event as its first argument, like a resource's only script.
 
+use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -22,13 +23,15 @@ pub struct Script {
     args: Vec<String>,
     explain: Explain,
     supports_kill: bool,
+    /// Whether a signal ended the last call, or a program in it.
+    was_killed: Cell<bool>,
 }
 
 impl Script {
     /// `args`: the arguments after the event, starting with the resource name.
     #[must_use]
     pub const fn new(path: String, args: Vec<String>, explain: Explain) -> Self {
-        Self { path, args, explain, supports_kill: true }
+        Self { path, args, explain, supports_kill: true, was_killed: Cell::new(false) }
     }
 
     /// Sets whether the script supports `kill`. If not, `stop` is run instead, because a script reports success for an
@@ -41,7 +44,9 @@ impl Script {
 
     /// Runs the script. It inherits this process's stdout and stderr.
     fn run(&self, event: &str) -> io::Result<ExitStatus> {
-        self.command(event).status()
+        let status = self.command(event).status()?;
+        self.was_killed.set(status.signal().or_else(|| signal_of_child(status)).is_some());
+        Ok(status)
     }
 
     fn command(&self, event: &str) -> Command {
@@ -91,15 +96,23 @@ impl Part for Script {
         }
     }
 
+    fn stop_was_interrupted(&self) -> bool {
+        self.was_killed.get()
+    }
+
     fn notify(&self, event: &str) -> Result<(), String> {
         self.run_checked(event)
     }
 }
 
-/// Describes a script's exit status. A shell reports a killed program with exit code 128 plus the signal.
+/// The signal that killed a script's last program. A shell reports it as exit code 128 plus the signal.
+fn signal_of_child(status: ExitStatus) -> Option<i32> {
+    status.code().filter(|code| (129..160).contains(code)).map(|code| code - 128)
+}
+
+/// Describes a script's exit status.
 fn describe_exit(status: ExitStatus) -> String {
-    let of_shell = status.code().filter(|code| (129..160).contains(code)).map(|code| code - 128);
-    match (status.signal(), of_shell) {
+    match (status.signal(), signal_of_child(status)) {
         (Some(signal), _) => format!("the script was killed (signal {signal})"),
         (None, Some(signal)) => format!("a program in the script was killed (signal {signal})"),
         (None, None) => status.to_string(),

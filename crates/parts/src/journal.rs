@@ -18,8 +18,10 @@ const ENTRY_BYTES: usize = 16;
 pub(crate) enum Condition {
     /// Stopped successfully, or found stopped while nothing else was expected.
     Stopped,
-    /// Not seen running, but something may be there: a start began, or a status was unclear.
+    /// Neither started nor seen running, but a status was unclear.
     Doubtful,
+    /// Started or seen running since the last successful stop, but not known to run now.
+    Started,
     /// Seen running.
     Running,
     /// Was running, and the latest monitor failed or has not finished.
@@ -29,13 +31,14 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    const ALL: [Self; 5] = [Self::Stopped, Self::Doubtful, Self::Running, Self::Failed, Self::Stopping];
+    const ALL: [Self; 6] = [Self::Stopped, Self::Doubtful, Self::Started, Self::Running, Self::Failed, Self::Stopping];
 
     /// The word in the file. Later versions read it.
     const fn word(self) -> &'static str {
         match self {
             Self::Stopped => "stopped",
             Self::Doubtful => "doubtful",
+            Self::Started => "started",
             Self::Running => "running",
             Self::Failed => "failed",
             Self::Stopping => "stopping",

@@ -137,6 +137,11 @@ pub trait Part {
         None
     }
 
+    /// The time to give [`kill`](Self::kill), if the part needs more than a moment.
+    fn advised_kill(&self) -> Option<Duration> {
+        None
+    }
+
     /// Whether it follows the OCF rules: it is started only when it is cleanly stopped, and any failure calls for a
     /// stop.
     fn is_agent(&self) -> bool {
@@ -151,6 +156,12 @@ pub trait Part {
     /// Why the last `stop` did not even try, if so: programs are missing, or the parameters are invalid.
     fn refusal(&self) -> Option<String> {
         None
+    }
+
+    /// Whether the program of the last `stop` or `kill` timed out or was killed. Only parts whose status may check
+    /// less than their stop report this.
+    fn stop_was_interrupted(&self) -> bool {
+        false
     }
 
     /// Triggers that fire as soon as the state changes. Call it after the part was seen running (`runs`) or stopped.

@@ -2,6 +2,8 @@
 //!
 //! - After a failed or unfinished stop, the part counts as stopped only when a stop succeeds. Its status may check less
 //!   than its stop does.
+//! - The exception is a stop that runs to its end and fails for a part that had already exited or never ran. Init
+//!   scripts do that, and must not block a failover.
 //! - An OCF agent that failed is stopped before it is started again, as in Pacemaker. Its `start` may assume that
 //!   nothing runs.
 
@@ -59,6 +61,8 @@ impl Named {
             (None | Some(Condition::Stopped), PartState::Unclear(_)) => Condition::Doubtful,
             (Some(same), PartState::Unclear(_)) => same,
             (Some(same), PartState::Stopped) if is_agent => same,
+            // A part that has exited by itself may have left something that only its stop removes.
+            (Some(Condition::Running | Condition::Started), PartState::Stopped) => Condition::Started,
             (_, PartState::Stopped) => Condition::Stopped,
         };
         self.journal.replace(before, after);
@@ -81,7 +85,7 @@ impl Named {
             let is_gone = carries_others && !self.part.status().is_up();
             return if is_gone { Preparation::StopDependents } else { Preparation::Nothing };
         }
-        if matches!(before, Some(Condition::Failed | Condition::Doubtful)) {
+        if matches!(before, Some(Condition::Failed | Condition::Doubtful | Condition::Started)) {
             return Preparation::Recover;
         }
         // The parts before it have just been started, so the agent may see more than at the last status.
@@ -96,31 +100,51 @@ impl Named {
 
     pub(crate) fn start(&self) -> Result<(), String> {
         if self.journal.read() != Some(Condition::Running) {
-            self.journal.write(Condition::Doubtful);
+            self.journal.write(Condition::Started);
         }
-        self.tell(self.part.start())
+        self.tell(self.part.start())?;
+        // An agent counts as running only when its monitor has succeeded.
+        if !self.part.is_agent() {
+            self.journal.write(Condition::Running);
+        }
+        Ok(())
     }
 
     /// Stops or kills the part with `end`, and records whether that succeeded.
     pub(crate) fn end(&self, end: impl FnOnce(&dyn Part) -> Result<(), String>) -> Result<(), String> {
         let before = self.journal.read();
-        let was_stopped = before == Some(Condition::Stopped);
-        let never_ran = was_stopped || matches!(before, None | Some(Condition::Doubtful));
-        if !was_stopped {
+        let never_ran = matches!(before, None | Some(Condition::Stopped | Condition::Doubtful | Condition::Started));
+        if before != Some(Condition::Stopped) {
             self.journal.write(Condition::Stopping);
         }
-        let outcome = match (end(&*self.part), self.part.refusal()) {
+        let (why, after) = match (end(&*self.part), self.part.refusal()) {
             // An agent that cannot find its programs has not stopped a service that was running.
-            (Ok(()), Some(why)) if !never_ran => Err(why),
-            // Nothing was there to stop. Many scripts and agents report an error then, above all without their disk.
-            (Err(_), refusal)
-                if (was_stopped || (never_ran && refusal.is_some())) && self.part.status() == PartState::Stopped =>
-            {
-                Ok(())
-            }
-            (outcome, _) => outcome,
+            (Ok(()), Some(why)) if !never_ran => (Some(why), Condition::Stopping),
+            (Ok(()), _) => (None, Condition::Stopped),
+            (Err(why), refusal) => (Some(why), self.after_failed_stop(before, never_ran && refusal.is_some())),
         };
-        self.journal.write(if outcome.is_ok() { Condition::Stopped } else { Condition::Stopping });
-        self.tell(outcome)
+        self.journal.write(after);
+        self.tell(why.filter(|_| after != Condition::Stopped).map_or(Ok(()), Err))
+    }
+
+    /// The condition after a stop that reported an error. Many scripts and agents do that when there is nothing to
+    /// stop, above all without their disk. `is_refused`: an agent that never ran did not even try.
+    fn after_failed_stop(&self, before: Option<Condition>, is_refused: bool) -> Condition {
+        let has_finished = !self.part.stop_was_interrupted();
+        let may_be_excused = match before {
+            Some(Condition::Stopped) => true,
+            Some(Condition::Doubtful) => has_finished,
+            Some(Condition::Started) if !self.part.is_agent() => has_finished,
+            _ => is_refused,
+        };
+        if !may_be_excused {
+            return Condition::Stopping;
+        }
+        match (self.part.status(), before) {
+            (PartState::Stopped, _) => Condition::Stopped,
+            // There is still no sign that the part has run here, so a later status may decide.
+            (PartState::Unclear(_), Some(Condition::Stopped | Condition::Doubtful)) => Condition::Doubtful,
+            _ => Condition::Stopping,
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! An agent's output is used for the error message when it fails. On success it is discarded, because agents log every
 //! call.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -72,6 +72,8 @@ pub struct Ocf {
     is_stop_planned: bool,
     /// See [`Part::refusal`].
     refusal: RefCell<Option<String>>,
+    /// See [`Part::stop_was_interrupted`].
+    stop_was_interrupted: Cell<bool>,
 }
 
 impl Ocf {
@@ -111,6 +113,7 @@ impl Ocf {
             validation: OnceCell::new(),
             is_stop_planned: false,
             refusal: RefCell::default(),
+            stop_was_interrupted: Cell::new(false),
         })
     }
 
@@ -294,6 +297,10 @@ impl Part for Ocf {
         self.refusal.borrow().clone()
     }
 
+    fn stop_was_interrupted(&self) -> bool {
+        self.stop_was_interrupted.get()
+    }
+
     /// Long enough that the agent's own share is what it advises.
     fn advised_stop(&self) -> Option<Duration> {
         let advised = self.metadata().ok()?.limit("stop").filter(|advised| !advised.is_zero())?;
@@ -320,6 +327,7 @@ impl Part for Ocf {
         let result = self.run_action("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
         let is_refused =
             matches!(exit_code(&result), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
+        self.stop_was_interrupted.set(exit_code(&result).is_none());
         self.refusal.replace(is_refused.then(|| self.failure("stop", &result)));
         match exit_code(&result) {
             Some(code::SUCCESS | code::NOT_RUNNING) => Ok(()),

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::time::Duration;
 
+use super::command::now;
 use super::environment::{self, Environment};
 use super::family::{UnitFamily, UnitProperties};
 use crate::container::{self, Call, Kind};
@@ -41,8 +42,9 @@ pub(super) enum Ending {
     Failed,
     /// The client or `ExecStop=` was killed.
     Killed,
-    /// The unit has failed, and its engine has never answered: the engine is down, or a Compose file is invalid. Unless
-    /// the engine reports a container, there is none. A failed stop would keep the resource from a node that works.
+    /// The unit has failed, and its engine has never answered: the engine is down, or a Compose file is invalid. The stop
+    /// commands are run, but may fail unless they time out or the engine reports a container. A failed stop would keep
+    /// the resource from a node that works.
     NeverStarted,
 }
 
@@ -130,7 +132,7 @@ impl Containers {
         until: Duration,
     ) -> impl Iterator<Item = Result<Engine<'a>, String>> {
         let all = self.0.iter().map(move |unit| Engine::of(unit, path, until));
-        all.filter(move |engine| engine.is_ok() || ending != Ending::NeverStarted)
+        all.filter(move |engine| engine.is_ok() || ending != Ending::NeverStarted || now() >= until)
     }
 }
 
@@ -260,23 +262,35 @@ impl<'a> Engine<'a> {
     }
 
     fn verify_gone(&self, ending: Ending) -> Result<(), String> {
-        // A client that stays in the foreground ends by itself only when its container has ended.
-        let is_foreground = self.stop_calls.is_empty() && self.stop_scripts.is_empty();
-        if self.targets.is_empty() && (ending == Ending::Clean || (ending == Ending::Failed && is_foreground)) {
-            return Ok(());
-        }
-        match self.presence() {
-            Presence::Unknown(_) if ending == Ending::NeverStarted => Ok(()),
+        match self.presence_after(ending) {
+            presence if self.is_excused(&presence, ending) => Ok(()),
             presence => presence.into_result(),
         }
     }
 
+    /// Like [`presence`](Self::presence), but uses `ending` as evidence for a container without a name.
+    fn presence_after(&self, ending: Ending) -> Presence {
+        // A client that stays in the foreground ends by itself only when its container has ended.
+        let is_foreground = self.stop_calls.is_empty() && self.stop_scripts.is_empty();
+        if self.targets.is_empty() && (ending == Ending::Clean || (ending == Ending::Failed && is_foreground)) {
+            return Presence::Gone;
+        }
+        self.presence()
+    }
+
+    /// Whether an engine's error is only the reason why the unit did not start. A timeout is not: the engine may be
+    /// slow because it is starting the container.
+    fn is_excused(&self, presence: &Presence, ending: Ending) -> bool {
+        ending == Ending::NeverStarted && matches!(presence, Presence::Unknown(_)) && now() < self.until
+    }
+
     fn end(&self, ending: Ending) -> Result<(), String> {
-        if ending != Ending::Killed && self.verify_gone(ending).is_ok() {
+        let mut presence = (ending != Ending::Killed).then(|| self.presence_after(ending));
+        if presence == Some(Presence::Gone) {
             return Ok(());
         }
         let kills = self.targets.iter().map(|target| target.command(&["kill"])).collect();
-        let (mut first_error, mut presence) = (None, None);
+        let mut first_error = None;
         for commands in [&self.stop_calls, &kills, &self.stop_scripts].into_iter().filter(|all| !all.is_empty()) {
             let errors: Vec<String> = commands.iter().filter_map(|words| self.run_stop(words).err()).collect();
             match self.presence() {
@@ -289,7 +303,12 @@ impl<'a> Engine<'a> {
             }
             first_error = first_error.or(errors.into_iter().next());
         }
-        first_error.map_or_else(|| presence.unwrap_or_else(|| self.presence()).into_result(), Err)
+        let presence = presence.unwrap_or_else(|| self.presence());
+        if self.is_excused(&presence, ending) {
+            Ok(())
+        } else {
+            first_error.map_or_else(|| presence.into_result(), Err)
+        }
     }
 
     fn run_stop(&self, words: &[String]) -> Result<(), String> {

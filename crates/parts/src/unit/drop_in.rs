@@ -30,6 +30,8 @@ pub(super) struct UnitGuard {
     permission: PathBuf,
     /// Exists while something of a killed unit, such as a container, may still run outside of it.
     pub(super) cleanup_file: PathBuf,
+    /// Lists the units whose stop command has begun and is not known to have succeeded.
+    pub(super) stop_commands_file: PathBuf,
     /// Names the daemon that has the unit in its configuration.
     owner: PathBuf,
     resource: String,
@@ -73,6 +75,7 @@ impl UnitGuard {
             units: run.join("systemd/system"),
             permission: directory.join(format!("{PERMISSION}{key}")),
             cleanup_file: directory.join(format!("to-end-{key}")),
+            stop_commands_file: directory.join(format!("stop-commands-{key}")),
             owner: directory.join(format!("owner-{key}")),
             directory,
             resource: resource.to_owned(),
@@ -284,7 +287,7 @@ fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
 }
 
 /// Treats a missing file as successfully removed.
-fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

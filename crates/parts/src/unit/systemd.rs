@@ -4,6 +4,7 @@
 //! nothing here may wait for systemd's own ordering: hence `--job-mode=ignore-dependencies`.
 
 mod restarts;
+mod stop_commands;
 mod upkeep;
 
 use std::ffi::OsString;
@@ -41,6 +42,8 @@ const STARTUP_GRACE: Duration = Duration::from_millis(100);
 /// The time that an engine has to say whether a container runs, outside of a stop. It is half the default
 /// `status_timeout`.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that engines usually need to remove a container or a Compose project without a grace period.
+const CONTAINER_KILL_TIME: Duration = Duration::from_secs(3);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
 /// The number of kill rounds. Commands that systemd runs after a service has exited may hang too.
@@ -109,6 +112,10 @@ impl Part for Systemd {
             Err(why) => Some(format!("cannot check the dependencies of {id}: {why}")),
         };
         container.into_iter().chain(left).reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    fn advised_kill(&self) -> Option<Duration> {
+        self.query().ok()?.all().any(containers::has_container).then_some(CONTAINER_KILL_TIME)
     }
 
     fn take_control(&self) -> Result<(), String> {
@@ -182,6 +189,7 @@ impl Part for Systemd {
         let forbidden = guard.forbid();
         let family = self.query_until(Some(last_check))?;
         let containers = with_containers_of(&family, containers, &guard);
+        stop_commands::record(&family, &guard);
         let names: Vec<&str> = family.all().map(UnitProperties::id).collect();
         let mut state = family.state();
         if state != PartState::Stopped {
@@ -203,6 +211,7 @@ impl Part for Systemd {
         } else {
             self.query_until(Some(last_check)).map_or(Ending::Killed, |family| ending_of(&family))
         };
+        let ended = ended.and_then(|()| self.verify_stop_commands(&guard, last_check));
         ended.and(self.end_containers(&guard, &containers, ending, last_check)).and(forbidden)
     }
 
@@ -248,10 +257,9 @@ impl Part for Systemd {
             PartState::Running => {}
             PartState::Stopped => {
                 let gone = self.verify_containers_gone(&guard, &family);
-                return gone.map_or_else(
-                    |why| PartState::Unclear(self.container_error(&guard, &why)),
-                    |()| PartState::Stopped,
-                );
+                let gone = gone.map_err(|why| self.container_error(&guard, &why));
+                let undone = stop_commands::verify(&family, &guard);
+                return gone.and(undone).map_or_else(PartState::Unclear, |()| PartState::Stopped);
             }
             state => return state,
         }
@@ -376,9 +384,15 @@ impl Systemd {
         };
         let containers = with_containers_of(&family, containers, guard);
         let names: Vec<&str> = family.all().map(UnitProperties::id).collect();
+        stop_commands::record(&family, guard);
+        let pending = stop_commands::pending(guard);
         let mut state = family.state();
         if state != PartState::Stopped {
-            self.signal("KILL", &names, end);
+            // A stop command that is already running cannot be repeated, so it may go on for now.
+            let is_stopping =
+                |unit: &UnitProperties| unit.get("SubState") == "stop" && pending.iter().any(|id| id == unit.id());
+            let others: Vec<&str> = family.all().filter(|unit| !is_stopping(unit)).map(UnitProperties::id).collect();
+            self.signal("KILL", &others, end);
             // Killing is not enough: systemd would wait to restart a service, and a socket has no process.
             let _ = self.systemctl(&STOP_LATER, &names, Some(end));
         }
@@ -386,10 +400,20 @@ impl Systemd {
         let containers = self.end_containers(guard, &containers, ending, end);
         if state != PartState::Stopped {
             // Killing the stop command of such a unit would leave its effect in place.
-            let until = if family.all().any(UnitProperties::needs_stop_command) { graceful } else { now() };
+            let must_wait = !pending.is_empty() || family.all().any(UnitProperties::needs_stop_command);
+            let until = if must_wait { graceful } else { now() };
             state = self.state_until(until, last_check);
         }
-        self.kill_remaining(&names, state, [end, last_check]).and(containers)
+        let ended = self.kill_remaining(&names, state, [end, last_check]);
+        ended.and_then(|()| self.verify_stop_commands(guard, last_check)).and(containers)
+    }
+
+    /// Checks that the stop commands of oneshot services have succeeded, once the units are down.
+    fn verify_stop_commands(&self, guard: &UnitGuard, until: Duration) -> Result<(), String> {
+        if stop_commands::pending(guard).is_empty() {
+            return Ok(());
+        }
+        stop_commands::verify(&self.query_until(Some(until))?, guard)
     }
 
     /// The run state to save for a running family.
@@ -400,7 +424,13 @@ impl Systemd {
 
     /// Before the notes of a run are dropped: keeps its containers on record, unless they are gone.
     fn keep_containers_on_record(&self, guard: &UnitGuard, family: &UnitFamily) {
-        if self.verify_containers_gone(guard, family).is_err() {
+        let gone = if !containers_may_have_run(guard) && fails_to_start(family) {
+            // A failed start may have left a container that only the stop commands can find.
+            recorded_containers(guard).end(&self.path, Ending::NeverStarted, now() + ENGINE_TIMEOUT)
+        } else {
+            self.verify_containers_gone(guard, family)
+        };
+        if gone.is_err() {
             guard.set_pending_cleanup(&recorded_containers(guard).lines());
         }
     }

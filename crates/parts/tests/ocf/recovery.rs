@@ -60,6 +60,18 @@ impl Stack {
         fs::write(self.0.path().join(file), shell).unwrap();
     }
 
+    /// A script without `kill`. A file script.EVENT holds its shell code for that event.
+    fn script(&self) -> [Named; 1] {
+        let path = self.0.path().join("script");
+        fs::write(&path, "#!/bin/sh\n. $0.$1\n").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        let script = Script::new(path.to_str().unwrap().to_owned(), Vec::new(), |_, error| error.to_string());
+        for (event, shell) in [("start", ""), ("kill", ""), ("stop", "exit 1"), ("status", "exit 1")] {
+            self.set(&format!("script.{event}"), shell);
+        }
+        [self.named("script", Box::new(script.with_kill_support(false)))]
+    }
+
     /// The starts and stops since this was last called.
     fn calls(&self) -> String {
         let text = fs::read_to_string(self.0.path().join("calls")).unwrap_or_default();
@@ -125,14 +137,7 @@ fn an_agent_that_never_ran_may_fail_to_stop() {
 #[test]
 fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
     let Some(stack) = Stack::new("a_script_among_parts_is_stopped_only_when_its_stop_says_so") else { return };
-    let path = stack.0.path().join("script");
-    fs::write(&path, "#!/bin/sh\n. $0.$1\n").unwrap();
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
-    let script = Script::new(path.to_str().unwrap().to_owned(), Vec::new(), |_, error| error.to_string());
-    let parts = [stack.named("script", Box::new(script.with_kill_support(false)))];
-    for (event, shell) in [("start", ""), ("kill", ""), ("stop", "exit 1"), ("status", "exit 1")] {
-        stack.set(&format!("script.{event}"), shell);
-    }
+    let parts = stack.script();
     assert_eq!(sequence::status(&parts).0, PartState::Stopped);
     assert_eq!(sequence::stop(&parts, STOP_TIMEOUT), Ok(()), "there was nothing to stop");
     sequence::start(&parts, STOP_TIMEOUT).unwrap();
@@ -140,6 +145,40 @@ fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
     assert!(matches!(sequence::status(&parts).0, PartState::Unclear(_)));
     stack.set("script.stop", "");
     assert_eq!((sequence::stop(&parts, STOP_TIMEOUT), sequence::status(&parts).0), (Ok(()), PartState::Stopped));
+}
+
+#[test]
+fn a_crashed_script_may_fail_to_stop_but_not_be_interrupted() {
+    let Some(stack) = Stack::new("a_crashed_script_may_fail_to_stop_but_not_be_interrupted") else { return };
+    let parts = stack.script();
+    for (stop, is_excused) in [("exit 1", true), ("kill -9 $$", false), ("exit 137", false)] {
+        sequence::start(&parts, STOP_TIMEOUT).unwrap();
+        assert_eq!(sequence::status(&parts).0, PartState::Stopped);
+        stack.set("script.stop", &format!("cp $0.journal $0.during; {stop}"));
+        assert_eq!(sequence::stop(&parts, STOP_TIMEOUT).is_ok(), is_excused, "{stop}");
+        assert_eq!(sequence::status(&parts).0 == PartState::Stopped, is_excused, "{stop}");
+        // A timeout kills the caller too, which leaves the journal as it was during the stop.
+        fs::copy(stack.0.path().join("script.during"), stack.0.path().join("script.journal")).unwrap();
+        assert_ne!(sequence::status(&parts).0, PartState::Stopped, "{stop}");
+        stack.set("script.stop", "");
+    }
+    stack.set("script.start", "exit 1");
+    assert!(sequence::start(&parts, STOP_TIMEOUT).is_err());
+    stack.set("script.stop", "exit 1");
+    assert_eq!(sequence::stop(&parts, STOP_TIMEOUT), Ok(()), "a failed start must not block the failover");
+}
+
+#[test]
+fn an_unclear_status_does_not_block_a_script_that_never_ran() {
+    let Some(stack) = Stack::new("an_unclear_status_does_not_block_a_script_that_never_ran") else { return };
+    let parts = stack.script();
+    for failed_stops in 0..3 {
+        stack.set("script.status", "exit 2");
+        assert_ne!(sequence::status(&parts).0, PartState::Stopped);
+        (0..failed_stops).for_each(|_| assert!(sequence::stop(&parts, STOP_TIMEOUT).is_err()));
+        stack.set("script.status", "exit 1");
+        assert_eq!((sequence::stop(&parts, STOP_TIMEOUT), sequence::status(&parts).0), (Ok(()), PartState::Stopped));
+    }
 }
 
 #[test]

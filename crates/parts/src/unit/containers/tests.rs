@@ -1,6 +1,5 @@
 //! Tests with a mock engine. packaging/units runs container units under a real systemd.
 
-use super::super::command::now;
 use super::super::mock_programs::{MockPrograms, engine};
 use super::*;
 
@@ -65,6 +64,33 @@ fn a_container_without_a_name_is_gone_only_if_its_client_has_ended_by_itself() {
     let (engine, unit) = (engine(), containers("", "docker run --rm nginx", ""));
     assert_eq!(end(&engine, &unit, Ending::Failed), Ok(()));
     assert_eq!(end(&engine, &unit, Ending::Killed).unwrap_err(), "the unit does not name its container");
+}
+
+#[test]
+fn a_failed_start_is_followed_by_the_stop_commands() {
+    for (start, stop) in [
+        ("/bin/sh -c cd DIR && docker compose up -d", "/bin/sh -c cd DIR && docker compose down"),
+        ("/usr/local/bin/start-web", "/bin/sh -c true ; docker stop web"),
+    ] {
+        let engine = engine();
+        let dir = engine.directory().display().to_string();
+        engine.put("web.runs", "");
+        engine.put("compose.yml", "");
+        let unit = containers("", &start.replace("DIR", &dir), &stop.replace("DIR", &dir));
+        assert_eq!((end(&engine, &unit, Ending::NeverStarted), runs(&engine)), (Ok(()), false), "{start}");
+        engine.put("error", "Cannot connect to the Docker daemon.");
+        assert_eq!(end(&engine, &unit, Ending::NeverStarted), Ok(()), "{start}");
+    }
+}
+
+#[test]
+fn a_failed_start_does_not_excuse_an_engine_that_times_out() {
+    let engine = MockPrograms::new("docker", "exec sleep 60");
+    let unit = containers("", "docker run --name web nginx", "docker stop web");
+    for check in [Containers::verify_gone, Containers::end] {
+        let result = check(&unit, &engine.path(), Ending::NeverStarted, now() + Duration::from_millis(200));
+        assert!(result.unwrap_err().contains("did not finish in time"));
+    }
 }
 
 #[test]

@@ -180,7 +180,7 @@ fn unit_is_not_stopped_while_its_container_may_run() {
     let within = Duration::from_secs(60);
     let survives = "the container of nginx may still run: its engine reports web as running";
     run();
-    assert_eq!(nginx.warning(), None);
+    assert_eq!((nginx.warning(), nginx.advised_kill()), (None, Some(CONTAINER_KILL_TIME)));
     for end in [Systemd::kill, Systemd::stop] {
         run();
         engine.put("immortal", "");
@@ -201,6 +201,44 @@ fn unit_is_not_stopped_while_its_container_may_run() {
     // A standby does not need its engine.
     engine.put("error", "Cannot connect to the Docker daemon.");
     assert_eq!((nginx.status(), nginx.stop(within)), (PartState::Stopped, Ok(())));
+}
+
+#[test]
+fn container_of_a_failed_start_is_stopped_before_its_record_is_dropped() {
+    let (programs, engine) = (MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac"), engine());
+    let (nginx, dir) = (nginx(&programs), engine.directory().display());
+    let stop = format!("ExecStop={{ argv[]=/bin/sh -c true ; {dir}/docker stop web ; ignore_errors=no }}");
+    let drop_in = nginx.guard().unwrap().path("nginx.service");
+    programs.put("shown", &format!("{INACTIVE}Result=exit-code\n{stop}\nDropInPaths={}\n", drop_in.display()));
+    assert!(nginx.start().is_err());
+    engine.put("web.runs", "");
+    nginx.take_control().unwrap();
+    assert!(!engine.directory().join("web.runs").exists());
+}
+
+#[test]
+fn oneshot_is_stopped_only_if_its_stop_command_succeeds() {
+    let script = "case $* in show*) cat $dir/shown ;; stop*) cp $dir/stopped $dir/shown ;; esac";
+    let programs = MockPrograms::new("systemctl", script);
+    let (nginx, within) = (nginx(&programs), Duration::from_secs(60));
+    let unit = "Type=oneshot\nExecStop={ argv[]=/bin/umount /srv ; ignore_errors=no }\n";
+    let record = nginx.guard().unwrap().stop_commands_file;
+    let run = |result: &str| {
+        programs.put("shown", &format!("{}{unit}", ACTIVE.replace("running", "exited")));
+        programs.put("stopped", &format!("{INACTIVE}{unit}Result={result}\n"));
+    };
+    for end in [Systemd::stop, Systemd::kill] {
+        run("success");
+        assert_eq!((end(&nginx, within), nginx.status(), nginx.advised_kill()), (Ok(()), PartState::Stopped, None));
+        run("exit-code");
+        let error = end(&nginx, within).unwrap_err();
+        assert!(error.ends_with(&format!("remove {}", record.display())), "{error}");
+        // As after `systemctl reset-failed`.
+        programs.put("shown", &format!("{INACTIVE}{unit}Result=success\n"));
+        assert_eq!((end(&nginx, within), why(nginx.status())), (Err(error.clone()), error));
+        fs::remove_file(&record).unwrap();
+        assert_eq!((end(&nginx, within), nginx.status()), (Ok(()), PartState::Stopped));
+    }
 }
 
 #[test]
