@@ -14,7 +14,7 @@ use crate::program::{PATH, run};
 pub(super) fn table() -> io::Result<Vec<Mount>> {
     let result = run(Command::new("mount").arg("-p").env("PATH", PATH), None)?;
     if !result.succeeded() {
-        return Err(io::Error::other(result.words()));
+        return Err(io::Error::other(result.reason()));
     }
     let mut table: Vec<Mount> = Vec::new();
     for (number, line) in (1..).zip(result.output.lines()) {
@@ -136,7 +136,7 @@ pub(super) fn repair(device: &str, kind: Option<&str>) -> Result<(), String> {
     match run(Command::new("fsck").args(["-t", "ufs", "-p", device]).env("PATH", PATH), None) {
         Ok(result) if result.succeeded() => Ok(()),
         Ok(result) => {
-            Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", result.words()))
+            Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", result.reason()))
         }
         Err(error) => Err(format!("{device} cannot be checked: the program fsck cannot be run: {error}")),
     }
