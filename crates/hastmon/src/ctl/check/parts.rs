@@ -61,6 +61,14 @@ fn check_advice(resource: &Resource, named: &[Named], locations: &SourceLocation
             let why = parts::without_secrets(parts, &why);
             found.warning(format!("{about}: {why}"));
         }
+        if let (Some(limit), Some(advised)) = (resource.kill_limit(), named.part.advised_kill())
+            && limit < advised
+        {
+            found.warning(format!(
+                "{about}: a kill is cut off after {limit:?}, which may be too short to remove a container: set \
+                 `kill_timeout` to {advised:?} or more"
+            ));
+        }
         for (event, advised) in named.part.advised_limits() {
             let is_start = event == Hook::Start.name();
             let limit = if is_start { resource.start_timeout } else { resource.longest_stop() };
