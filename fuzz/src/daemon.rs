@@ -586,7 +586,7 @@ impl LegacyDaemonHarness {
         let deadline = self.daemon.next_deadline();
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "{deadline:?} is not after {:?}", self.now);
         for worker in self.workers.values().filter(|worker| !worker.is_exiting) {
-            // Only a cleanup worker, which is told to exit at once, may have a different role.
+            // Only a cleanup worker, which is asked to exit at once, may have a different role.
             let role =
                 self.daemon.resources().iter().find(|one| one.settings().name == worker.resource).map(Supervisor::role);
             assert!(

@@ -2,15 +2,15 @@
 //!
 //! | Who asks | Where |
 //! |---|---|
-//! | takeover and cold start | `why_stay_secondary` in `supervisor/takeover.rs` |
-//! | `role primary` on a standby | `why_primary_deferred` in `supervisor/turn.rs` |
-//! | `failback`, `role_on_start primary`, a role restored after a pause | `why_withdraw` in `tenure/primary.rs` |
-//! | asking a healthy primary for the lease | `claim_from_holder` in `tenure/members/free.rs` |
-//! | fencing the other one of two hosts | `why_unfit_to_fence` in `supervisor/fencing.rs` |
-//! | `status`, `explain` and `--probe` | `standby` in `supervisor/standby.rs` |
+//! | takeover and cold start | `why_stay_secondary` in `resource/failover/eligibility.rs` |
+//! | `role primary` on a standby | `why_primary_deferred` in `resource/failover/start_slot.rs` |
+//! | `failback`, `role_on_start primary`, a role restored after a pause | `why_withdraw` in `role/primary.rs` |
+//! | asking a healthy primary for the lease | `claim_from_holder` in `role/quorum/prevote.rs` |
+//! | fencing the other one of two hosts | `why_unfit_to_fence` in `resource/failover/fencing.rs` |
+//! | `status`, `explain` and `--probe` | `takeover_outlook` in `resource/failover/outlook.rs` |
 //!
 //! A standby sends the result with every heartbeat reply. A primary reads it for a switchover or a drill
-//! (`why_not_ready` in `tenure/members/told.rs`) and before it gives the resource up ([`is_eligible_peer`]).
+//! (`why_not_ready` in `role/quorum/report.rs`) and before it gives the resource up ([`is_eligible_peer`]).
 //! Only `role --force primary` skips the test. A primary that restarts its own resource is not tested again.
 
 use alloc::string::{String, ToString as _};

@@ -27,7 +27,7 @@ pub(crate) async fn wait<Why>(mut child: Child, abort: impl Future<Output = Why>
         // Fails only if the group is already gone.
         let _ = kill_process_group(group, Signal::KILL);
         // Dropping the child would make the runtime listen for SIGCHLD, which would wake all workers
-        // (`guardian::prepare`).
+        // (`worker::prepare`).
         tokio::spawn(async move { child.wait().await });
     }
     // The last output may not have been read yet.

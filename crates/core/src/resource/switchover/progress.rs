@@ -17,7 +17,7 @@ use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 
-/// The time allowed beyond the script timeouts. After that, the operator is told how far the switchover got.
+/// The time allowed beyond the script timeouts. After that, the reply reports how far the switchover got.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
