@@ -23,7 +23,7 @@ const UNKNOWN_EVENT: &str = "no-such-event";
 const MAX_OUTPUT: usize = 4096;
 /// The environment variable that marks processes started by a test run. Its value is this process's PID.
 const MARKER_VARIABLE: &str = "HASTMON_TRIAL";
-/// A process that was told to stop has usually exited after this time.
+/// A process that was asked to stop has usually exited after this time.
 const EXIT_GRACE: Duration = Duration::from_millis(100);
 /// How long to wait after a run for other processes to close its output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);

@@ -166,7 +166,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// answer and no session. Until this returns, `first` is unauthenticated and must not change anything.
     ///
     /// # Errors
-    /// Fails if the connection breaks, or with a key error of [`SessionError`]. The client is told of the error if
+    /// Fails if the connection breaks, or with a key error of [`SessionError`]. The error is sent to the client if
     /// possible.
     pub(crate) async fn answer(stream: S, first: &List, answer: List, key: Option<&Key>) -> Result<Self, SessionError> {
         let mut open = OpenSession::new(stream);
