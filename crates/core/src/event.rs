@@ -261,6 +261,9 @@ pub enum Event {
     Complaining {
         /// The number of complaints within the interval, including this one.
         count: u32,
+        /// The primary has released the lease, as in every switchover, so the complaint reports no failure.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_expected: bool,
     },
     /// A complaint was received from a witness.
     #[error("complaint {count} from {from}{}", text::complaint_effect(*.threshold, *.is_advisory, *.stays))]
@@ -276,6 +279,9 @@ pub enum Event {
         is_advisory: bool,
         /// Why this secondary does not take over although it has received enough complaints.
         stays: Option<StaysSecondary>,
+        /// Lease mode: a connected primary is still starting the resource, so the complaint reports no failure.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_expected: bool,
     },
     /// A connection was refused because its source address is not in the configuration.
     #[error("refused {address}: not listed in `friends` or `remote`{}", text::expected(.expected))]

@@ -38,7 +38,14 @@ struct Record<'a> {
 /// A mix of events, as an unhealthy cluster produces them.
 fn event(number: u64) -> Event {
     match number % 5 {
-        0 => Event::ComplaintHeard { from: "w".to_string(), count: 4, threshold: 3, is_advisory: false, stays: None },
+        0 => Event::ComplaintHeard {
+            from: "w".to_string(),
+            count: 4,
+            threshold: 3,
+            is_advisory: false,
+            stays: None,
+            is_expected: false,
+        },
         1 => Event::VoteGiven { to: "b".to_string(), epoch: number },
         2 => {
             let reason = RoleReason::Takeover { complaints: 4 };

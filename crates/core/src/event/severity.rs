@@ -94,9 +94,10 @@ impl Event {
                 Level::Warning
             }
             // The witness complains at every heartbeat; one warning in the log is enough.
-            Self::Complaining { count } if *count > 1 => Level::Debug,
+            Self::Complaining { count, .. } if *count > 1 => Level::Debug,
             // In lease mode, complaints trigger no takeover.
             Self::ComplaintHeard { count, is_advisory: true, .. } if *count > 1 => Level::Debug,
+            Self::Complaining { is_expected: true, .. } | Self::ComplaintHeard { is_expected: true, .. } => Level::Info,
             Self::Complaining { .. } | Self::ComplaintHeard { .. } => Level::Warning,
             Self::StrangerRefused { .. } | Self::CallerRefused { .. } => Level::Warning,
             Self::WorkerDied { .. } | Self::WorkerStuck { .. } | Self::WorkerNotStarted { .. } => Level::Warning,
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn witness_warns_only_for_the_first_complaint() {
-        let levels = [1, 2, 60].map(|count| Event::Complaining { count }.level());
+        let levels = [1, 2, 60].map(|count| Event::Complaining { count, is_expected: false }.level());
         assert_eq!(levels, [Level::Warning, Level::Debug, Level::Debug]);
     }
 }

@@ -125,7 +125,7 @@ impl WitnessPolls {
             return base.set_state(State::Run);
         }
         base.set_state(State::Unknown);
-        let event = base.count_complaint(now);
+        let event = base.count_complaint(now, false);
         base.event(event);
         base.run_hook(Hook::Complain, "no primary runs the resource");
         for remote in self.list.iter().filter(|remote| matches!(remote.last_reply, Some((Role::Secondary, _)))) {

@@ -83,9 +83,9 @@ impl RoleShared {
     }
 
     /// Counts a complaint of this node, and returns the event to log.
-    pub(crate) fn count_complaint(&mut self, now: Instant) -> Event {
+    pub(crate) fn count_complaint(&mut self, now: Instant, is_expected: bool) -> Event {
         self.complaints.add(now);
-        Event::Complaining { count: self.complaints.count_within(now, self.resource.complaint_interval) }
+        Event::Complaining { count: self.complaints.count_within(now, self.resource.complaint_interval), is_expected }
     }
 
     pub(crate) const fn is_paused(&self) -> bool {

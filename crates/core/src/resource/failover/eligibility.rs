@@ -12,7 +12,7 @@ use crate::resource::inbound::PeerStatus;
 use crate::resource::{Supervisor, WorkerProcess};
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
-use crate::types::Role;
+use crate::types::{Role, State};
 
 /// How close this node is to a takeover, given the primary's silence or, in legacy mode, the complaints. Used for both
 /// the decision and the reports.
@@ -50,7 +50,9 @@ impl Supervisor {
             TakeoverStatus::Blocked(why) => Some(why),
             _ => None,
         };
-        self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays });
+        let is_starting = |node: &String| self.inbound.state_on(node) == Some((Role::Primary, State::Starting));
+        let is_expected = is_advisory && self.settings.nodes.iter().any(is_starting);
+        self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays, is_expected });
         if cx.may_complain() {
             self.update_active_role(cx, RoleMachine::on_complaint);
         }

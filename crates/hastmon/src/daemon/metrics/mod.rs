@@ -342,7 +342,7 @@ mod tests {
         metrics.count_event(Some("web"), &Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason });
         let reason = RoleReason::Operator("hastmonctl".to_string());
         metrics.count_event(Some("db"), &Event::RoleChanged { old: Role::Init, new: Role::Primary, reason });
-        metrics.count_event(Some("web"), &Event::Complaining { count: 1 });
+        metrics.count_event(Some("web"), &Event::Complaining { count: 1, is_expected: false });
         let text = shown(&metrics);
         for line in [
             "hastmon_refused_callers_total{reason=\"stranger\"} 43",

@@ -4,6 +4,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::*;
+use crate::event::Level;
 use crate::lease::Release;
 use crate::node::Input;
 use crate::testing::{DaemonBench, ms, s};
@@ -48,7 +49,7 @@ fn witness_complains_each_heartbeat_and_sends_the_deciding_complaint_early() {
     bench.wait(ms(5_100));
     let early = Duration::from_micros(62_500);
     assert_eq!(complaints(&bench, since), [ms(1_500), ms(2_500), ms(3_500), s(4) + early, s(5) + early]);
-    assert!(bench.events().contains(&Event::Complaining { count: 5 }) && count(&bench) == 5);
+    assert!(bench.events().contains(&Event::Complaining { count: 5, is_expected: false }) && count(&bench) == 5);
     bench.take();
     bench.beat(b, 20, State::Run, None);
     assert_eq!(bench.detail().nodes[0].state, Some(State::Run));
@@ -68,6 +69,39 @@ fn witness_complains_about_an_idle_primary_and_reports_a_release_at_once() {
     bench.take();
     bench.peer("c", Role::Primary, 100, State::Run);
     assert_eq!(bench.detail().nodes[0].state, Some(State::Run));
+}
+
+/// The log levels of the complaints that were sent or received since the last `take`.
+fn complaint_levels(bench: &DaemonBench) -> Vec<Level> {
+    let is_complaint = |event: &&Event| matches!(event, Event::Complaining { .. } | Event::ComplaintHeard { .. });
+    bench.events().iter().filter(is_complaint).map(Event::level).collect()
+}
+
+#[test]
+fn witness_warns_about_a_silent_primary_but_not_about_a_released_lease() {
+    let mut bench = witness("");
+    bench.peer("b", Role::Primary, 100, State::Run);
+    bench.wait(s(2));
+    assert_eq!(complaint_levels(&bench), [Level::Warning]);
+
+    let mut bench = witness("");
+    let b = bench.peer("b", Role::Primary, 100, State::Run);
+    let release = Release { node: "b".to_string(), epoch: 1, successor: None, reserve: s(2), was_held: true };
+    bench.peer_sends(b, &PeerMessage::Release(release));
+    assert_eq!(complaint_levels(&bench), [Level::Info]);
+}
+
+#[test]
+fn secondary_does_not_warn_about_a_complaint_while_the_primary_is_starting() {
+    for (state, level) in [(State::Starting, Level::Info), (State::Stopped, Level::Warning)] {
+        let mut bench = DaemonBench::with_lease("", "");
+        bench.set_role(Role::Secondary);
+        bench.peer("b", Role::Primary, 100, state);
+        let c = bench.peer("c", Role::Witness, 100, State::Unknown);
+        bench.take();
+        bench.peer_sends(c, &PeerMessage::Complaint { released: false });
+        assert_eq!(complaint_levels(&bench), [level], "{state}");
+    }
 }
 
 #[test]
