@@ -325,8 +325,8 @@ mod tests {
     #[test]
     fn display_shows_who_paused_where_and_since_when() {
         assert_eq!(paused(None).to_string(), "paused by root on a since 2026-11-23 00:00:00 UTC");
-        let told = "paused by root on a since 2026-11-23 00:00:00 UTC, for another 90 s";
-        assert_eq!(paused(Some(Duration::from_millis(90_500))).to_string(), told);
+        let expected = "paused by root on a since 2026-11-23 00:00:00 UTC, for another 90 s";
+        assert_eq!(paused(Some(Duration::from_millis(90_500))).to_string(), expected);
         for (seconds, text) in [
             (0, "1970-01-01 00:00:00 UTC"),
             (951_782_399, "2000-02-28 23:59:59 UTC"),

@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn peer_about_to_add_a_third_disagrees_and_an_unsure_peer_changes_nothing() {
-        for (said, agrees) in
+        for (reported, agrees) in
             [((TWO, TWO), true), ((THREE, TWO), false), ((TWO, THREE), false), ((TWO, 0), true), ((0, 0), true)]
         {
-            assert_eq!(answers(&mut voter_sets_of_b(Some(TWO)), Some(TWO), said), Some(agrees), "{said:?}");
+            assert_eq!(answers(&mut voter_sets_of_b(Some(TWO)), Some(TWO), reported), Some(agrees), "{reported:?}");
         }
     }
 

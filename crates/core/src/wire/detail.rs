@@ -410,13 +410,13 @@ impl StatusDetail {
 /// `node_problems` and `not_listening` of resource number `i`.
 fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<String>) {
     let item = |j: usize| fields.str(&format!("lacking{i}.{j}")).zip(fields.str(&format!("lacks{i}.{j}")));
-    let (mut lacking, mut not_listening) = (Vec::new(), Vec::new());
+    let (mut problems, mut not_listening) = (Vec::new(), Vec::new());
     for (node, what) in (0..MAX_ITEMS).map_while(item) {
         let (is_marked, what) = NOT_LISTENING.read(what);
         not_listening.extend(is_marked.then(|| node.to_owned()));
-        lacking.push((node.to_owned(), what.to_owned()));
+        problems.push((node.to_owned(), what.to_owned()));
     }
-    (lacking, not_listening)
+    (problems, not_listening)
 }
 
 /// Trouble number `j` of resource number `i`.
@@ -474,19 +474,19 @@ mod tests {
         let nodes = (many(node, 0..4), many(path, 0..4));
         let lists = (many(problem, 0..4), many(difference, 0..4), option::of(span()), option::of(span()), nodes);
         let reset = option::of(prop_oneof![span().prop_map(Ok), text().prop_map(Err)]);
-        let lacking =
+        let health =
             (option::of(any::<u32>()), many((text(), text()), 0..4), any::<bool>(), reset, option::of(any::<u32>()));
         let paused = (text(), any::<u64>(), option::of(span()));
         let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
         let pause = (option::of((text(), paused)), option::of((text(), any::<u32>())), any::<bool>(), any::<bool>());
-        (lease, counts, texts, lists, pause, lacking).prop_map(|(lease, counts, texts, lists, pause, lacking)| {
+        (lease, counts, texts, lists, pause, health).prop_map(|(lease, counts, texts, lists, pause, health)| {
             StatusDetail {
-                may_fail: lacking.0,
-                node_problems: lacking.1,
+                may_fail: health.0,
+                node_problems: health.1,
                 not_listening: Vec::new(),
-                is_vote_recovered: lacking.2,
-                hardware_watchdog: lacking.3,
-                recent_exits: lacking.4,
+                is_vote_recovered: health.2,
+                hardware_watchdog: health.3,
+                recent_exits: health.4,
                 pause: pause.0,
                 pinned_votes: pause.1,
                 is_lease_pinned: pause.2,

@@ -381,7 +381,7 @@ impl HeartbeatReply {
             is_forced: list.flag("forced"),
             pause: pause(list)?,
             missing_peers: decode_missed(list),
-            readiness: unfit(list),
+            readiness: decode_readiness(list),
         })
     }
 
@@ -424,7 +424,7 @@ fn with_unfit(list: List, reasons: &Readiness) -> List {
 }
 
 /// The texts end up in logs and on terminals, so they are cleaned here.
-fn unfit(list: &List) -> Readiness {
+fn decode_readiness(list: &List) -> Readiness {
     fn cleaned<K>(why: Reason<K>) -> Reason<K> {
         Reason::new(why.kind, sanitize(&why.detail))
     }

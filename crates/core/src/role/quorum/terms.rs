@@ -39,7 +39,8 @@ impl Quorum {
     /// Whether voters report that they cannot vote, and the others in reach are not a majority.
     fn lacks_working_voters(&self) -> bool {
         let reports = self.voting().filter_map(|member| member.readiness(self.claim.me(), None));
-        let failing = reports.filter(|(_, unfit)| unfit.vote.is_some()).count() + usize::from(self.own_vote_fails);
+        let failing =
+            reports.filter(|(_, readiness)| readiness.vote.is_some()).count() + usize::from(self.own_vote_fails);
         let available = self.reachable() + usize::from(self.claim.assumed_peer().is_some());
         failing > 0 && available.saturating_sub(failing) < self.claim.voters().quorum()
     }
