@@ -14,6 +14,7 @@ use super::syntax::Section;
 use super::value::{NodeLine, Value};
 
 mod parts;
+mod probes;
 pub(super) mod unused;
 
 pub(super) use unused::check as unused;
@@ -33,6 +34,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
         check_nodes(resource, Scope::ResourceNode, problems);
         check_node_references(file, resource, problems);
         check_keys(resource, problems);
+        probes::check(resource, problems);
         if let Some(line) = record_name(&mut lines, resource, problems) {
             let problem = Problem::ResourceTwice { name: &resource.name, line };
             problems.report(resource.name_span.clone(), &problem);

@@ -14,6 +14,7 @@ use super::format::printable;
 use super::line::SourceLine;
 use super::mask;
 use super::params;
+use super::probe;
 use super::problem::{Problem, Severity};
 
 /// Maximum number of errors kept, and of warnings. With more than that, it is probably the wrong file.
@@ -111,7 +112,9 @@ fn visible_or_tab(character: char) -> char {
 
 /// Masks everything that a message quotes from the file, except keywords, braces and `#`.
 fn mask_quoted(message: &str) -> String {
-    let is_known = |word: &str| matches!(word, "{" | "}" | "#") || params::find(word).is_some();
+    let is_known = |word: &str| {
+        matches!(word, "{" | "}" | "#") || params::find(word).is_some() || probe::option_name(word).is_some()
+    };
     let parts = message.split('`').enumerate();
     let parts = parts.map(|(number, part)| if number % 2 == 0 || is_known(part) { part } else { "***" });
     parts.collect::<Vec<_>>().join("`")

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::format::{format_duration, format_size, quote};
 use super::params::{Name, PARAMETERS, Parameter, Scope};
+use super::probe::Probe;
 use super::program::Program;
 use super::secret::MASK;
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
@@ -34,6 +35,8 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     if let Program::Parts(parts) = &resource.exec {
         parts.iter().for_each(|part| *text += &format!("\t{part}\n"));
     }
+    probe_lines(resource.checks.iter(), resource.requirements.iter(), true)
+        .for_each(|line| *text += &format!("\t{line}\n"));
     let find = |name: &str| resource.nodes.iter().position(|node| node == name);
     let here = find(node).or_else(|| find(short_name(node)));
     for (index, node) in resource.nodes.iter().enumerate() {
@@ -46,6 +49,16 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
         *text += "\t}\n";
     }
     *text += "}\n";
+}
+
+/// The `check` and `require` lines of these probes. With `masked`, possible secrets are hidden.
+pub(super) fn probe_lines<'a>(
+    checks: impl Iterator<Item = &'a Probe>,
+    requirements: impl Iterator<Item = &'a Probe>,
+    masked: bool,
+) -> impl Iterator<Item = String> {
+    let all = checks.map(|probe| ("check", probe)).chain(requirements.map(|probe| ("require", probe)));
+    all.map(move |(keyword, probe)| format!("{keyword} {}", probe.line(masked)))
 }
 
 /// Whether a limit is a default that would mean something else if it were written out.
@@ -111,6 +124,9 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             Program::Parts(_) => return None,
         },
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
+        Name::Check | Name::Require => return None,
+        Name::OnCheckFailure if resource.checks.is_empty() => return None,
+        Name::OnCheckFailure => resource.on_check_failure.as_str().to_owned(),
         Name::Pidfile => quote(resource.pidfile.as_deref()?).into_owned(),
         Name::Fence => quote(resource.fence.as_deref()?).into_owned(),
         Name::Notify => quote(resource.notify.as_deref()?).into_owned(),

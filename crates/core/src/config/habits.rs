@@ -24,12 +24,13 @@ const CRM: &str = "write no `params`, `op`, `meta` or `::` as in Pacemaker: ocf 
 const FSTAB: &str = "leave out the two numbers that end a line of fstab: filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]";
 
 /// Keywords of other programs, and what to write instead.
-const KEYWORDS: [(&str, &str); 17] = [
+const KEYWORDS: [(&str, &str); 18] = [
     ("vrrp_instance vrrp_sync_group", "this is a keyword of keepalived: write resource NAME { ... }"),
     (
         "virtual_ipaddress virtual_ipaddress_excluded",
         "this is a keyword of keepalived: write a line in the resource for each address: address 192.0.2.10/24",
     ),
+    ("track_interface", "this is a keyword of keepalived: write `require link INTERFACE` in the resource"),
     ("interface dev nic", "the interface follows the address: address 192.0.2.10/24 eth0"),
     (
         "state",
@@ -44,7 +45,7 @@ const KEYWORDS: [(&str, &str); 17] = [
     ("authentication auth_type auth_pass", "this is a keyword of keepalived: use `secret`"),
     (
         "vrrp_script track_script track_process",
-        "this is a keyword of keepalived: hastmon checks what the resource is made of, such as `unit` or `exec`",
+        "this is a keyword of keepalived: write `require command PROGRAM` or `require process NAME` in the resource",
     ),
     (
         "notify_master notify_backup notify_fault notify_stop",
@@ -98,7 +99,7 @@ fn habit(words: &[&str], at: usize) -> Option<&'static str> {
     // The device of a network file system begins with `//`, and the arguments of a program may be anything.
     let is_comment = |(number, word): (usize, &&str)| match first {
         "filesystem" | "secret" if number == 1 => false,
-        "process" => number == at && begins_comment(word),
+        "process" | "check" | "require" => number == at && begins_comment(word),
         _ => begins_comment(word),
     };
     // A `;` that touches a secret without quotes may belong to it.
@@ -107,6 +108,10 @@ fn habit(words: &[&str], at: usize) -> Option<&'static str> {
     }
     if words.iter().take(at + 1).enumerate().any(is_comment) {
         return Some(COMMENT);
+    }
+    // The errors of a probe have hints of their own, and its URL may look like a key of YAML.
+    if matches!(first, "check" | "require") {
+        return None;
     }
     of_part(first, words, faulty).or_else(|| of_first_word(words, at)).or_else(|| {
         let known = KEYWORDS.iter().find(|(keywords, _)| keywords.split(' ').any(|keyword| keyword == faulty));

@@ -48,6 +48,14 @@ pub const DEFAULT_FENCE_TIMEOUT: Duration = Duration::from_secs(60);
 pub const DEFAULT_FENCE_DELAY: Duration = Duration::from_secs(5);
 /// The action after a failed `stop`.
 pub const DEFAULT_ON_STOP_FAILURE: StopFailure = StopFailure::Log;
+/// The time between the starts of two attempts of a probe.
+pub const DEFAULT_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time limit of one attempt of a probe.
+pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of failed attempts in a row after which a probe has failed. One lost packet must not cause a failover.
+pub const DEFAULT_PROBE_FALL: u32 = 2;
+/// Number of successful attempts in a row after which a failed probe passes again.
+pub const DEFAULT_PROBE_RISE: u32 = 2;
 /// The directory for state that must survive a restart of the daemon.
 pub const DEFAULT_STATEDIR: &str = if cfg!(target_os = "freebsd") { "/var/db/hastmon" } else { "/var/lib/hastmon" };
 /// Disk space limit of the event history. An event takes 300 to 400 bytes and a failover a few dozen events. This holds
@@ -65,6 +73,19 @@ pub const MAX_FILE_LEN: usize = 8 << 20;
 pub const MAX_FILES: usize = 10_100;
 /// The maximum number of parts of a resource. A service with all its addresses and file systems has about ten.
 pub const MAX_PARTS: usize = 32;
+/// The maximum number of `check` and `require` lines of a resource on one node. Each runs at every interval, and a
+/// service needs only a few.
+pub const MAX_PROBES: usize = 32;
+/// The shortest `interval` or `timeout` of a probe. Attempts never start closer together than this.
+pub(super) const MIN_PROBE_TIME: Duration = Duration::from_millis(10);
+/// The longest `interval` or `timeout` of a probe. A longer one is probably meant as milliseconds.
+pub(super) const MAX_PROBE_TIME: Duration = Duration::from_secs(600);
+/// The upper limit of `fall` and `rise`: over a quarter of an hour at the default interval.
+pub(super) const MAX_PROBE_COUNT: u32 = 1000;
+/// The maximum number of hosts of one `ping`. Each gets an echo request at every attempt.
+pub(super) const MAX_PING_HOSTS: usize = 16;
+/// The longest URL of a probe, in bytes. Every common web server accepts this length.
+pub(super) const MAX_URL_LEN: usize = 2048;
 /// The longest interface name on Linux, in bytes.
 pub(super) const MAX_INTERFACE_LEN: usize = 15;
 /// The longest systemd unit name, in bytes.

@@ -1,4 +1,4 @@
-//! Finds the file and line of each part and script that a resource runs on this node, for messages about missing ones.
+//! Finds the file and line of each part, probe and script that a resource runs on this node, for messages about missing ones.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -6,12 +6,13 @@ use alloc::string::{String, ToString as _};
 
 use super::diagnostic::Problems;
 use super::params::{Name, Scope};
+use super::probe::Probe;
 use super::program::Part;
 use super::resolve::{Layers, find_own_section};
 use super::value::Value;
 use super::{ConfigFiles, NodeName, syntax};
 
-/// The source locations of parts and scripts, as `FILE:LINE`.
+/// The source locations of parts, probes and scripts, as `FILE:LINE`.
 #[derive(Clone, Debug, Default)]
 pub struct SourceLocations(BTreeMap<(String, String), String>);
 
@@ -37,6 +38,9 @@ impl SourceLocations {
                 add(line.part.to_string(), line.keyword.start);
             }
             let own = find_own_section(section, Scope::ResourceNode, node, &mut problems);
+            for line in [section].into_iter().chain(own).flat_map(|section| &section.probes) {
+                add(Self::probe_key(&line.probe), line.keyword.start);
+            }
             let layers = Layers([own, Some(section), here, Some(&file)]);
             for name in [Name::Exec, Name::Fence, Name::Notify] {
                 let setting = layers.find(name);
@@ -51,6 +55,16 @@ impl SourceLocations {
     /// The lookup key of a script.
     fn script_key(parameter: &str, path: &str) -> String {
         Part::Exec(path.into()).to_string().replacen("exec", parameter, 1)
+    }
+
+    /// The lookup key of a probe.
+    fn probe_key(probe: &Probe) -> String {
+        format!("probe {}", probe.line(true))
+    }
+
+    /// The location of the first `check` or `require` line that has this probe.
+    pub fn probe(&self, resource: &str, probe: &Probe) -> Option<&str> {
+        self.part(resource, &Self::probe_key(probe))
     }
 
     /// The location of a part, given as [`Part`] displays it, or of a script, given as `PARAMETER PATH`.

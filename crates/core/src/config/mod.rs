@@ -7,6 +7,7 @@
 //! - `lexer`: text -> tokens with spans;
 //! - `syntax`: tokens -> a tree of sections and settings; `value`, `address` and `key` validate the values;
 //! - `program`: the parts of a resource, or the script that runs it;
+//! - `probe`, `probe_line` and `url`: the `check` and `require` lines of a resource;
 //! - `mask`: finds passwords in the arguments of a part;
 //! - `secret`: classifies the text that follows a secret on its line;
 //! - `habits`: hints for syntax that comes from other formats;
@@ -14,8 +15,8 @@
 //! - `cluster`: `node` and `witness` lines -> derived settings for this node;
 //! - `resolve`: the tree and this node's name -> a complete [`Config`] (inheritance, defaults);
 //! - `stop_times`: the timeouts of `stop` and `kill`, and their defaults;
-//! - `places`: the file and line of each part and script;
-//! - `controls`: finds the control socket in a configuration that has errors;
+//! - `locations`: the file and line of each part, probe and script;
+//! - `control_sockets`: finds the control socket in a configuration that has errors;
 //! - `dump`: a [`Config`] -> text that loads as the same [`Config`];
 //! - `short`: any configuration -> the shortest text that means the same on all nodes.
 //!
@@ -44,6 +45,10 @@ mod misread_tests;
 #[cfg(test)]
 mod node_line_tests;
 mod params;
+mod probe;
+mod probe_line;
+#[cfg(test)]
+mod probe_tests;
 mod problem;
 mod program;
 pub mod reachability;
@@ -56,6 +61,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod text;
+mod url;
 mod value;
 
 use alloc::borrow::ToOwned as _;
@@ -74,6 +80,7 @@ pub use format::quote as word;
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
+pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
 pub use program::{Part, Program};
 pub(crate) use shared::{DIGEST, PARTS};
@@ -176,6 +183,16 @@ pub struct Resource {
     pub fence_shared: bool,
     /// The action after a `stop` that failed or timed out. [`StopFailure::Fence`] requires a `fence` script.
     pub on_stop_failure: StopFailure,
+    /// The `check` lines: those of the resource, then those of this node's `on` section. Only the daemon uses probes,
+    /// and they may hold credentials, so they are not serialized for workers or files.
+    #[serde(skip)]
+    pub checks: Vec<Probe>,
+    /// The `require` lines, in the same order as [`checks`](Self::checks).
+    #[serde(skip)]
+    pub requirements: Vec<Probe>,
+    /// The reaction to a failed check. Always the default if there are no checks.
+    #[serde(skip)]
+    pub on_check_failure: CheckFailure,
     /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
     #[serde(default)]
     pub inherit_locale: bool,
@@ -245,6 +262,8 @@ impl Config {
         keys.for_each(|key| hash.update(key.secret.as_bytes()));
         let programs = self.resources.iter().map(|resource| &resource.exec).filter(|exec| exec.has_secrets());
         programs.filter_map(Program::lines).for_each(|lines| hash.update(Zeroizing::new(lines).as_bytes()));
+        let probes = self.resources.iter().flat_map(|resource| resource.checks.iter().chain(&resource.requirements));
+        probes.for_each(|probe| hash.update(Zeroizing::new(probe.line(false)).as_bytes()));
         let bytes: [u8; 32] = hash.finalize_reset().into();
         // Overwrite the hasher's buffer, which still holds the end of the input and may contain a secret.
         hash.update([0; SHA256_BLOCK - 1]);

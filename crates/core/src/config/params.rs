@@ -75,6 +75,8 @@ pub(super) enum ValueKind {
     Device,
     /// The action after a failed `stop`.
     StopFailure,
+    /// The reaction to a failed `check`.
+    CheckFailure,
     /// The name of an algorithm.
     Algorithm,
     /// Any text that is not empty.
@@ -87,6 +89,8 @@ pub(super) enum ValueKind {
     Names,
     /// A part of a resource: the whole line.
     Part,
+    /// A probe with its options: the whole line.
+    Probe,
     /// A file path that may contain `*`: the whole line.
     Include,
 }
@@ -169,6 +173,9 @@ parameters![
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
+    (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),
+    (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
+    (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),
     (Fence, "fence", ValueKind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
     (Notify, "notify", ValueKind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
     (Nodes, "nodes", ValueKind::Names, &[Resource], "a b", CONTEXTUAL),

@@ -15,11 +15,12 @@ use super::format::{format_duration, printable};
 use super::key::Algorithm;
 use super::lexer::LexError;
 use super::limits::{
-    MAX_DURATION, MAX_FILE_LEN, MAX_NAME_LEN, MAX_NODE_ADDRESSES, MAX_NODES, MAX_PARTS, MAX_RESOURCES,
-    MIN_LEASE_HEARTBEATS,
+    MAX_DURATION, MAX_FILE_LEN, MAX_NAME_LEN, MAX_NODE_ADDRESSES, MAX_NODES, MAX_PARTS, MAX_PROBES, MAX_RESOURCES,
+    MAX_URL_LEN, MIN_LEASE_HEARTBEATS,
 };
 use super::line::SourceLine;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
+use super::probe::{CheckFailure, HTTP_OPTIONS, TIMING_OPTIONS};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
@@ -37,6 +38,9 @@ pub enum Severity {
 const MAX_QUOTED_CHARS: usize = 60;
 /// The syntax of a key, for hints.
 const KEY_FORM: &str = "key { algorithm NAME secret \"TEXT\" }";
+/// The kinds of probes, for hints.
+const PROBE_FORMS: &str = "write http://..., https://..., tcp://HOST:PORT, unit NAME, process NAME, link INTERFACE, \
+    ping HOST ... or command PROGRAM ...";
 /// The maximum number of node names in a hint.
 const MAX_LISTED_NODES: usize = 8;
 
@@ -239,6 +243,74 @@ pub(super) enum Problem<'a> {
     #[strum(message = "write it in the resource itself, where it belongs in the order of its parts")]
     ExecBesideParts { resource: &'a str },
 
+    // Probes. A URL may hold credentials, so no message quotes one.
+    #[error("this line has options but no probe")]
+    NoProbe,
+    #[error("unknown kind of probe")]
+    NotAProbe { is_path: bool },
+    #[error("a probe takes no braces")]
+    #[strum(message = "write the options on the same line: check http://127.0.0.1/ interval 2 fall 3")]
+    ProbeBlock,
+    #[error("the resource has more than {MAX_PROBES} `check` and `require` lines")]
+    #[strum(message = "combine some of them in a script, and run it with `command`")]
+    TooManyProbes,
+    #[error("the URL has no valid host and port")]
+    #[strum(
+        message = "write http://HOST[:PORT]/PATH, with an IPv6 address in brackets; in a password, write / as %2F and ? as %3F"
+    )]
+    UrlHost,
+    #[error("the URL contains a `#`")]
+    #[strum(message = "write it as %23; if it begins a comment, put a space before it")]
+    HashInUrl,
+    #[error("the URL contains a space or a character that is not ASCII")]
+    #[strum(message = "percent-encode it: a space is %20")]
+    UrlCharacter,
+    #[error("the URL has more than {MAX_URL_LEN} bytes")]
+    LongUrl,
+    #[error("a TCP probe takes a host and a port, and nothing else")]
+    #[strum(message = "for example: tcp://127.0.0.1:5432 or tcp://[::1]:5432")]
+    NotATcpProbe,
+    #[error("`{}` is not the name of an interface", clip(.0))]
+    #[strum(message = "write it as `ip link` shows it: eth0")]
+    NotALink(&'a str),
+    #[error("`{}` is not a host name or an IP address", clip(.0))]
+    #[strum(message = "write ping HOST ..., followed by any of the options interval, timeout, fall and rise")]
+    NotAPingHost(&'a str),
+    #[error("this is not the name or the absolute path of a program")]
+    #[strum(
+        message = "no shell runs the command, so write each argument as a separate word: command /usr/bin/pg_isready -q"
+    )]
+    NotACommand,
+    #[error("unknown probe option `{}`", clip(.word))]
+    UnknownProbeOption { word: &'a str, is_http: bool },
+    #[error("probes have no `weight`")]
+    #[strum(
+        message = "remove it: unlike in keepalived there are no weights, and one failed probe is enough to move the resource"
+    )]
+    ProbeWeight,
+    #[error("`{0}` needs a value")]
+    #[strum(message = "write the value after the option, on the same line")]
+    NoOptionValue(&'static str),
+    #[error("`{name}` applies only to {scheme} probes")]
+    #[strum(message = "remove the option, or change the probe")]
+    OptionNeedsScheme { name: &'static str, scheme: &'static str },
+    #[error("`{}` is not an HTTP status from 200 to 599", clip(.0))]
+    #[strum(message = "list codes or ranges: status 200,204 or status 200-299")]
+    NotAStatus(&'a str),
+    #[error("`{}` is not a valid Host header", clip(.0))]
+    #[strum(message = "write a host name, with a port if needed: host www.example.org")]
+    NotAHostHeader(&'a str),
+    #[error("the path of the CA file is relative")]
+    #[strum(message = "write an absolute path")]
+    RelativeCaFile,
+    #[error("`{}` is not a valid value of `on_check_failure`", clip(.0))]
+    NotACheckFailure(&'a str),
+    #[error("unit `{}` is also a part of this resource, so this requirement can never pass on a standby", clip(.0))]
+    #[strum(
+        message = "remove the `require` line if hastmon runs the unit, or the `unit` line if the unit runs on every node"
+    )]
+    RequiresOwnUnit(&'a str),
+
     // `node` and `witness` lines.
     #[error("an address stands where the name of the host belongs")]
     AddressFirst { parameter: &'static Parameter },
@@ -351,6 +423,7 @@ impl Problem<'_> {
             | Self::NoEffect { .. }
             | Self::Twice { .. }
             | Self::RelativePath
+            | Self::RequiresOwnUnit(_)
             | Self::SecretTouches(_)
             | Self::AddressTwice(_)
             | Self::NoRemote { ours: false, .. }
@@ -399,6 +472,8 @@ impl Problem<'_> {
             Self::ExtraValue { unit: true, .. } => "the unit follows the number without a blank: 500ms",
             Self::ExtraValue { .. } => "a value with blanks in it must stand in quotes",
             Self::IncompletePart { form } => form,
+            Self::NotAProbe { is_path: true } => "to run a program, write `command` before its path",
+            Self::NotAProbe { .. } | Self::NoProbe => PROBE_FORMS,
             Self::Address { error, .. } => error.hint(),
             _ => return None,
         })
@@ -445,6 +520,8 @@ impl Problem<'_> {
             }
             Self::NotARole(_) => one_of(&Role::ALL.map(Role::as_str)),
             Self::NotAStopFailure(_) => one_of(&StopFailure::ALL.map(StopFailure::as_str)),
+            Self::NotACheckFailure(_) => one_of(&CheckFailure::ALL.map(CheckFailure::as_str)),
+            Self::UnknownProbeOption { is_http, .. } => probe_options(*is_http),
             Self::LongStop { hold } => format!(
                 "after a power loss nobody may start the resource for {hold}; give it less time, or the lease at least as much"
             ),
@@ -504,6 +581,11 @@ fn misplaced_in_list(like: &Parameter) -> String {
         like.keyword,
         scopes.join(", or ")
     )
+}
+
+fn probe_options(is_http: bool) -> String {
+    let options: Vec<_> = TIMING_OPTIONS.into_iter().chain(HTTP_OPTIONS.into_iter().filter(|_| is_http)).collect();
+    format!("the options of this probe are {}; each probe needs a line of its own", options.join(", "))
 }
 
 fn one_of(known: &[&str]) -> String {

@@ -172,7 +172,7 @@ enum Masking {
     Nothing,
     /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
     Named,
-    /// As `ListedAddress`, plus passwords in mount options, connection strings and URLs.
+    /// As `Named`, plus passwords in mount options, connection strings and URLs.
     All,
 }
 
@@ -253,6 +253,17 @@ impl Part {
 /// Whether the argument after this one is a secret, as in `--password VALUE`.
 fn announces_secret(argument: &str) -> bool {
     argument.starts_with('-') && !argument.contains('=') && is_like_secret(argument)
+}
+
+/// A program and its arguments, with the mask in place of each secret.
+pub(super) fn masked_arguments(words: &[String]) -> Vec<String> {
+    let mut is_secret = false;
+    let masked = |word: &String| {
+        let hidden = without_secret(word, is_secret);
+        is_secret = announces_secret(word);
+        hidden.unwrap_or_else(|| mask::masked(word))
+    };
+    words.iter().map(masked).collect()
 }
 
 /// The masked form of a program argument, or `None` if it is not a named secret.

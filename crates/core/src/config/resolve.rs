@@ -12,6 +12,7 @@ use super::format::format_duration;
 use super::key::Key;
 use super::limits::*;
 use super::params::{Name, Scope};
+use super::probe::{CheckFailure, Probe};
 use super::problem::{Hold, Problem};
 use super::program::{Part, Program};
 use super::stop_times;
@@ -341,6 +342,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let remotes = derived.as_ref().map(|derived| derived.remotes.clone());
     let friends = layers.addresses(Name::Friends);
     let by_rank = derived.as_ref().map_or(DEFAULT_PRIORITY, |derived| derived.priority);
+    let (checks, on_check_failure) = layers.checks();
     Resource {
         name: section.name.clone(),
         exec,
@@ -378,6 +380,9 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         fence_required: layers.switch(Name::FenceRequired, false),
         fence_shared: layers.switch(Name::FenceShared, file.has_lines && layers.find(Name::Fence).is_some()),
         on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
+        checks,
+        requirements: layers.probes(Name::Require),
+        on_check_failure,
         // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's
         // locale.
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
@@ -453,6 +458,18 @@ impl<'a> Layers<'a> {
 
     fn addresses(&self, name: Name) -> Vec<Address> {
         self.get(name, Value::try_as_addresses).unwrap_or_default()
+    }
+
+    /// Probes add up instead of overriding each other: those of the resource come first, then those of the node.
+    fn probes(&self, name: Name) -> Vec<Probe> {
+        self.0.into_iter().rev().flatten().flat_map(|section| section.probes(name)).cloned().collect()
+    }
+
+    /// The checks, and the reaction when one fails.
+    fn checks(&self) -> (Vec<Probe>, CheckFailure) {
+        let checks = self.probes(Name::Check);
+        let reaction = self.get(Name::OnCheckFailure, Value::try_as_check_failure).filter(|_| !checks.is_empty());
+        (checks, reaction.unwrap_or_default())
     }
 
     fn key(&self) -> Option<Key> {

@@ -54,6 +54,7 @@ impl SharedSettings {
     pub(super) fn of(resource: &Resource, beta_lease: Duration, is_derived: impl Fn(Name) -> bool) -> Self {
         let compared = PARAMETERS.iter().filter(|parameter| is_compared(parameter) && !is_derived(parameter.name));
         let mut pairs: Vec<(String, String)> = compared
+            .filter(|parameter| parameter.name != Name::OnCheckFailure || !resource.checks.is_empty())
             .map(|parameter| {
                 let value = match parameter.name {
                     Name::Lease => format_duration(beta_lease),
@@ -73,6 +74,13 @@ impl SharedSettings {
                 pairs.push((PARTS.to_owned(), shorten(shown.clone())));
             }
             pairs.push((format!("{PARTS}{REVISED}"), shorten(shown)));
+        }
+        if !resource.checks.is_empty() || !resource.requirements.is_empty() {
+            for (name, probes) in [("check", &resource.checks), ("require", &resource.requirements)] {
+                // Always a digest: differences are logged, and a query string or an argument may be confidential.
+                let lines: Vec<String> = probes.iter().map(|probe| probe.line(true)).collect();
+                pairs.push((name.to_owned(), digest(&lines.join("\n"))));
+            }
         }
         Self::new(pairs)
     }
@@ -107,19 +115,20 @@ impl SharedSettings {
 }
 
 /// Whether a parameter must be equal on all nodes: any that is allowed both in a resource and in its `on` sections,
-/// except paths and `inherit_locale`. Parts and nodes are compared separately, each as one value.
+/// except paths and `inherit_locale`. Parts, probes and nodes are compared separately, each as one value.
 pub(super) fn is_compared(parameter: &Parameter) -> bool {
     parameter.is_allowed(Scope::Resource)
         && parameter.is_allowed(Scope::ResourceNode)
-        && parameter.kind != ValueKind::Path
+        && !matches!(parameter.kind, ValueKind::Path | ValueKind::Probe)
         && parameter.name != Name::InheritLocale
 }
 
 fn shorten(value: String) -> String {
-    if value.len() <= MAX_VALUE_LEN {
-        return value;
-    }
-    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(&value));
+    if value.len() <= MAX_VALUE_LEN { value } else { digest(&value) }
+}
+
+fn digest(value: &str) -> String {
+    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(value));
     format!("{DIGEST}{:08x}", u32::from_be_bytes([a, b, c, d]))
 }
 

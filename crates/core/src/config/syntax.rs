@@ -14,14 +14,17 @@ use super::files::{ConfigFiles, JoinedText};
 use super::habits;
 use super::lexer::{LexError, Lexeme, Lexer, Token};
 use super::params::{self, Name, Parameter, Scope, ValueKind};
+use super::probe::Probe;
 use super::problem::Problem;
 use super::secret::{self, AfterSecret};
 use super::value::{self, NodeLine, Value, Word};
 use part::PartLine;
+use probe::ProbeLine;
 
 mod alpha;
 mod misread;
 mod part;
+mod probe;
 
 /// The whole file, or a keyword with the contents of its braces.
 #[derive(Debug, Default)]
@@ -48,6 +51,8 @@ pub(super) struct Section {
     pub(super) parts: Vec<PartLine>,
     /// There is at least one part line, possibly an invalid one.
     pub(super) has_parts: bool,
+    /// The `check` and `require` lines, in file order.
+    pub(super) probes: Vec<ProbeLine>,
     /// Something in this section could not be parsed, so missing settings are not reported.
     pub(super) damaged: bool,
     /// The span of the opening brace; `None` if it is missing.
@@ -66,6 +71,11 @@ pub(super) struct Setting {
 impl Section {
     pub(super) fn setting(&self, name: Name) -> Option<&Setting> {
         self.settings.iter().find(|setting| setting.parameter.name == name)
+    }
+
+    /// The probes of the `check` lines or of the `require` lines, in file order.
+    pub(super) fn probes(&self, name: Name) -> impl Iterator<Item = &Probe> {
+        self.probes.iter().filter(move |line| line.name == name).map(|line| &line.probe)
     }
 
     /// The sections of one kind inside this one.
@@ -201,6 +211,7 @@ impl<'t> Parser<'t, '_> {
                 ValueKind::Node => self.node_line(parameter, token),
                 ValueKind::Include => self.include(parameter, token),
                 ValueKind::Part => self.part(parameter, token),
+                ValueKind::Probe => self.probe(parameter, token),
                 _ => self.setting(parameter, token),
             },
             Some(parameter) if matches!(parameter.name, Name::On | Name::Resource) => {
@@ -210,6 +221,9 @@ impl<'t> Parser<'t, '_> {
             Some(parameter) => {
                 if known.is_some() {
                     self.problems.report(token.span.clone(), &Problem::Misplaced { parameter, scope });
+                }
+                if parameter.kind == ValueKind::Probe {
+                    self.skip_probe();
                 }
                 self.next_if(|next, word| !next.first_on_line && parameter.kind.takes_keyword(word));
                 self.skip_statement();
@@ -577,7 +591,9 @@ impl<'t> Parser<'t, '_> {
     /// and a word at the start of a line that looks like a misspelt keyword.
     fn next_value(&mut self, parameter: &Parameter) -> Option<Token> {
         let scope = self.scope();
-        if self.later_keywords_are_hosts && self.next_is_alpha_host(parameter) {
+        if (self.later_keywords_are_hosts && self.next_is_alpha_host(parameter))
+            || self.next_is_host_named_like_probe(parameter)
+        {
             return self.next();
         }
         // A contextual keyword alone on a line may be a host name in a list.

@@ -265,6 +265,7 @@ fn file_with(parameter: &Parameter, values: &[(Scope, String)], inner_first: boo
     let remote = if parameter.name == Name::Remote { "" } else { "remote base\n" };
     let exec = match parameter.name {
         Name::OnStopFailure | Name::FenceRequired => "exec /base fence /base\n",
+        Name::OnCheckFailure => "exec /base check link lo\n",
         Name::StopTimeout | Name::KillTimeout => "exec /base lease 1h\n",
         _ => exec,
     };
@@ -297,9 +298,10 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::Switch => ["off", "on"][index % 2].to_owned(),
         ValueKind::Device => ["on", "off", "/dev/watchdog1"][index % 3].to_owned(),
         ValueKind::StopFailure => StopFailure::ALL[index % 3].as_str().to_owned(),
+        ValueKind::CheckFailure => CheckFailure::ALL[index % 3].as_str().to_owned(),
         ValueKind::Secret => format!("\"secret number {index}\""),
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
-        ValueKind::Include | ValueKind::Part => unreachable!(),
+        ValueKind::Include | ValueKind::Part | ValueKind::Probe => unreachable!(),
     }
 }
 
@@ -311,7 +313,8 @@ fn innermost_section_wins_regardless_of_file_order() {
         .filter(|parameter| parameter.is_allowed(Scope::ResourceNode) || parameter.is_allowed(Scope::Top))
     {
         // A secret is never shown, and has a test of its own.
-        if is_structural(parameter) || parameter.kind == ValueKind::Secret {
+        // Probes add up instead of overriding each other.
+        if is_structural(parameter) || matches!(parameter.kind, ValueKind::Secret | ValueKind::Probe) {
             continue;
         }
         for chosen in 1_u8..16 {
@@ -527,6 +530,8 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         ValueKind::StopFailure => {
             proptest::sample::select(&StopFailure::ALL[..]).prop_map(|what| what.as_str().to_owned()).boxed()
         }
+        ValueKind::CheckFailure => "move|restart|log".boxed(),
+        ValueKind::Probe => "(link eth[01]|http://h/[a-c]|command x -v)( fall [1-3])?( rise=[1-3])?".boxed(),
         ValueKind::Algorithm => proptest::sample::select(&Algorithm::ALL[..]).prop_map(|name| name.to_string()).boxed(),
         ValueKind::Secret => any_string().boxed(),
         // Each part has its own syntax, which the tests in `program` cover.

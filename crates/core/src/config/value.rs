@@ -17,6 +17,7 @@ use super::limits::{
     HARDWARE_WATCHDOG, MAX_DURATION, MAX_NODE_ADDRESSES, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN, MAX_WEIGHT,
 };
 use super::params::{self, Name, Parameter, ValueKind};
+use super::probe::CheckFailure;
 use super::problem::Problem;
 use crate::time::Duration;
 use crate::types::Role;
@@ -56,6 +57,7 @@ pub(super) enum Value {
     /// `None`: off.
     Device(Option<String>),
     StopFailure(StopFailure),
+    CheckFailure(CheckFailure),
     Algorithm(Algorithm),
     Secret(Secret),
     /// Node names with their spans.
@@ -90,13 +92,16 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::StopFailure => {
             text_ref.parse().map(Value::StopFailure).map_err(|_| Problem::NotAStopFailure(text_ref))
         }
+        ValueKind::CheckFailure => {
+            text_ref.parse().map(Value::CheckFailure).map_err(|_| Problem::NotACheckFailure(text_ref))
+        }
         ValueKind::Algorithm => text_ref.parse().map(Value::Algorithm).map_err(|_| Problem::Algorithm(text_ref)),
         ValueKind::Secret if text.is_empty() => Err(Problem::EmptySecret),
         ValueKind::Secret => return Some(Value::Secret(Secret::new(Zeroizing::new(text.into_owned())))),
         ValueKind::Addresses { .. } | ValueKind::Names | ValueKind::Node | ValueKind::Part | ValueKind::Include => {
             return None;
         }
-        ValueKind::Section { .. } => return None,
+        ValueKind::Section { .. } | ValueKind::Probe => return None,
     };
     if let Ok(Value::Path(path)) = &value
         && !path.starts_with('/')
@@ -128,7 +133,9 @@ pub(super) fn node_line(
         return None;
     }
     let rest: Vec<Word<'_>> = words.collect();
-    if let Some(stray) = rest.iter().skip(1).find(|word| params::find(&word.text).is_some()) {
+    // Released versions accept `check` and `require` as host names.
+    let is_keyword = |word: &&Word<'_>| params::find(&word.text).is_some_and(|found| found.kind != ValueKind::Probe);
+    if let Some(stray) = rest.iter().skip(1).find(is_keyword) {
         problems.report(stray.span.clone(), &Problem::TextAfterNodeLine { name: &name.text });
         return None;
     }
@@ -185,7 +192,7 @@ fn node_addresses(
     found.map(|found| (found, spans))
 }
 
-fn path(text: &str, max_len: usize) -> Result<String, Problem<'_>> {
+pub(super) fn path(text: &str, max_len: usize) -> Result<String, Problem<'_>> {
     if text.is_empty() {
         Err(Problem::EmptyPath)
     } else if text.len() > max_len {
@@ -213,7 +220,7 @@ fn single_address(text: &str) -> Result<Address, Problem<'_>> {
     Address::parse_single(text).map_err(|error| Problem::Address { word: text, error })
 }
 
-fn switch(text: &str) -> Result<bool, Problem<'_>> {
+pub(super) fn switch(text: &str) -> Result<bool, Problem<'_>> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),
@@ -290,7 +297,7 @@ fn size<'t>(word: &'static str, text: &'t str, min: u64, max: u64) -> Result<u64
     bytes.ok_or_else(|| out_of_range(word, format_size(min), format_size(max)))
 }
 
-fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {
+pub(super) fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {
     whole_number(text)?
         .and_then(|number| u32::try_from(number).ok())
         .filter(|number| (min..=max).contains(number))
@@ -311,9 +318,18 @@ fn weight<'t>(word: &'static str, text: &'t str) -> Result<i32, Problem<'t>> {
     number.ok_or_else(|| out_of_range(word, -MAX_WEIGHT, MAX_WEIGHT))
 }
 
-/// Parses `5`, `500ms`, `1.5s`, `2m` or `1h`. The value must be a whole number of milliseconds.
 fn duration<'t>(word: &'static str, text: &'t str, min: Duration) -> Result<Duration, Problem<'t>> {
-    let out_of_range = || out_of_range(word, format_duration(min), format_duration(MAX_DURATION));
+    duration_within(word, text, min, MAX_DURATION)
+}
+
+/// Parses `5`, `500ms`, `1.5s`, `2m` or `1h`. The value must be a whole number of milliseconds.
+pub(super) fn duration_within<'t>(
+    word: &'static str,
+    text: &'t str,
+    min: Duration,
+    max: Duration,
+) -> Result<Duration, Problem<'t>> {
+    let out_of_range = || out_of_range(word, format_duration(min), format_duration(max));
     let (number, unit) = text.split_at(text.find(|c: char| c != '.' && !c.is_ascii_digit()).unwrap_or(text.len()));
     if number.is_empty() {
         // A sign is not part of the number: -5 is a number, and out of range.
@@ -341,7 +357,7 @@ fn duration<'t>(word: &'static str, text: &'t str, min: Duration) -> Result<Dura
         return Err(Problem::TooFine(text));
     }
     let value = Duration::from_millis(whole_ms.saturating_add(parts * unit_ms / scale));
-    if (min..=MAX_DURATION).contains(&value) { Ok(value) } else { Err(out_of_range()) }
+    if (min..=max).contains(&value) { Ok(value) } else { Err(out_of_range()) }
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub(in super::super) fn check(file: &Section, node: &NodeName, problems: &mut Pr
     check_scripts(file, problems);
     check_fencing(file, problems);
     check_failback(file, problems);
+    check_reaction(file, problems);
 }
 
 fn no_effect(setting: &Setting, why: &'static str, problems: &mut Problems) {
@@ -105,6 +106,16 @@ fn check_fencing(file: &Section, problems: &mut Problems) {
     let unfenced = file.resources.iter().filter(|resource| !has_fence(resource)).chain(top);
     for setting in unfenced.flat_map(with_nodes).flat_map(|section| &section.settings).filter(needs_fence) {
         no_effect(setting, "no `fence` script is set", problems);
+    }
+}
+
+/// `on_check_failure` where no `check` line could trigger it.
+fn check_reaction(file: &Section, problems: &mut Problems) {
+    let has_check = |section: &Section| with_nodes(section).any(|section| section.probes(Name::Check).next().is_some());
+    let top = (!file.resources.iter().any(has_check)).then_some(file);
+    let unchecked = file.resources.iter().filter(|resource| !has_check(resource)).chain(top);
+    for setting in unchecked.flat_map(with_nodes).filter_map(|section| section.setting(Name::OnCheckFailure)) {
+        no_effect(setting, "there is no `check` line that it applies to", problems);
     }
 }
 

@@ -10,13 +10,14 @@ use alloc::{format, vec};
 use zeroize::Zeroizing;
 
 use super::super::cluster::priority_of;
-use super::super::dump::{top_value, value};
+use super::super::dump::{probe_lines, top_value, value};
 use super::super::format::{in_quotes, quote};
 use super::super::key::Key;
 use super::super::params::{Name, PARAMETERS, Parameter, Scope};
+use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY};
+use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY, Resource};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
@@ -35,6 +36,27 @@ pub(super) struct DraftNodeLine {
 #[derive(Debug, Default)]
 struct Settings(Vec<(Name, Zeroizing<String>)>);
 
+/// The `check` and `require` lines of one section.
+#[derive(Debug, Default)]
+struct Probes {
+    checks: Vec<Probe>,
+    requirements: Vec<Probe>,
+}
+
+impl Probes {
+    /// The probes of a resource, without the first ones, which `common` already has.
+    fn of(resource: &Resource, common: &Self) -> Self {
+        Self {
+            checks: resource.checks.iter().skip(common.checks.len()).cloned().collect(),
+            requirements: resource.requirements.iter().skip(common.requirements.len()).cloned().collect(),
+        }
+    }
+
+    fn lines(&self, masked: bool) -> Vec<String> {
+        probe_lines(self.checks.iter(), self.requirements.iter(), masked).collect()
+    }
+}
+
 #[derive(Debug)]
 struct DraftResource {
     name: String,
@@ -42,6 +64,9 @@ struct DraftResource {
     settings: Settings,
     /// The settings of each node's `on` section.
     on: Vec<Settings>,
+    probes: Probes,
+    /// The probes of each node's `on` section.
+    node_probes: Vec<Probes>,
 }
 
 /// The shortened configuration written so far.
@@ -71,7 +96,10 @@ impl Draft {
                 Program::Parts(parts) => parts.clone(),
                 Program::Script(_) => Vec::new(),
             };
-            DraftResource { name: resource.name.clone(), parts, settings, on: on() }
+            let probes = Probes::of(resource, &Probes::default());
+            let of_node = |node: &String| wanted.on(node, at).map(|own| Probes::of(own, &probes)).unwrap_or_default();
+            let node_probes = nodes.iter().map(of_node).collect();
+            DraftResource { name: resource.name.clone(), parts, settings, on: on(), probes, node_probes }
         });
         let resources = resources.collect();
         let mut top = Settings::default();
@@ -237,7 +265,7 @@ impl Draft {
         }
         settings.into_iter().for_each(|(name, value)| write(line("", name, value)));
         for (node, settings) in self.nodes.iter().zip(&self.on).filter(|(_, settings)| !settings.0.is_empty()) {
-            write_section(&mut write, "", node, settings);
+            write_section(&mut write, "", node, settings, Vec::new());
         }
         for resource in &self.resources {
             write(format!("\nresource {} {{\n", quote(&resource.name)));
@@ -245,9 +273,11 @@ impl Draft {
                 write(line("\t", name, &shown(name, value, masked)));
             });
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
-            for (node, settings) in self.nodes.iter().zip(&resource.on) {
-                if !settings.0.is_empty() || !self.has_lines() {
-                    write_section(&mut write, "\t", node, settings);
+            resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
+            for ((node, settings), probes) in self.nodes.iter().zip(&resource.on).zip(&resource.node_probes) {
+                let probes = probes.lines(masked);
+                if !settings.0.is_empty() || !probes.is_empty() || !self.has_lines() {
+                    write_section(&mut write, "\t", node, settings, probes);
                 }
             }
             write("}\n".into());
@@ -329,17 +359,15 @@ fn line(indent: &str, name: Name, value: &str) -> String {
     format!("{indent}{keyword} {value}\n")
 }
 
-/// Writes an `on NODE` section, on one line if it has a single setting.
-fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, settings: &Settings) {
+/// Writes an `on NODE` section, on one line if it has a single setting or probe.
+fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, settings: &Settings, probes: Vec<String>) {
     let node = quote(node);
-    if settings.0.len() == 1 {
-        settings.sorted().for_each(|(name, value)| {
-            write(format!("{indent}on {node} {{ {} }}\n", line("", name, value).trim_end()));
-        });
-        return;
+    let lines: Vec<String> = settings.sorted().map(|(name, value)| line("", name, value)).chain(probes).collect();
+    if let [only] = lines.as_slice() {
+        return write(format!("{indent}on {node} {{ {} }}\n", only.trim_end()));
     }
     write(format!("{indent}on {node} {{\n"));
-    settings.sorted().for_each(|(name, value)| write(line(&format!("{indent}\t"), name, value)));
+    lines.iter().for_each(|line| write(format!("{indent}\t{}\n", line.trim_end())));
     write(format!("{indent}}}\n"));
 }
 

@@ -26,7 +26,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// After a closing quote the value is clearly complete.
-    fn touching_hash(&self, value: &Range<usize>) -> Option<Range<usize>> {
+    pub(super) fn touching_hash(&self, value: &Range<usize>) -> Option<Range<usize>> {
         let (before, after) = self.text.split_at_checked(value.end)?;
         (after.starts_with('#') && !before.ends_with('"')).then(|| value.end..value.end + 1)
     }
