@@ -24,7 +24,12 @@ pub(super) fn links(ip: IpAddr) -> io::Result<Vec<Link>> {
         has_carrier: interface.has_carrier,
         is_loopback: interface.has_flag("LOOPBACK"),
         is_point_to_point: interface.has_flag("POINTOPOINT"),
-        addresses: interface.addresses.iter().filter(|inet| inet.ip.is_ipv4() == ip.is_ipv4()).map(assigned).collect(),
+        addresses: interface
+            .addresses
+            .iter()
+            .filter(|inet| inet.ip.is_ipv4() == ip.is_ipv4())
+            .map(assigned_address)
+            .collect(),
         name: interface.name,
     });
     Ok(links.collect())
