@@ -88,7 +88,7 @@ impl Address {
 
     /// The current interfaces and their addresses.
     fn links(&self) -> Result<Vec<Link>, String> {
-        system::links(self.subnet.ip).map_err(|error| describe_error("cannot look at the interfaces", &error))
+        system::links(self.subnet.ip).map_err(|error| describe_error("cannot list the interfaces", &error))
     }
 
     /// The interface for the address.
@@ -96,7 +96,7 @@ impl Address {
         if let Some(name) = &self.interface {
             return system::find(links, name).ok_or_else(|| {
                 let all: Vec<&str> = links.iter().map(|link| link.name.as_str()).take(MAX_LISTED).collect();
-                format!("there is no interface {name}; there are: {}", all.join(", "))
+                format!("there is no interface {name}; this host has: {}", all.join(", "))
             });
         }
         let is_any_carried = links.iter().any(|link| !link.is_loopback && self.has_host_address(link));
@@ -105,7 +105,7 @@ impl Address {
         // If two interfaces are in the subnet, prefer one that works.
         near().find(|link| link.problem().is_none()).or_else(|| near().next()).ok_or_else(|| {
             format!(
-                "no interface has an address of its own in {}; there are: {}; give the host one, or name the interface: address {} eth0",
+                "no interface has an address of its own in {}; this host has: {}; give the host an address in that subnet, or name the interface: address {} eth0",
                 self.subnet.network(),
                 subnets(links),
                 self.subnet
@@ -154,14 +154,14 @@ impl Address {
     fn fault(&self, link: &Link, assigned: &AssignedAddress) -> Option<String> {
         let (ip, name) = (self.subnet.ip, &link.name);
         if assigned.is_duplicate {
-            return Some(format!("{ip} on {name} is not used: another host had it when it came"));
+            return Some(format!("{ip} on {name} is not usable: another host had the address when it was added"));
         }
         if assigned.is_tentative {
-            return Some(format!("{ip} on {name} is not used yet: the system still asks whether another host has it"));
+            return Some(format!("{ip} on {name} is not usable yet: duplicate address detection is still running"));
         }
         (assigned.prefix > self.prefix_on(link)).then(|| {
             let network = self.subnet.network();
-            format!("{ip} on {name} has no way to its clients: {name} has lost its own address in {network}")
+            format!("{ip} on {name} cannot reach its clients: {name} has lost its own address in {network}")
         })
     }
 
@@ -171,7 +171,7 @@ impl Address {
         let (ip, name) = (self.subnet.ip, &link.name);
         if assigned.is_leased && assigned.is_floating != Some(true) {
             return Some(format!(
-                "{ip} is this host's own: {name} has it from DHCP or a router; choose one that no host has"
+                "{ip} is this host's own address: {name} got it from DHCP or a router; choose an unused address"
             ));
         }
         // The only address in its subnet is how the host is reached. hastmon adds such an address only on a named
@@ -181,8 +181,8 @@ impl Address {
             !is_ours && !link.is_loopback && assigned.prefix < self.subnet.max_prefix() && !self.has_host_address(link);
         is_own.then(|| {
             format!(
-                "{ip} is this host's own: {name} has no other address in {}; choose one that no host has, or take it out of the network \
-                 configuration of this host and away from {name}",
+                "{ip} is this host's own address: {name} has no other address in {}; choose an unused address, or remove it from the network \
+                 configuration of this host and from {name}",
                 self.subnet.network()
             )
         })
@@ -216,7 +216,10 @@ impl Part for Address {
     fn check(&self) -> Result<(), String> {
         self.subnet.check()?;
         if self.interface.is_none() && self.subnet.ip.is_ipv6() && self.subnet.is_link_local() {
-            return Err(format!("each link has this subnet, so name the interface: address {} eth0", self.subnet));
+            return Err(format!(
+                "every interface has this subnet, so name the interface: address {} eth0",
+                self.subnet
+            ));
         }
         system::check_permission()?;
         let links = self.links()?;
@@ -248,7 +251,7 @@ impl Part for Address {
             .floating_entries(&links)
             .partition(|(found_on, assigned)| found_on.name == link.name && self.fault(link, assigned).is_none());
         let remove = |(found_on, assigned): (&Link, &AssignedAddress)| {
-            let what = format!("cannot take it away from {}", found_on.name);
+            let what = format!("cannot remove the address from {}", found_on.name);
             system::remove(found_on, assigned).map_err(|error| describe_error(&what, &error))
         };
         // Remove bad copies first: a broken one blocks adding a new one, and one on another interface would also
@@ -256,11 +259,11 @@ impl Part for Address {
         bad.into_iter().try_for_each(remove)?;
         if good.is_empty() {
             system::add(link, self.subnet.ip, self.prefix_on(link))
-                .map_err(|error| describe_error(&format!("cannot add it to {}", link.name), &error))?;
+                .map_err(|error| describe_error(&format!("cannot add the address to {}", link.name), &error))?;
         }
         match system::announce(link, self.subnet.ip) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                Err(describe_error(&format!("cannot announce it on {}", link.name), &error))
+                Err(describe_error(&format!("cannot announce the address on {}", link.name), &error))
             }
             _ => Ok(()),
         }
@@ -271,7 +274,7 @@ impl Part for Address {
     fn stop(&self, _within: Duration) -> Result<(), String> {
         let links = self.links()?;
         self.floating_entries(&links).try_for_each(|(link, assigned)| {
-            let what = format!("cannot take it away from {}", link.name);
+            let what = format!("cannot remove the address from {}", link.name);
             system::remove(link, assigned).map_err(|error| describe_error(&what, &error))
         })?;
         // Success rests on the same evidence as `status`: the kernel no longer lists the address.
@@ -327,7 +330,7 @@ impl Address {
         let mut here = Vec::new();
         for (found_on, assigned) in self.floating_entries(links) {
             if found_on.name != link.name {
-                return Err(format!("{} is on {}, and belongs on {}", self.subnet.ip, found_on.name, link.name));
+                return Err(format!("{} is on {}, but belongs on {}", self.subnet.ip, found_on.name, link.name));
             }
             here.push(assigned);
         }
@@ -354,7 +357,7 @@ impl Address {
             Some(answer) => Some(answer).filter(|other| !other.is_empty()),
             None => {
                 let other = system::other_holder(&links, link, self.subnet.ip)
-                    .map_err(|error| describe_error("cannot ask whether another host has it", &error))?;
+                    .map_err(|error| describe_error("cannot check whether another host has the address", &error))?;
                 // If the result cannot be cached, every check probes again.
                 let _ = cache_file.parent().map(std::fs::create_dir_all);
                 let _ = std::fs::write(&cache_file, other.as_deref().unwrap_or_default());

@@ -27,9 +27,9 @@ pub(crate) fn any_process(group: &str) -> Result<Option<String>, String> {
         return Ok(None);
     }
     let root = hierarchy(Path::new(CGROUP_ROOT))
-        .ok_or_else(|| format!("{CGROUP_ROOT} shows no control groups, so nobody can tell what runs in {group}"))?;
+        .ok_or_else(|| format!("cannot list the processes in {group}: {CGROUP_ROOT} has no control groups"))?;
     let all = all_in(&root.join(group.trim_start_matches('/')))
-        .map_err(|error| format!("nobody can tell what runs in {group}: {error}"))?;
+        .map_err(|error| format!("cannot list the processes in {group}: {error}"))?;
     Ok(all.first().map(proc::name))
 }
 

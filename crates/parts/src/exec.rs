@@ -66,10 +66,10 @@ impl Script {
 
 impl Part for Script {
     fn check(&self) -> Result<(), String> {
-        let file = fs::metadata(&self.path).map_err(|error| format!("it cannot be run: {error}"))?;
+        let file = fs::metadata(&self.path).map_err(|error| format!("cannot run the script: {error}"))?;
         match file.is_file() && file.permissions().mode() & MAY_RUN != 0 {
             true => Ok(()),
-            false => Err(format!("it cannot be run: chmod +x {}", self.path)),
+            false => Err(format!("the script is not executable: chmod +x {}", self.path)),
         }
     }
 

@@ -35,7 +35,9 @@ fn clients_reach_the_new_host_at_once() {
             let begin = now();
             assert_eq!(lan.inside(to, || part.status()), PartState::Running);
             let checked = now() - begin;
-            println!("{ip}: start took {started:?}, the first answer came {answered:?} later, a look took {checked:?}");
+            println!(
+                "{ip}: start took {started:?}, the first answer came {answered:?} later, a check took {checked:?}"
+            );
         }
         lan.inside("old", || part.stop(STOP_TIMEOUT)).unwrap();
     }
@@ -135,7 +137,7 @@ fn stop_removes_the_address_with_any_prefix_from_any_interface() {
         assert_eq!(lan.inside("a", || part.status()), PartState::Running);
         let single = if prefix == 24 { 32 } else { 128 };
         lan.ip("a", &format!("address add {ip}/{single} dev other0"));
-        assert!(unclear(lan.inside("a", || part.status())).contains("is on other0, and belongs on eth0"));
+        assert!(unclear(lan.inside("a", || part.status())).contains("is on other0, but belongs on eth0"));
         lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
         assert_eq!(lan.inside("a", || part.status()), PartState::Stopped);
         assert_eq!(lan.addresses("a", "eth0"), before);
@@ -197,10 +199,10 @@ fn address_marked_duplicate_by_the_kernel_is_added_again() {
     let begin = now();
     while !lan.ip("b", "address show dev eth0").contains("dadfailed") {
         let why = unclear(lan.inside("b", || part.status()));
-        assert!(why.contains("is not used"), "{why}");
+        assert!(why.contains("is not usable"), "{why}");
         assert!(now() - begin < MAX_WAIT);
     }
-    assert!(unclear(lan.inside("b", || part.status())).contains("another host had it when it came"));
+    assert!(unclear(lan.inside("b", || part.status())).contains("another host had the address when it was added"));
     lan.inside("a", || part.stop(STOP_TIMEOUT)).unwrap();
     lan.inside("b", || part.start()).unwrap();
     assert_eq!(lan.inside("b", || part.status()), PartState::Running);
@@ -219,7 +221,7 @@ fn address_neither_runs_nor_starts_without_a_carrier() {
     assert!(lan.inside("a", || part.check()).unwrap_err().contains("eth0 has no link"));
     assert_eq!(lan.inside("a", || part.status()), PartState::Stopped);
     lan.ip("a", "link set eth0 down");
-    assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 is switched off: ip link set eth0 up"));
+    assert!(lan.inside("a", || part.start()).unwrap_err().contains("eth0 is down: run ip link set eth0 up"));
 }
 
 #[test]
@@ -379,7 +381,7 @@ fn invalid_address_is_refused_with_a_reason() {
         ("224.0.0.1/24", "no host can have"),
         ("ff02::1/64", "no host can have"),
         ("fe80::10/64", "name the interface: address fe80::10/64 eth0"),
-        ("192.0.2.10/24 nosuch0", "there is no interface nosuch0; there are: lo"),
+        ("192.0.2.10/24 nosuch0", "there is no interface nosuch0; this host has: lo"),
     ] {
         let error = address(line).check().unwrap_err();
         assert!(error.contains(expected), "{error}");

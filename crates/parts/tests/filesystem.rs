@@ -112,8 +112,8 @@ fn now() -> Duration {
 }
 
 #[test]
-fn a_mount_that_goes_is_told_when_it_happens_and_another_is_not() {
-    if !is_isolated("a_mount_that_goes_is_told_when_it_happens_and_another_is_not", &["--mount"]) {
+fn only_the_unmount_of_its_own_file_system_fires_the_trigger() {
+    if !is_isolated("only_the_unmount_of_its_own_file_system_fires_the_trigger", &["--mount"]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -294,8 +294,8 @@ fn what_has_become_read_only_is_unclear_and_cannot_be_started() {
 }
 
 #[test]
-fn where_that_is_wanted_each_look_writes_to_the_disk_and_follows_no_link_there() {
-    let test = "where_that_is_wanted_each_look_writes_to_the_disk_and_follows_no_link_there";
+fn write_check_writes_to_the_disk_and_follows_no_symlink() {
+    let test = "write_check_writes_to_the_disk_and_follows_no_symlink";
     let Some(lab) = Lab::new(test) else { return };
     let options = Some("noatime,x-hastmon.write".to_owned());
     let part = Filesystem::new(lab.text("disk"), lab.path("www"), None, options);
@@ -310,13 +310,13 @@ fn where_that_is_wanted_each_look_writes_to_the_disk_and_follows_no_link_there()
     let part = Filesystem::new("scratch".to_owned(), lab.path("www"), Some("tmpfs".to_owned()), options);
     part.start().unwrap();
     fs::write(lab.path("www/filler"), vec![1; 65 << 10]).unwrap_err();
-    assert_eq!(part.status(), PartState::Degraded(format!("{} is full: make room there", lab.text("www"))));
+    assert_eq!(part.status(), PartState::Degraded(format!("{} is full: free some space", lab.text("www"))));
     part.stop(STOP_TIMEOUT).unwrap();
     // Nobody can create a file in procfs.
     let options = Some("x-hastmon.write".to_owned());
     let part = Filesystem::new("proc".to_owned(), lab.path("www"), Some("proc".to_owned()), options);
     part.start().unwrap();
-    assert!(matches!(part.status(), PartState::Unclear(why) if why.contains("www takes no writes: ")));
+    assert!(matches!(part.status(), PartState::Unclear(why) if why.contains("www is not writable: ")));
     part.stop(STOP_TIMEOUT).unwrap();
 }
 
@@ -409,8 +409,8 @@ fn a_mount_inside_it_is_named_as_what_keeps_it_busy() {
 }
 
 #[test]
-fn a_file_system_that_does_not_answer_hangs_no_look_at_it() {
-    let test = "a_file_system_that_does_not_answer_hangs_no_look_at_it";
+fn a_file_system_that_does_not_answer_does_not_block_the_status() {
+    let test = "a_file_system_that_does_not_answer_does_not_block_the_status";
     if !is_isolated(test, &["--mount"]) {
         return;
     }
@@ -548,13 +548,13 @@ fn unmountable_device_or_directory_fails_the_check() {
     };
     let cases = [
         (check("/dev/no-such-disk", lab.path(), None), "the device /dev/no-such-disk cannot be used: No such file"),
-        (check("/dev/null", lab.path(), None), "/dev/null is no block device"),
+        (check("/dev/null", lab.path(), None), "/dev/null is not a block device"),
         (check("/etc", lab.path(), None), "/etc is a directory"),
-        (check("vg0/www", lab.path(), None), "vg0/www is no device: write its whole path, such as /dev/vg0/www"),
+        (check("vg0/www", lab.path(), None), "vg0/www is not a device: use its full path, such as /dev/vg0/www"),
         (check("UUID=no-such-number", lab.path(), None), "no disk of this host has UUID=no-such-number"),
         (check(image, &lab.path().join("none"), None), "none cannot be used: No such file"),
-        (check(image, &file, None), "file is no directory"),
-        (check(image, Path::new("srv/www"), None), "srv/www must be a whole path"),
+        (check(image, &file, None), "file is not a directory"),
+        (check(image, Path::new("srv/www"), None), "srv/www must be an absolute path"),
     ];
     for (error, expected) in cases {
         assert!(error.contains(expected), "{error}");

@@ -173,8 +173,8 @@ fn a_database_comes_and_goes_with_pgsql() {
 }
 
 #[test]
-fn what_is_not_installed_is_told_and_is_not_running() {
-    if !is_isolated("what_is_not_installed_is_told_and_is_not_running") {
+fn missing_software_is_reported_and_counts_as_stopped() {
+    if !is_isolated("missing_software_is_reported_and_counts_as_stopped") {
         return;
     }
     let part = part("heartbeat:pgsql", &[("pgctl", "/none/pg_ctl"), ("psql", "/none/psql")]);
@@ -192,7 +192,10 @@ fn parameters_that_are_unknown_or_missing_are_named() {
         return;
     }
     let error = part("heartbeat:IPaddr2", &[("ip", "192.0.2.10"), ("netmask", "24")]).check().unwrap_err();
-    assert!(error.starts_with("ocf:heartbeat:IPaddr2 has no parameter netmask, but ip, nic, cidr_netmask,"), "{error}");
+    assert!(
+        error.starts_with("ocf:heartbeat:IPaddr2 has no parameter netmask; its parameters are ip, nic, cidr_netmask,"),
+        "{error}"
+    );
     let error = part("heartbeat:IPaddr2", &[("nic", "lo")]).check().unwrap_err();
     assert_eq!(error, "ocf:heartbeat:IPaddr2 needs the parameter ip=...");
     let error = part("heartbeat:IPaddr3", &[]).check().unwrap_err();
@@ -247,14 +250,14 @@ fn exit_codes_become_states_and_errors_with_the_reason_of_the_agent() {
     let unclear = |state| matches!(state, PartState::Unclear(why) if why.ends_with(": the disk is full"));
     for (code, is_expected, words) in [
         (0, &runs as &dyn Fn(PartState) -> bool, ""),
-        (1, &unclear, "it has failed"),
-        (2, &unclear, "a parameter is wrong"),
-        (4, &unclear, "something is not permitted"),
+        (1, &unclear, "failed"),
+        (2, &unclear, "invalid parameter"),
+        (4, &unclear, "insufficient permissions"),
         (5, &stopped, "small is not installed here, or lacks a file"),
-        (6, &unclear, "small is not configured as it must be"),
-        (7, &stopped, "it does not run"),
-        (8, &runs, "it has failed"),
-        (9, &unclear, "it has failed as the promoted one"),
+        (6, &unclear, "small is not configured correctly"),
+        (7, &stopped, "not running"),
+        (8, &runs, "failed"),
+        (9, &unclear, "failed in the promoted role"),
     ] {
         fs::write(lab.path().join("code"), code.to_string()).unwrap();
         assert!(is_expected(part.status()), "{code}: {:?}", part.status());
@@ -286,8 +289,8 @@ fn a_service_that_keeps_the_output_of_its_agent_delays_nobody_and_lives_on() {
 }
 
 #[test]
-fn a_stop_that_takes_too_long_tells_how_far_it_came() {
-    if !is_isolated("a_stop_that_takes_too_long_tells_how_far_it_came") {
+fn a_stop_that_times_out_reports_its_last_output() {
+    if !is_isolated("a_stop_that_times_out_reports_its_last_output") {
         return;
     }
     let lab = small_agent("echo waiting for clients >&2; exec sleep 60");
@@ -295,16 +298,15 @@ fn a_stop_that_takes_too_long_tells_how_far_it_came() {
     let start = now();
     let error = part.stop(Duration::from_secs(2)).unwrap_err();
     assert!(now() - start < Duration::from_secs(2));
-    assert_eq!(error, "ocf:test:small stop: it has not ended in time: waiting for clients");
+    assert_eq!(error, "ocf:test:small stop: timed out: waiting for clients");
 }
 
 #[test]
-fn an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line() {
-    if !is_isolated("an_agent_that_prints_without_end_takes_little_memory_and_is_told_in_one_line") {
+fn an_agent_that_prints_without_end_takes_little_memory_and_is_quoted_in_one_line() {
+    if !is_isolated("an_agent_that_prints_without_end_takes_little_memory_and_is_quoted_in_one_line") {
         return;
     }
-    let lab =
-        small_agent("yes 'a long line of an agent that has much to tell' | head -c 300000000; echo the end; exit 1");
+    let lab = small_agent("yes 'a long line of an agent that prints a lot' | head -c 300000000; echo the end; exit 1");
     let part = part("test:small", &[("place", lab.path().to_str().unwrap())]);
     let error = part.start().unwrap_err();
     assert!(error.ends_with("the end") && error.len() < 1000 && !error.contains('\n'), "{error}");
@@ -322,7 +324,7 @@ fn invalid_agent_and_parameter_names_are_rejected() {
     for agent in
         ["", "IPaddr2", "ocf:IPaddr2", "heartbeat:", ":IPaddr2", "heartbeat:../../sh", "a:b:c", "..:sh", "a: b"]
     {
-        let expected = format!("{agent} names no OCF agent: write PROVIDER:NAME, such as heartbeat:IPaddr2");
+        let expected = format!("{agent} is not a valid OCF agent name: write PROVIDER:NAME, such as heartbeat:IPaddr2");
         assert_eq!(new(agent, &[]), Some(expected));
     }
     for name in ["", "a b", "a=b", "a\0"] {

@@ -78,7 +78,7 @@ fn wait_for_more_output(before: u64) {
     let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap();
     let began = now();
     while length("web.log") < before + SOME_LINES {
-        assert!(now() - began < STOP_TIMEOUT, "it does not print on");
+        assert!(now() - began < STOP_TIMEOUT, "the program has stopped printing");
         std::thread::yield_now();
     }
 }
@@ -100,7 +100,7 @@ fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
     let before = length("web.log");
     wait_for_more_output(before);
     let why = degraded_reason(web.status());
-    assert!(why.starts_with("the file system of /var/log/hastmon is full") && why.contains("make room"), "{why}");
+    assert!(why.starts_with("the file system of /var/log/hastmon is full") && why.contains("free some space"), "{why}");
     // Use up the reserved space several times.
     for _ in 0..4 {
         let mut log = File::options().append(true).open(Path::new(LOGS).join("web.log")).unwrap();
@@ -138,6 +138,6 @@ fn a_program_starts_where_it_cannot_print_and_says_so() {
     let mail = program("mail");
     mail.start().unwrap();
     let why = degraded_reason(mail.status());
-    assert!(why.starts_with("what it prints is lost until it is started anew"), "{why}");
+    assert!(why.starts_with("the program's output is lost until it is restarted"), "{why}");
     mail.stop(STOP_TIMEOUT).unwrap();
 }

@@ -37,10 +37,10 @@ impl Link {
         let name = &self.name;
         if !self.is_up {
             let command = if cfg!(target_os = "linux") { "ip link set" } else { "ifconfig" };
-            return Some(format!("{name} is switched off: {command} {name} up"));
+            return Some(format!("{name} is down: run {command} {name} up"));
         }
         (!self.has_carrier)
-            .then(|| format!("{name} has no link: look at its cable, its switch port or its virtual network"))
+            .then(|| format!("{name} has no link: check its cable, its switch port or its virtual network"))
     }
 }
 

@@ -183,7 +183,7 @@ pub(super) fn explain(error: &io::Error) -> String {
     match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
         Some(rustix::io::Errno::PERM) => format!("{error}: {CAPABILITIES_HINT}"),
         Some(rustix::io::Errno::ACCESS) => {
-            format!("{error}: IPv6 is switched off there (sysctl net.ipv6.conf.INTERFACE.disable_ipv6)")
+            format!("{error}: IPv6 is disabled on the interface (sysctl net.ipv6.conf.INTERFACE.disable_ipv6)")
         }
         _ => error.to_string(),
     }
@@ -201,7 +201,7 @@ pub(super) fn check_permission() -> Result<(), String> {
     }
     match crate::proc::bits("CapEff") {
         Some(bits) if bits & NEEDED != NEEDED => Err(format!(
-            "{CAPABILITIES_HINT}: root lacks one here; look at CapabilityBoundingSet of its unit, or at the container"
+            "{CAPABILITIES_HINT}: root lacks one here; check CapabilityBoundingSet= of hastmon's unit, or the container's settings"
         )),
         _ => Ok(()),
     }

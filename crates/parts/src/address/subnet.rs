@@ -47,7 +47,7 @@ impl Subnet {
     pub(super) fn check(&self) -> Result<(), String> {
         let longest = self.max_prefix();
         if self.prefix == 0 || self.prefix > longest {
-            return Err(format!("the length after the / must be 1 to {longest}, as in {}", self.example()));
+            return Err(format!("the prefix length after the / must be 1 to {longest}, as in {}", self.example()));
         }
         if self.ip.is_unspecified() || self.ip.is_multicast() || self.ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
             return Err(format!("no host can have this address; write one like {}", self.example()));

@@ -73,7 +73,7 @@ pub(super) fn is_other(mount: &Mount, device: &str, _table: &[Mount]) -> bool {
 
 /// A hint on how to find the users of a mount, which only root's tools can list.
 pub(super) fn keeps_busy(mount: &Mount) -> String {
-    format!("`fstat -f {}` tells who uses it", mount.directory.display())
+    format!("`fstat -f {}` lists its users", mount.directory.display())
 }
 
 /// Where the device is mounted. Without device numbers, it is matched by name alone.
@@ -138,6 +138,6 @@ pub(super) fn repair(device: &str, kind: Option<&str>) -> Result<(), String> {
         Ok(result) => {
             Err(format!("fsck -p cannot repair {device}: {}; run `fsck -t ufs {device}` by hand", result.reason()))
         }
-        Err(error) => Err(format!("{device} cannot be checked: the program fsck cannot be run: {error}")),
+        Err(error) => Err(format!("{device} cannot be checked: cannot run fsck: {error}")),
     }
 }

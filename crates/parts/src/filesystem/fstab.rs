@@ -34,7 +34,7 @@ pub(super) fn check_not_mounted_at_boot(fstab: &Path, device: &str, directory: &
         if same_disk || Path::new(&target).components().eq(directory.components()) {
             return Err(format!(
                 "line {number} of {} mounts {} on {} without hastmon, and most file systems are destroyed when two nodes mount them: \
-                 remove the line, and give its options to the filesystem in hastmon.conf",
+                 remove the line, and move its options to the filesystem line in hastmon.conf",
                 fstab.display(),
                 source.display(),
                 target.display(),

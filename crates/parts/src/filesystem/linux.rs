@@ -170,7 +170,7 @@ pub(super) fn keeps_busy(mount: &Mount) -> String {
     let ids = ids_with_copies(std::slice::from_ref(mount));
     named.extend(users::describe(|file| ids.contains(&file.mount)));
     if named.is_empty() {
-        return "no process has a file there: look for a loop device, swap space or an NFS server that uses it"
+        return "no process has a file open there: look for a loop device, swap space or an NFS server that uses it"
             .to_owned();
     }
     short_list(named)
@@ -278,7 +278,7 @@ pub(super) fn still_used(device: &str, recorded: Option<&RecordedMount>) -> Opti
         return Some(format!("mounted on {}, here or in a container: unmount it there", copy.directory.display()));
     }
     let holders = users::describe(|file| file.disk == Some(used));
-    let who = if holders.is_empty() { "no process has a file of it".to_owned() } else { short_list(holders) };
+    let who = if holders.is_empty() { "no process has a file open on it".to_owned() } else { short_list(holders) };
     Some(format!(
         "in use, though it is mounted nowhere, as during write-back, after `umount -l` or while fsck runs: {who}"
     ))

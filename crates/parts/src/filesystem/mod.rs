@@ -109,7 +109,7 @@ impl Filesystem {
 
     /// The mounts on the directory, lowest first, each with whether it is ours.
     fn mounts(&self) -> Result<Vec<(Mount, bool)>, String> {
-        let table = system::table().map_err(|error| format!("the table of mounts cannot be read: {error}"))?;
+        let table = system::table().map_err(|error| format!("cannot read the mount table: {error}"))?;
         let record = MountRecord::of(&self.directory);
         let with_owner = |mount: Mount| {
             let ours = !system::is_other(&mount, &self.device, &table) || record.has(&self.device, &mount);
@@ -229,9 +229,9 @@ impl Filesystem {
             Ok(()) => PartState::Running,
             // A full disk would be full on any other node too, so this is only a warning.
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                PartState::Degraded(format!("{directory} is full: make room there"))
+                PartState::Degraded(format!("{directory} is full: free some space"))
             }
-            Err(error) => PartState::Unclear(format!("{directory} takes no writes: {error}: see dmesg")),
+            Err(error) => PartState::Unclear(format!("{directory} is not writable: {error}: see dmesg")),
         }
     }
 
@@ -254,7 +254,7 @@ impl Filesystem {
         match run(&mut mount, None) {
             Ok(result) if result.succeeded() => Ok(()),
             Ok(result) => Err(format!("{what}: {}", result.reason())),
-            Err(error) => Err(format!("{what}: the program mount cannot be run: {error}")),
+            Err(error) => Err(format!("{what}: cannot run mount: {error}")),
         }
     }
 
@@ -266,13 +266,13 @@ impl Filesystem {
             let found = node.exists()
                 || run(Command::new("findfs").arg(device).env("PATH", PATH), None)
                     .is_ok_and(|result| result.succeeded());
-            let missing = || format!("no disk of this host has {device}: `blkid` lists what there is");
+            let missing = || format!("no disk of this host has {device}: `blkid` lists the disks");
             return found.then_some(()).ok_or_else(missing);
         }
         if !device.starts_with('/') {
             // A network file system, or one with a free-form source name such as tmpfs.
             let known = device.contains(':') || self.kind.as_ref().is_some_and(|kind| !needs_disk(kind));
-            let unknown = || format!("{device} is no device: write its whole path, such as /dev/{device}");
+            let unknown = || format!("{device} is not a device: use its full path, such as /dev/{device}");
             return known.then_some(()).ok_or_else(unknown);
         }
         if device.starts_with("//") {
@@ -283,19 +283,19 @@ impl Filesystem {
         if is_disk(found.file_type()) || found.is_file() || found.is_dir() && bound {
             return Ok(());
         }
-        let what = if found.is_dir() { "a directory" } else { "no block device" };
-        Err(format!("{device} is {what}: name the disk or the image that is to be mounted"))
+        let what = if found.is_dir() { "a directory" } else { "not a block device" };
+        Err(format!("{device} is {what}: name the disk or image to mount"))
     }
 
     fn check_directory(&self) -> Result<(), String> {
         let directory = self.directory.display();
         if !self.directory.is_absolute() {
-            return Err(format!("the directory {directory} must be a whole path, such as /srv/www"));
+            return Err(format!("the directory {directory} must be an absolute path, such as /srv/www"));
         }
         match self.directory.metadata() {
             Ok(found) if found.is_dir() => Ok(()),
-            Ok(_) => Err(format!("{directory} is no directory: nothing can be mounted there")),
-            Err(error) => Err(format!("the directory {directory} cannot be used: {error}; make it on each node")),
+            Ok(_) => Err(format!("{directory} is not a directory: nothing can be mounted there")),
+            Err(error) => Err(format!("the directory {directory} cannot be used: {error}; create it on each node")),
         }
     }
 }
@@ -344,7 +344,7 @@ impl Part for Filesystem {
                 let found = mounts.last().map_or("nothing", |(mount, _)| &mount.source);
                 let (device, directory) = (&self.device, self.directory.display());
                 Err(format!(
-                    "mount says that {device} is mounted on {directory}, but the table of mounts has {found} there"
+                    "mount reports that {device} is mounted on {directory}, but the mount table has {found} there"
                 ))
             }
         }

@@ -57,7 +57,7 @@ impl<'a> Stop<'a> {
             // This process may be killed as soon as the mount has left the table.
             filesystem.mark_in_use();
             filesystem.record_mount(&mounts, |mount| system::is_same(mount, &filesystem.device));
-            let table = system::table().map_err(|error| format!("the table of mounts cannot be read: {error}"))?;
+            let table = system::table().map_err(|error| format!("cannot read the mount table: {error}"))?;
             let tree = if filesystem.keeps_users { vec![top.clone()] } else { subtree(&table, top) };
             system::isolate(&tree, &table)?;
             let next = innermost(&tree, top);
@@ -121,16 +121,16 @@ enum Refusal {
 
 fn unmount(directory: &Path, within: Duration) -> Result<(), Refusal> {
     let mut umount = Command::new("umount");
-    // In English: its words tell whether it is busy.
+    // The message is matched to detect a busy mount, so it must be in English.
     umount.env("PATH", PATH).env("LC_ALL", "C").arg("--").arg(directory);
     // The last try gets as long as the others, or it could never succeed.
     match run(&mut umount, Some(within.max(BETWEEN_TRIES))) {
         Ok(ended) if ended.succeeded() => Ok(()),
         Ok(ended) if ended.status.is_none() => Err(Refusal::Other(
-            "umount has not ended in time, because the disk or the server is slow or gone: see dmesg".to_owned(),
+            "umount timed out because the disk or the server is slow or unreachable: see dmesg".to_owned(),
         )),
         Ok(ended) if ended.errors.to_lowercase().contains("busy") => Err(Refusal::Busy),
         Ok(ended) => Err(Refusal::Other(ended.reason())),
-        Err(error) => Err(Refusal::Other(format!("the program umount cannot be run: {error}"))),
+        Err(error) => Err(Refusal::Other(format!("cannot run umount: {error}"))),
     }
 }

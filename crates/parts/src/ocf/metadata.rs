@@ -39,7 +39,7 @@ impl Metadata {
         let options = ParsingOptions { allow_dtd: true, nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
         let tree = Document::parse_with_options(text.trim_start(), options).map_err(|error| error.to_string())?;
         if !tree.root_element().has_tag_name("resource-agent") {
-            return Err("it has no element resource-agent".to_owned());
+            return Err("the resource-agent element is missing".to_owned());
         }
         let all = |tag: &'static str| tree.descendants().filter(move |node| node.has_tag_name(tag));
         Ok(Self {

@@ -91,12 +91,14 @@ impl Ocf {
         let parts = agent.strip_prefix("ocf:").unwrap_or(&agent).split_once(':');
         let is_file = |name: &str| !name.starts_with('.') && is_word(name, "_-.+");
         let Some((provider, name)) = parts.filter(|(provider, name)| is_file(provider) && is_file(name)) else {
-            return Err(format!("{agent} names no OCF agent: write PROVIDER:NAME, such as heartbeat:IPaddr2"));
+            return Err(format!(
+                "{agent} is not a valid OCF agent name: write PROVIDER:NAME, such as heartbeat:IPaddr2"
+            ));
         };
         for (number, (name, value)) in parameters.iter().enumerate() {
             if !is_word(name, "_-") || value.contains('\0') {
                 return Err(format!(
-                    "{name}={value} is no parameter of an OCF agent: write NAME=VALUE, such as ip=192.0.2.10"
+                    "{name}={value} is not a valid OCF parameter: write NAME=VALUE, such as ip=192.0.2.10"
                 ));
             }
             if parameters.iter().take(number).any(|(earlier, _)| earlier == name) {
@@ -146,7 +148,7 @@ impl Ocf {
         if !result.succeeded() {
             return Err(self.failure("meta-data", &result));
         }
-        let unreadable = |error| format!("{} describes itself in a way that cannot be read: {error}", self.agent());
+        let unreadable = |error| format!("cannot parse the metadata of {}: {error}", self.agent());
         Metadata::read(&result.output).map_err(unreadable)
     }
 
@@ -232,16 +234,16 @@ impl Ocf {
     fn failure(&self, action: &str, result: &RunOutput) -> String {
         let name = &self.name;
         let what = match result.status.map(|status| status.code()) {
-            None => "it has not ended in time".to_owned(),
-            Some(Some(code::ARGUMENTS)) => "a parameter is wrong".to_owned(),
-            Some(Some(code::UNKNOWN_ACTION)) => "the agent cannot do that".to_owned(),
-            Some(Some(code::PERMISSION)) => "something is not permitted".to_owned(),
+            None => "timed out".to_owned(),
+            Some(Some(code::ARGUMENTS)) => "invalid parameter".to_owned(),
+            Some(Some(code::UNKNOWN_ACTION)) => "action not implemented".to_owned(),
+            Some(Some(code::PERMISSION)) => "insufficient permissions".to_owned(),
             Some(Some(code::NOT_INSTALLED)) => format!("{name} is not installed here, or lacks a file"),
-            Some(Some(code::NOT_CONFIGURED)) => format!("{name} is not configured as it must be"),
-            Some(Some(code::NOT_RUNNING)) => "it does not run".to_owned(),
-            Some(Some(code::PROMOTED_FAILED)) => "it has failed as the promoted one".to_owned(),
-            Some(Some(_)) => "it has failed".to_owned(),
-            Some(None) => "the agent was ended by a signal".to_owned(),
+            Some(Some(code::NOT_CONFIGURED)) => format!("{name} is not configured correctly"),
+            Some(Some(code::NOT_RUNNING)) => "not running".to_owned(),
+            Some(Some(code::PROMOTED_FAILED)) => "failed in the promoted role".to_owned(),
+            Some(Some(_)) => "failed".to_owned(),
+            Some(None) => "the agent was killed by a signal".to_owned(),
         };
         let reasons: Vec<_> = result.errors.lines().filter_map(|line| line.strip_prefix(REASON_PREFIX)).collect();
         let reason = if reasons.is_empty() { result.reason() } else { last_lines(&reasons.join("\n")) };
@@ -253,7 +255,7 @@ impl Ocf {
         let special = |name: &str| ALWAYS_KNOWN.contains(&name) || name.starts_with("CRM_meta_");
         if let Some((name, _)) = self.parameters.iter().find(|(name, _)| !known(name) && !special(name)) {
             let names: Vec<_> = metadata.parameters.iter().map(|parameter| parameter.name.as_str()).collect();
-            return Err(format!("{} has no parameter {name}, but {}", self.agent(), names.join(", ")));
+            return Err(format!("{} has no parameter {name}; its parameters are {}", self.agent(), names.join(", ")));
         }
         let given = |name: &str| self.parameters.iter().any(|(given, _)| given == name);
         match metadata.parameters.iter().find(|parameter| parameter.required && !given(&parameter.name)) {
@@ -271,7 +273,7 @@ impl Part for Ocf {
 
     fn check(&self) -> Result<(), String> {
         self.check_parameters(self.metadata()?)?;
-        self.not_installed().map_or(Ok(()), |why| Err(format!("{why} (it may start all the same: try it)")))
+        self.not_installed().map_or(Ok(()), |why| Err(format!("{why} (the agent may still start: try it)")))
     }
 
     /// Pacemaker neither runs `validate-all` nor enforces the metadata, so agents that work can fail both. The proof is
@@ -286,7 +288,7 @@ impl Part for Ocf {
     /// Some agents validate more strictly than they start, and the disk with their files may be on another node.
     fn warning(&self) -> Option<String> {
         let (_, why) = self.validation().filter(|_| self.not_installed().is_none())?;
-        Some(format!("{why} (it may start all the same: try it)"))
+        Some(format!("{why} (the agent may still start: try it)"))
     }
 
     fn is_agent(&self) -> bool {

@@ -13,7 +13,7 @@ use super::unrecorded::RECORD_VARIABLE;
 /// [`Process`](super::Process) added to its launcher. Returns only on failure, with the reason.
 pub fn launch(mut args: impl Iterator<Item = String>) -> String {
     let (Some(record_file), Some(program)) = (RecordFile::from_args(&mut args), args.next()) else {
-        return "this is a part of hastmon, and not to be started by hand".to_owned();
+        return "this is an internal helper of hastmon; do not start it by hand".to_owned();
     };
     // This fails only if the process already has its own session.
     let _ = setsid();
@@ -29,6 +29,6 @@ pub fn launch(mut args: impl Iterator<Item = String>) -> String {
                 .exec();
             format!("{program}: {error}")
         }
-        Err(error) => format!("{program} cannot be put on record: {error}"),
+        Err(error) => format!("cannot record the process of {program}: {error}"),
     }
 }

@@ -143,17 +143,14 @@ impl Process {
         let program = self.program();
         if left && status.success() {
             return format!(
-                "{program} has gone into the background, where nobody sees whether it works: have it stay in the foreground \
+                "{program} has gone into the background, where it cannot be monitored: keep it in the foreground \
                  (an option such as -f, -n, -D or --foreground)"
             );
         }
         let last_output = self.output.since(record.map_or(0, |record| record.printed_before));
-        let last_output = if last_output.is_empty() {
-            "it has said nothing".to_owned()
-        } else {
-            format!("its last words: {last_output}")
-        };
-        format!("{program} has ended right after its start ({status}); {last_output}; all of them: {}", self.output)
+        let last_output =
+            if last_output.is_empty() { "no output".to_owned() } else { format!("last output: {last_output}") };
+        format!("{program} exited right after its start ({status}); {last_output}; full log: {}", self.output)
     }
 
     /// Signals the program's processes until they are gone or `until` is reached, and returns those still alive. A
@@ -191,7 +188,7 @@ impl Process {
             return self.record_file.mark_stopped(record);
         };
         Err(format!(
-            "process {} of {} has not ended, though it was killed: see where it hangs: ps -o pid,stat,wchan,args -p {process}",
+            "process {} of {} still runs after SIGKILL; to see where it hangs, run: ps -o pid,stat,wchan,args -p {process}",
             table::name(*process),
             self.program()
         ))
@@ -207,7 +204,7 @@ impl Part for Process {
     fn warning(&self) -> Option<String> {
         let client = container::detached_client(&self.argv.join(" "))?;
         Some(format!(
-            "{client} runs the container apart from itself, so it goes on when {client} is killed, and may run on two nodes: use a unit with \
+            "the container keeps running when {client} is killed, and may then run on two nodes: use a unit with \
              ExecStop={client} stop NAME, or an exec script"
         ))
     }
@@ -237,7 +234,7 @@ impl Part for Process {
         if let Some(process) = Self::signal_until_gone(&record, Signal::TERM, began + graceful)?.first() {
             // Print to stderr like a script, so that the message reaches the log.
             eprintln!(
-                "{} has not ended {:.1} s after the signal TERM, and is KILLED: if it needs longer, raise stop_timeout",
+                "{} did not exit within {:.1} s of SIGTERM and is KILLED: if it needs longer, raise stop_timeout",
                 table::name(*process),
                 graceful.as_secs_f64()
             );
@@ -263,7 +260,7 @@ impl Part for Process {
         match record.live_processes() {
             Ok(left) => left.first().map_or(PartState::Stopped, |process| {
                 PartState::Unclear(format!(
-                    "{} has ended, but its process {} still runs",
+                    "{} has exited, but its process {} still runs",
                     self.program(),
                     table::name(*process)
                 ))
@@ -293,11 +290,11 @@ impl Part for Process {
         // The program is not our child, so its exit status is not available.
         Some(if last_output.is_empty() {
             format!(
-                "{program} has ended, and has said nothing in {}: the kernel may have killed it, when memory was short: journalctl -k, or dmesg",
+                "{program} exited and wrote nothing to {}; the kernel may have killed it for lack of memory: see journalctl -k, or dmesg",
                 self.output
             )
         } else {
-            format!("{program} has ended; its last words: {last_output}; all of them: {}", self.output)
+            format!("{program} exited; last output: {last_output}; full log: {}", self.output)
         })
     }
 }

@@ -78,17 +78,17 @@ impl LogFile {
         let opened = File::options().read(true).append(true).open(&self.0);
         let mut file = opened.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!(
-                "what it prints is lost until it is started anew: {self} was removed, or there was no room for it (df -h {DIRECTORY})"
+                "the program's output is lost until it is restarted: {self} was removed, or the disk was full (df -h {DIRECTORY})"
             ),
-            _ => format!("what it prints is lost: {self}: {error}"),
+            _ => format!("the program's output is lost: {self}: {error}"),
         })?;
-        self.rotate(&mut file).map_err(|error| format!("{self} is large and cannot be put aside: {error}"))?;
+        self.rotate(&mut file).map_err(|error| format!("{self} is large and cannot be rotated: {error}"))?;
         if self.make_room(&mut file) && has_free_space(&file) {
             return Ok(());
         }
         let directory = self.0.parent().unwrap_or(&self.0).display();
         Err(format!(
-            "the file system of {directory} is full, and a program that cannot print there may fail: make room (df -h {directory})"
+            "the file system of {directory} is full, and the program may fail when it writes its output: free some space (df -h {directory})"
         ))
     }
 

@@ -75,9 +75,10 @@ impl RecordFile {
             Ok(text) if text.starts_with(STOPPED) => Ok(RecordContents::Stopped),
             Ok(text) => Ok(ProcessRecord::parse(&text).map_or(RecordContents::Nothing, RecordContents::Started)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(RecordContents::Nothing),
-            Err(error) => {
-                Err(format!("{} cannot be read, so nobody can tell what runs: {error}", self.record.display()))
-            }
+            Err(error) => Err(format!(
+                "{} cannot be read, so the state of the process is unknown: {error}",
+                self.record.display()
+            )),
         }
     }
 
@@ -93,7 +94,7 @@ impl RecordFile {
             RecordContents::Nothing => {}
         }
         let members = unrecorded::members(&self.record, &self.group).map_err(|error| {
-            format!("{} is gone, and nobody can tell what runs without it: {error}", self.record.display())
+            format!("{} is missing, and the search for its processes failed: {error}", self.record.display())
         })?;
         let found = self.record_of(&members);
         // If the file cannot be written, the next check searches again.
@@ -136,10 +137,10 @@ impl RecordFile {
         let is_other = flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
             || self.read().ok().flatten().is_some_and(|record| record.runs());
         if is_other {
-            return Err(io::Error::new(ErrorKind::AlreadyExists, "it was started a moment ago"));
+            return Err(io::Error::new(ErrorKind::AlreadyExists, "the program has just been started by another call"));
         }
         let Some(ProcessEntry { process, start_time, .. }) = table::find(rustix::process::getpid()) else {
-            return Err(io::Error::other("the system does not show this process"));
+            return Err(io::Error::other("the process is missing from the process table"));
         };
         let record = ProcessRecord { main: process, start_time, printed_before, group: self.join_group() };
         // Overwrite in place, so that the file is never empty.
@@ -227,7 +228,8 @@ impl ProcessRecord {
     /// # Errors
     /// If the control group or the process table cannot be read.
     pub(super) fn live_processes(&self) -> Result<Vec<Pid>, String> {
-        let unclear = |error: io::Error| format!("nobody can tell what is left of process {}: {error}", self.main);
+        let unclear =
+            |error: io::Error| format!("cannot list the remaining children of process {}: {error}", self.main);
         #[cfg(target_os = "linux")]
         if let Some(group) = &self.group {
             return control_group::all_in(group).map_err(unclear);

@@ -60,7 +60,7 @@ pub(super) fn run(
     let late = || {
         // Leave out the options, which only clutter the message.
         let words: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();
-        format!("\"{program} {}\" has not ended in time", words.join(" "))
+        format!("\"{program} {}\" timed out", words.join(" "))
     };
     Ok(CommandOutput { status: result.status.ok_or_else(late)?, text: result.output + &result.errors })
 }
@@ -84,7 +84,7 @@ mod tests {
         for script in ["exec sleep 60", "exec sleep 60 >/dev/null 2>&1"] {
             let began = now();
             let error = shell(script, Duration::from_millis(200)).err().unwrap();
-            assert!(error.contains("has not ended in time"), "{error}");
+            assert!(error.contains("timed out"), "{error}");
             assert!(now() - began < Duration::from_secs(20));
         }
     }

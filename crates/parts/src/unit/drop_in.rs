@@ -163,7 +163,7 @@ impl UnitGuard {
 
     /// Allows the unit to start, including automatic restarts by systemd. `lines`: the initial run state.
     pub(super) fn permit(&self, lines: &[String]) -> Result<(), String> {
-        write_private(&self.permission, &lines.join("\n")).map_err(|why| format!("nothing is started, because {why}"))
+        write_private(&self.permission, &lines.join("\n")).map_err(|why| format!("cannot start the unit because {why}"))
     }
 
     /// Whether hastmon lets the unit run, and has not stopped it since.

@@ -175,7 +175,7 @@ impl UnitProperties {
             "inactive" | "failed" => match control_group::any_process(self.get("ControlGroup")) {
                 Ok(None) => PartState::Stopped,
                 Ok(Some(process)) => {
-                    PartState::Unclear(format!("{id} has ended, but its process {process} still runs"))
+                    PartState::Unclear(format!("{id} has exited, but its process {process} still runs"))
                 }
                 Err(error) => PartState::Unclear(error),
             },
@@ -185,10 +185,9 @@ impl UnitProperties {
             {
                 PartState::Running
             }
-            _ if self.get("SubState").starts_with("auto-restart") => PartState::Unclear(format!(
-                "{id} has ended ({}), and systemd is about to start it again",
-                self.outcome()
-            )),
+            _ if self.get("SubState").starts_with("auto-restart") => {
+                PartState::Unclear(format!("{id} exited ({}), and systemd is about to restart it", self.outcome()))
+            }
             state => PartState::Unclear(format!("{id} is {state} ({})", self.get("SubState"))),
         }
     }
@@ -314,7 +313,7 @@ impl UnitFamily {
                 (_, PartState::Unclear(why)) => return PartState::Unclear(why),
                 (PartState::Stopped, PartState::Running) => {
                     return PartState::Unclear(format!(
-                        "{id} has ended, but {}, which is part of it, still runs",
+                        "{id} has stopped, but {}, which is part of it, still runs",
                         member.id()
                     ));
                 }
@@ -335,7 +334,7 @@ impl UnitFamily {
         if self.unit.get("UnitFileState") == "enabled" {
             return Some((&self.unit, "it is enabled"));
         }
-        self.all().find(|unit| unit.starts_at_boot()).map(|unit| (unit, "a target of the boot wants it"))
+        self.all().find(|unit| unit.starts_at_boot()).map(|unit| (unit, "a boot target wants it"))
     }
 
     /// A service that this target starts but does not stop.
@@ -395,14 +394,14 @@ Wants=
             assert_eq!(state(over, "dead"), PartState::Stopped);
         }
         assert_eq!(why(state("deactivating", "stop-sigterm")), "a.service is deactivating (stop-sigterm)");
-        assert!(why(state("activating", "auto-restart")).contains("about to start it again"));
+        assert!(why(state("activating", "auto-restart")).contains("about to restart it"));
         let again = |how: &str| {
             family(&format!(
                 "Id=a.service\nActiveState=activating\nSubState=auto-restart\nRestart=always\nResult={how}\n"
             ))
         };
         assert_eq!(again("success").state(), PartState::Running, "a worker that begins afresh");
-        assert!(why(again("exit-code").state()).contains("has ended (Result=exit-code)"));
+        assert!(why(again("exit-code").state()).contains("exited (Result=exit-code)"));
         assert!(why(family("Id=a.service\nActiveState=inactive\nJob=7\n").state()).contains("has a job queued"));
         assert_eq!(why(state("", "")), "a.service is  ()");
     }

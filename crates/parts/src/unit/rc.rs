@@ -30,13 +30,11 @@ impl Part for RcService {
         let name = &self.name;
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         if name.is_empty() || name.starts_with('-') || !name.bytes().all(is_valid) {
-            return Err(format!("\"{name}\" is no name of a service: \"service -l\" shows them"));
+            return Err(format!("\"{name}\" is not a valid service name: \"service -l\" lists the services"));
         }
         let all = run(&self.path, "service", &["-l"], None)?;
         if !all.text.lines().any(|line| line.trim() == name) {
-            return Err(format!(
-                "there is no service {name} on this host: install what brings it, or see \"service -l\""
-            ));
+            return Err(format!("there is no service {name} on this host: install its package, or see \"service -l\""));
         }
         if self.service("enabled", None)?.status.success() {
             return Err(format!("each boot starts {name}, so it may run on two hosts: service {name} disable"));
@@ -58,7 +56,7 @@ impl Part for RcService {
         match self.status() {
             PartState::Running | PartState::Degraded(_) => Ok(()),
             PartState::Stopped => {
-                Err(format!("{name} does not run after its start ({}): service {name} onestart", output.status))
+                Err(format!("{name} is not running after its start ({}): service {name} onestart", output.status))
             }
             PartState::Unclear(why) => Err(why),
         }
@@ -77,7 +75,7 @@ impl Part for RcService {
                 PartState::Stopped => return Ok(()),
                 state if now() >= end => {
                     let why = if let PartState::Unclear(why) = state { why } else { output.first_line().to_owned() };
-                    return Err(format!("{} still runs, though it was killed: {why}", self.name));
+                    return Err(format!("{} still runs after being killed: {why}", self.name));
                 }
                 _ if now() >= graceful => {
                     let processes = processes(&output.text);
@@ -100,12 +98,12 @@ impl RcService {
     fn state(&self, output: &CommandOutput) -> PartState {
         let name = &self.name;
         // A script without a status command prints its usage and exits as if the service were stopped.
-        let cannot_tell = output.text.contains("Usage:") || output.text.contains("unknown directive");
+        let is_unsupported = output.text.contains("Usage:") || output.text.contains("unknown directive");
         match output.status.code() {
             Some(0) => PartState::Running,
-            Some(1) if !cannot_tell => PartState::Stopped,
+            Some(1) if !is_unsupported => PartState::Stopped,
             _ => PartState::Unclear(format!(
-                "\"service {name} onestatus\" does not tell whether {name} runs: {}",
+                "\"service {name} onestatus\" does not report whether {name} runs: {}",
                 output.first_line()
             )),
         }
@@ -182,14 +180,17 @@ esac"#;
         let programs = MockPrograms::new("service", SERVICE);
         let error = |name: &str| service(&programs, name).check().unwrap_err();
         assert!(error("ngnix").starts_with("there is no service ngnix"));
-        assert!(error("a b").contains("is no name of a service"));
-        assert!(error("odd").contains("does not tell whether odd runs"));
-        assert!(why(service(&programs, "odd").status()).contains("does not tell"));
+        assert!(error("a b").contains("is not a valid service name"));
+        assert!(error("odd").contains("does not report whether odd runs"));
+        assert!(why(service(&programs, "odd").status()).contains("does not report"));
         programs.put("enabled", "");
         assert!(error("nginx").ends_with("service nginx disable"));
         programs.put("faulty", "");
         assert!(
-            service(&programs, "nginx").start().unwrap_err().contains("does not run after its start (exit status: 1)")
+            service(&programs, "nginx")
+                .start()
+                .unwrap_err()
+                .contains("is not running after its start (exit status: 1)")
         );
     }
 

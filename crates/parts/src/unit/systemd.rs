@@ -94,7 +94,7 @@ impl Part for Systemd {
         let without_stop = family.all().find_map(|unit| Some((unit.id(), containers::lacks_stop_command(unit)?)));
         let container = without_stop.map(|(unit, client)| {
             format!(
-                "{client} runs the container apart from {unit}, so it goes on when that is killed, and may run on two nodes: \"systemctl edit {unit}\", and \
+                "{client} runs the container outside {unit}, so it survives a kill of the unit and may run on two nodes: run \"systemctl edit {unit}\" and \
                  add ExecStop=/usr/bin/{client} stop NAME to its [Service] section"
             )
         });
@@ -105,7 +105,7 @@ impl Part for Systemd {
             Ok(left) => {
                 let left = left.join(", ");
                 Some(format!(
-                    "{id} starts {left} and does not stop it, so that runs on two nodes after a switchover: give it a `unit` line before \
+                    "{id} starts {left} and does not stop it, so it runs on two nodes after a switchover: give it a `unit` line before \
                      this one, or enable it if it is meant to run on every node"
                 ))
             }
@@ -241,7 +241,7 @@ impl Part for Systemd {
         let killed = if kill_groups(&groups, end) {
             Ok(())
         } else {
-            Err(format!("{} has processes again, though it was killed", self.name))
+            Err(format!("{} has new processes after being killed", self.name))
         };
         ended.and(killed).and(forbidden)
     }
@@ -249,7 +249,7 @@ impl Part for Systemd {
     /// Also saves the run state. If systemd has restarted a crashed unit since the last check, that is reported once.
     /// Otherwise a unit that keeps crashing would look healthy to periodic checks.
     fn status(&self) -> PartState {
-        let (family, guard) = match self.guard().and_then(|guard| Ok((self.look_through_restarts(&guard)?, guard))) {
+        let (family, guard) = match self.guard().and_then(|guard| Ok((self.query_with_restarts(&guard)?, guard))) {
             Ok(both) => both,
             Err(why) => return PartState::Unclear(why),
         };
@@ -270,7 +270,7 @@ impl Part for Systemd {
             Some(unit) => {
                 let id = unit.id();
                 PartState::Unclear(format!(
-                    "{id} has ended by itself, and systemd has started it again: journalctl -u {id} -n 20"
+                    "{id} exited unexpectedly and systemd restarted it: journalctl -u {id} -n 20"
                 ))
             }
             None => PartState::Running,
@@ -285,7 +285,7 @@ impl Part for Systemd {
         let family = self.query().ok()?;
         let unit = family.not_running().first().copied()?;
         let id = unit.id();
-        Some(format!("{id} has ended ({}): journalctl -u {id} -n 20", unit.outcome()))
+        Some(format!("{id} exited ({}): journalctl -u {id} -n 20", unit.outcome()))
     }
 
     /// Watches the main processes and the control groups. A unit without processes, such as a socket, must be polled.
@@ -317,7 +317,7 @@ impl Systemd {
     fn check_unit(&self) -> Result<UnitFamily, String> {
         if !self.run.join("systemd/system").is_dir() {
             let name = &self.name;
-            return Err(format!("systemd does not run this host, so there is no unit {name}: use exec with a script"));
+            return Err(format!("this host does not run systemd, so there is no unit {name}: use exec with a script"));
         }
         let family = self.query()?;
         let unit = &family.unit;
@@ -325,16 +325,16 @@ impl Systemd {
         self.check_loaded(unit)?;
         if unit.is_transient_oneshot() {
             return Err(format!(
-                "{id} ends as soon as it has done its work, so it is never seen to run: \
-                 \"systemctl edit {id}\", and add RemainAfterExit=yes to its [Service] section"
+                "{id} exits when its work is done, so it never counts as running: run \
+                 \"systemctl edit {id}\" and add RemainAfterExit=yes to its [Service] section"
             ));
         }
         if unit.get("CanStart") == "no" {
-            return Err(format!("systemd lets nobody start {id} by itself: name the unit that starts it"));
+            return Err(format!("systemd does not allow starting {id} directly: name the unit that starts it"));
         }
         if let Some(service) = family.left_behind() {
             return Err(format!(
-                "{id} starts {service} and does not stop it: name {service} itself, or \"systemctl edit {service}\", and add PartOf={id} \
+                "{id} starts {service} and does not stop it: name {service} itself, or run \"systemctl edit {service}\" and add PartOf={id} \
                  to its [Unit] section"
             ));
         }
@@ -469,7 +469,7 @@ impl Systemd {
     fn container_error(&self, guard: &UnitGuard, why: &str) -> String {
         let error = format!("the container of {} may still run: {why}", self.name);
         if guard.cleanup_file.exists() {
-            format!("{error}. If it is gone for certain, remove {}", guard.cleanup_file.display())
+            format!("{error}. If you are sure that it is gone, remove {}", guard.cleanup_file.display())
         } else {
             error
         }
@@ -492,12 +492,11 @@ impl Systemd {
         match state {
             PartState::Stopped => Ok(()),
             PartState::Running | PartState::Degraded(_) => {
-                Err(format!("{} still runs, though it was killed: systemctl status {}", self.name, self.name))
+                Err(format!("{} still runs after being killed: systemctl status {}", self.name, self.name))
             }
-            PartState::Unclear(why) => Err(format!(
-                "{} has not ended, though it was killed ({why}): systemctl status {}",
-                self.name, self.name
-            )),
+            PartState::Unclear(why) => {
+                Err(format!("{} has not stopped after being killed ({why}): systemctl status {}", self.name, self.name))
+            }
         }
     }
 
@@ -558,7 +557,7 @@ impl Systemd {
         }
         let (id, why) = (family.unit.id(), output.first_line());
         Err(format!(
-            "systemd has not read the files of {id} anew, so it is not hastmon alone that starts it: systemctl daemon-reload ({why})"
+            "systemd has not reloaded the files of {id}, so others can still start it: run systemctl daemon-reload ({why})"
         ))
     }
 
@@ -590,7 +589,7 @@ impl Systemd {
         let output = self.systemctl(&["show", &format!("--property={PROPERTIES}")], &names, until)?;
         let shown = UnitProperties::parse(&output.text);
         if shown.len() < names.len() {
-            return Err(format!("systemd tells nothing of {}: {}", names.join(" "), output.first_line()));
+            return Err(format!("cannot query systemd about {}: {}", names.join(" "), output.first_line()));
         }
         Ok(shown)
     }
@@ -610,9 +609,9 @@ impl Systemd {
         match unit.get("LoadState") {
             "loaded" => Ok(()),
             "not-found" => Err(match self.similar_unit(id) {
-                Some(like) => format!("there is no unit {id} on this host; there is {like}"),
+                Some(like) => format!("there is no unit {id} on this host; did you mean {like}?"),
                 None => format!(
-                    "there is no unit {id} on this host: install what brings it, or see \"systemctl list-unit-files\""
+                    "there is no unit {id} on this host: install its package, or see \"systemctl list-unit-files\""
                 ),
             }),
             "masked" => Err(format!("{id} is masked, so nothing can start it: systemctl unmask {id}")),
@@ -641,14 +640,14 @@ impl Systemd {
         if why.is_none() && output.status.success() && unit.get("Result") == "success" {
             let fix = if unit.is_transient_oneshot() { " (it needs RemainAfterExit=yes)" } else { "" };
             return format!(
-                "{id} has ended at once without an error{fix}, or a condition in its files is not met: journalctl -u {id} -n 20"
+                "{id} exited at once without an error{fix}, or a condition in its files is not met: journalctl -u {id} -n 20"
             );
         }
         let why = why.unwrap_or_else(|| match (unit.get("Result"), output.status.success()) {
             ("success", false) => format!("{id} does not start: {}", output.first_line()),
-            _ => format!("{id} does not run after its start ({})", unit.outcome()),
+            _ => format!("{id} is not running after its start ({})", unit.outcome()),
         });
-        let tail = self.journal_tail(unit).map(|tail| format!("; its last words: {tail}")).unwrap_or_default();
+        let tail = self.journal_tail(unit).map(|tail| format!("; last output: {tail}")).unwrap_or_default();
         format!("{why}: journalctl -u {id} -n 20{tail}")
     }
 
@@ -668,10 +667,10 @@ fn full_name(name: &str) -> Result<String, String> {
     let full = if is_known { name.to_owned() } else { format!("{name}.service") };
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
     if name.is_empty() || name.starts_with('.') || full.len() > MAX_NAME_LEN || !full.bytes().all(is_valid) {
-        return Err(format!("\"{name}\" is no name of a unit: \"systemctl list-unit-files\" shows them"));
+        return Err(format!("\"{name}\" is not a valid unit name: \"systemctl list-unit-files\" lists the units"));
     }
     if full.contains("@.") {
-        return Err(format!("{full} is a template: name one unit of it, such as {}", full.replace("@.", "@1.")));
+        return Err(format!("{full} is a template: name an instance of it, such as {}", full.replace("@.", "@1.")));
     }
     Ok(full)
 }

@@ -183,8 +183,8 @@ fn a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped() {
 }
 
 #[test]
-fn a_file_system_that_was_shut_down_does_not_run_and_is_mounted_anew() {
-    let test = "release::a_file_system_that_was_shut_down_does_not_run_and_is_mounted_anew";
+fn a_file_system_that_was_shut_down_does_not_run_and_is_mounted_again() {
+    let test = "release::a_file_system_that_was_shut_down_does_not_run_and_is_mounted_again";
     let Some(lab) = Lab::new(test) else { return };
     File::create(lab.path("xfs")).unwrap().set_len(320 << 20).unwrap();
     let has_xfs = Command::new("mkfs.xfs").args(["-q", &lab.text("xfs")]).status().is_ok_and(|status| status.success());

@@ -34,7 +34,7 @@ impl Stack {
         Named { name: name.to_owned(), part, journal: Journal::at(self.0.path().join(format!("{name}.journal"))) }
     }
 
-    /// Built anew for each call, as in the parts process.
+    /// Rebuilt for each call, as in the parts process.
     fn parts(&self) -> [Named; 3] {
         ["disk", "db", "app"].map(|name| self.named(name, Box::new(self.agent(name))))
     }
@@ -184,12 +184,12 @@ fn an_unclear_status_does_not_block_a_script_that_never_ran() {
 #[test]
 fn a_planned_stop_leaves_an_agent_time_for_a_clean_shutdown() {
     let Some(stack) = Stack::new("a_planned_stop_leaves_an_agent_time_for_a_clean_shutdown") else { return };
-    stack.set("db.stop", "echo $OCF_RESKEY_CRM_meta_timeout > $at.told");
-    let told = |is_planned, seconds| {
+    stack.set("db.stop", "echo $OCF_RESKEY_CRM_meta_timeout > $at.timeout");
+    let reported = |is_planned, seconds| {
         stack.agent("db").with_planned_stop(is_planned).stop(Duration::from_secs(seconds)).unwrap();
-        fs::read_to_string(stack.0.path().join("db.told")).unwrap().trim().to_owned()
+        fs::read_to_string(stack.0.path().join("db.timeout")).unwrap().trim().to_owned()
     };
-    assert_eq!([told(true, 20), told(false, 20), told(true, 100)], ["20500", "19000", "95000"]);
+    assert_eq!([reported(true, 20), reported(false, 20), reported(true, 100)], ["20500", "19000", "95000"]);
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
             return own.map(|message| AddressMessage::parse(message).map_err(io::Error::other)).collect();
         }
     }
-    Err(io::Error::other("the addresses of this host change all the time"))
+    Err(io::Error::other("the addresses of this host keep changing while they are listed"))
 }
 
 /// Sends a request and returns the addresses or routes in the reply. Uses its own socket, so every reply belongs to

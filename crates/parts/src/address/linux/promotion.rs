@@ -33,7 +33,7 @@ pub(super) fn keep_others(link: &Link, assigned: &AssignedAddress) -> io::Result
     fs::write(&own, "1").map_err(|error| {
         let (ip, name) = (other.ip, &link.name);
         io::Error::other(format!(
-            "{ip} would go with it, and {} cannot be written: {error}; do: sysctl -w net.ipv4.conf.{name}.promote_secondaries=1",
+            "the kernel would remove {ip} too, and {} cannot be written: {error}; run: sysctl -w net.ipv4.conf.{name}.promote_secondaries=1",
             own.display()
         ))
     })?;

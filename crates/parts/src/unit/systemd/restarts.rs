@@ -1,4 +1,4 @@
-//! Tells a restart that somebody wanted from a crash. Only crashes count towards a failover.
+//! Distinguishes a requested restart from a crash. Only crashes count towards a failover.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const FAILURE: &str = "failure ";
 
 impl Systemd {
     /// The state of the family, in which units that systemd is restarting count as running.
-    pub(super) fn look_through_restarts(&self, guard: &UnitGuard) -> Result<UnitFamily, String> {
+    pub(super) fn query_with_restarts(&self, guard: &UnitGuard) -> Result<UnitFamily, String> {
         let mut family = self.query()?;
         // A first start is no restart, and neither is anything after hastmon's own stop.
         if !UnitFamily::was_seen_running(&guard.run_state()) {

@@ -42,7 +42,7 @@ fn unkillable_unit_is_reported_in_time_and_stays_forbidden() {
     let began = now();
     let error = nginx.stop(Duration::from_secs(8)).unwrap_err();
     assert!(now() - began < Duration::from_secs(8));
-    assert_eq!(error, "nginx still runs, though it was killed: systemctl status nginx");
+    assert_eq!(error, "nginx still runs after being killed: systemctl status nginx");
     assert!(!permission(&programs).exists());
 }
 
@@ -51,7 +51,7 @@ fn unreachable_systemd_gives_unclear_state_with_its_error() {
     let programs = MockPrograms::new("systemctl", "echo 'Failed to connect to bus: Connection refused' >&2; exit 1");
     let nginx = nginx(&programs);
     nginx.guard().unwrap().permit(&[]).unwrap();
-    let message = "systemd tells nothing of nginx.service: Failed to connect to bus: Connection refused";
+    let message = "cannot query systemd about nginx.service: Failed to connect to bus: Connection refused";
     assert_eq!(why(nginx.status()), message);
     assert_eq!(nginx.stop(Duration::from_secs(4)).unwrap_err(), message);
     assert!(!permission(&programs).exists());
@@ -67,7 +67,7 @@ fn unloaded_drop_in_causes_one_reload_and_failure_is_reported() {
     );
     programs.put("shown", INACTIVE);
     let nginx = nginx(&programs);
-    assert!(nginx.take_control().unwrap_err().contains("systemd has not read the files of nginx.service anew"));
+    assert!(nginx.take_control().unwrap_err().contains("systemd has not reloaded the files of nginx.service"));
     // As after an interrupted call: the file exists, but systemd has not loaded it.
     let drop_in = nginx.guard().unwrap().path("nginx.service");
     programs.put("next", &format!("{INACTIVE}DropInPaths=/etc/a.conf {}\nNeedDaemonReload=no\n", drop_in.display()));
@@ -95,7 +95,7 @@ fn unexpected_exit_is_reported_with_the_journal_command() {
     let nginx = nginx(&programs);
     assert_eq!(nginx.exit_reason(), None, "hastmon has stopped it, or never started it");
     nginx.guard().unwrap().permit(&[]).unwrap();
-    let expected = "nginx.service has ended (Result=exit-code, status 3): journalctl -u nginx.service -n 20";
+    let expected = "nginx.service exited (Result=exit-code, status 3): journalctl -u nginx.service -n 20";
     assert_eq!(nginx.exit_reason().as_deref(), Some(expected));
 }
 
@@ -110,7 +110,7 @@ fn automatic_restart_after_a_crash_is_reported_once() {
     assert_eq!((nginx.status(), nginx.status()), (PartState::Running, PartState::Running));
     for times in 1..4 {
         crashed(times);
-        assert!(why(nginx.status()).starts_with("nginx.service has ended by itself, and systemd has started it again"));
+        assert!(why(nginx.status()).starts_with("nginx.service exited unexpectedly and systemd restarted it"));
         assert_eq!(nginx.status(), PartState::Running);
         assert_eq!(nginx.guard().unwrap().main_processes(), [(100 + times).to_string()]);
     }
@@ -120,7 +120,7 @@ fn automatic_restart_after_a_crash_is_reported_once() {
     assert_eq!(nginx.status(), PartState::Running);
     programs.put("run/hastmon/resource-web/failed-nginx.service", "1f signal\n");
     exited(7);
-    assert!(why(nginx.status()).contains("has ended by itself"));
+    assert!(why(nginx.status()).contains("exited unexpectedly"));
     exited(8);
     assert_eq!(nginx.status(), PartState::Running);
     // If the state cannot be saved, the crash is not reported, because it would be reported for ever.
@@ -334,7 +334,7 @@ fn host_without_systemd_fails_the_check() {
     fs::remove_dir_all(&nginx.run).unwrap();
     assert_eq!(
         nginx.check().unwrap_err(),
-        "systemd does not run this host, so there is no unit nginx: use exec with a script"
+        "this host does not run systemd, so there is no unit nginx: use exec with a script"
     );
 }
 

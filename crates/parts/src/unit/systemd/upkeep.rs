@@ -91,9 +91,9 @@ impl Systemd {
         if !marker.exists() {
             return Ok(());
         }
-        let said = self.systemctl(&["daemon-reload"], &[], None)?;
-        if !said.status.success() {
-            return Err(format!("systemctl daemon-reload has failed: {}", said.first_line()));
+        let output = self.systemctl(&["daemon-reload"], &[], None)?;
+        if !output.status.success() {
+            return Err(format!("systemctl daemon-reload failed: {}", output.first_line()));
         }
         fs::remove_file(&marker).map_err(|error| format!("cannot remove {}: {error}", marker.display()))
     }
