@@ -163,7 +163,7 @@ fn standby_keeps_its_own_address_if_that_is_configured_as_floating() {
     join_subnet(&lab, "b", 2);
     lab.start("b");
     lab.wait_status("b", "secondary", "stopped");
-    let why = "address 10.88.0.2/24: 10.88.0.2 is this host's own: eth0 has no other address in 10.88.0.0/24";
+    let why = "address 10.88.0.2/24: 10.88.0.2 is this host's own address: eth0 has no other address in 10.88.0.0/24";
     wait_for("b says so", || lab.res("b").field("standby").starts_with(&format!("cannot take over: {why}")));
     assert!(addresses(&lab, "b").contains(&"10.88.0.2".to_owned()));
     let log = lab.log_text("b");

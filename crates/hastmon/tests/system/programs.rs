@@ -123,7 +123,7 @@ fn check_stops_completely(program: &Program) {
     // Kill the main process. The child in the other session survives.
     signal(main, Signal::KILL);
     wait_for("it has ended", || !alive(main));
-    assert!(program.expect_exit("status", 2).contains("has ended, but its process"));
+    assert!(program.expect_exit("status", 2).contains("has exited, but its process"));
     program.expect_exit("start", 0);
     wait_for("what was left has made way", || program.processes().len() == 3);
     program.expect_exit("stop", 0);
@@ -167,7 +167,7 @@ fn check_survives_lost_record(program: &Program) {
     signal(main, Signal::KILL);
     wait_for("it has ended", || !alive(main));
     program.empty_run();
-    assert!(program.expect_exit("status", 2).contains("has ended, but its process"));
+    assert!(program.expect_exit("status", 2).contains("has exited, but its process"));
     program.empty_run();
     program.expect_exit("stop", 0);
     assert_eq!(program.processes(), [0; 0]);
@@ -191,7 +191,7 @@ fn broken_program_fails_start_with_its_exit_code_and_last_output() {
     let program = Program::new("fails", "echo no such option >&2; exit 3");
     let message = program.expect_exit("start", 1);
     assert!(
-        message.contains("(exit status: 3); its last words: no such option; all of them: /var/log/hastmon/"),
+        message.contains("(exit status: 3); last output: no such option; full log: /var/log/hastmon/"),
         "{message}"
     );
     program.expect_exit("status", 1);
@@ -201,7 +201,7 @@ fn broken_program_fails_start_with_its_exit_code_and_last_output() {
     // A program that daemonizes is refused: it would appear to work, but its exit could not be detected.
     let mut leaves = Program::new("leaves", "setsid sh -c 'sleep 1000; :' \"$0\" & exit 0");
     leaves.args.push(leaves.name.clone());
-    assert!(leaves.expect_exit("start", 1).contains("have it stay in the foreground"));
+    assert!(leaves.expect_exit("start", 1).contains("keep it in the foreground"));
     assert_eq!(leaves.processes(), [0; 0]);
 }
 
@@ -245,7 +245,7 @@ fn program_that_ignores_sigterm_is_killed_in_time_and_its_output_is_kept() {
     let program = Program::new("deaf", "trap 'echo asked to end' TERM; while :; do sleep 0.1; done");
     program.expect_exit("start", 0);
     let stopped = program.call("stop");
-    assert!(stopped.code == 0 && stopped.stderr.contains("3.4 s after the signal TERM, and is KILLED"), "{stopped:?}");
+    assert!(stopped.code == 0 && stopped.stderr.contains("3.4 s of SIGTERM and is KILLED"), "{stopped:?}");
     assert!(fs::read_to_string(program.log()).unwrap().contains("asked to end"));
     program.expect_exit("status", 1);
 }
@@ -277,7 +277,7 @@ fn check_warns_of_a_container_that_outlives_its_client() {
         lab.ip("a")
     ));
     let checked = run(Command::new(hastmonctl()).args(["check", "-n", "a", "-c"]).arg(lab.config())).stdout;
-    assert!(checked.contains(&format!("web: {line}: docker runs the container apart from itself")), "{checked}");
+    assert!(checked.contains(&format!("web: {line}: the container keeps running when docker is killed")), "{checked}");
 }
 
 /// Three nodes on this host, with one resource whose program runs on one of the first two.
@@ -382,7 +382,7 @@ fn killed_program_is_restarted_at_once_regardless_of_the_heartbeat() {
     // Polling at each heartbeat would take 5 s on average.
     assert!(seconds(times[2]) < 2.0, "{times:?}");
     let log = cluster.lab.log_text(node);
-    assert!(log.contains("/bin/sh has ended; its last words: begun; all of them: /var/log/hastmon/"), "{log}");
+    assert!(log.contains("/bin/sh exited; last output: begun; full log: /var/log/hastmon/"), "{log}");
 }
 
 #[test]
