@@ -513,6 +513,8 @@ impl LegacyDaemonHarness {
                 | Action::RunStatus(..)
                 | Action::Fence { .. }
                 | Action::CancelFence { .. }
+                | Action::StartProbe(_)
+                | Action::StopProbe(_)
                 | Action::AdoptWorker(..)
                 | Action::CancelStatus(_) => panic!("{action:?} among originals"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),

@@ -32,6 +32,10 @@ pub(crate) struct HostFacts {
     pub(crate) parts: Option<String>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
     pub(crate) network: Option<String>,
+    /// A `require` line that this node does not meet.
+    pub(crate) requirement: Option<String>,
+    /// A `require` line has no result yet.
+    pub(crate) awaits_requirements: bool,
     /// `parts` or `network` may be about to report a fault.
     pub(crate) is_checking: bool,
     /// The worker does not respond.
@@ -56,7 +60,7 @@ pub(crate) struct ScriptFacts<'a> {
 pub(crate) enum Eligibility {
     /// This includes a node whose `status` answers "cannot tell": many init scripts never exit with 1.
     Eligible,
-    /// The first `status` has not ended. The node may win an election, and is tested again before `start`.
+    /// The first `status`, or the first test of a requirement, has not ended. The node may win an election, and is tested again before `start`.
     Pending,
     /// A start would probably fail. Nothing is stopped or fenced for this node, and an eligible node goes first.
     /// If there is none, it tries anyway: the resource is down, and the diagnosis may be wrong.
@@ -78,10 +82,10 @@ pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
     if let Some(failure) = script.broken {
         return Eligibility::LastResort(Reason::new(NoTakeover::BrokenScript, failure.to_string()));
     }
-    if let Some(why) = host.parts.as_deref().or(host.network.as_deref()) {
+    if let Some(why) = host.parts.as_deref().or(host.network.as_deref()).or(host.requirement.as_deref()) {
         return Eligibility::LastResort(why.into());
     }
-    if script.has_status { Eligibility::Eligible } else { Eligibility::Pending }
+    if script.has_status && !host.awaits_requirements { Eligibility::Eligible } else { Eligibility::Pending }
 }
 
 impl Eligibility {

@@ -13,6 +13,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
+use crate::health::ProbeKind;
 use crate::hooks::failures::describe_outcome;
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::pause::Pause;
@@ -108,6 +109,32 @@ pub enum Event {
     /// The parts of the resource pass their checks again.
     #[error("the resource can run on this node again")]
     PartsBack,
+    /// A `check` or `require` probe has failed `fall` times in a row, or has not passed within `start_timeout`.
+    #[error("{keyword} {probe} fails: {error}")]
+    ProbeFailed {
+        /// Whether it is a check or a requirement.
+        keyword: ProbeKind,
+        /// The probe's target, without credentials.
+        probe: String,
+        /// The error of the last attempt.
+        error: String,
+    },
+    /// A probe that had failed passes again.
+    #[error("{keyword} {probe} passes again")]
+    ProbePassed {
+        /// Whether it is a check or a requirement.
+        keyword: ProbeKind,
+        /// The probe's target, without credentials.
+        probe: String,
+    },
+    /// The resource is restarted on this node because a check fails.
+    #[error("restarting the resource on this node (restart {restarts}): {why}")]
+    CheckRestart {
+        /// The check and its error.
+        why: String,
+        /// The number of such restarts since the resource was last healthy for a longer time.
+        restarts: u32,
+    },
     /// A unit of systemd has left the configuration and has stopped, and hastmon has removed its drop-ins.
     #[error("released unit {unit}: it is no longer in the configuration, and systemctl can start it again")]
     UnitReleased {

@@ -11,6 +11,7 @@ pub mod config;
 mod eligibility;
 pub mod event;
 pub mod fence;
+pub mod health;
 pub mod hooks;
 pub mod io;
 pub mod lease;

@@ -190,6 +190,9 @@ impl Daemon {
             Input::PartsChecked { resource, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_parts_checked(cx, result));
             }
+            Input::ProbeOutcome { resource, id, outcome } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_probe_outcome(cx, id, outcome));
+            }
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
@@ -210,11 +213,7 @@ impl Daemon {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_fence_precheck(cx, node, cut_off));
             }
             Input::FenceExited { resource, node, exit, output } => {
-                let counts_for_all = self.common.shared_fence.end_run(now, &resource, &node, exit == Exit::Code(0));
-                self.with_named(step, &resource, |supervisor, cx| supervisor.on_fence_exited(cx, node, exit, output));
-                if counts_for_all {
-                    self.for_each_resource(step, |supervisor, cx| supervisor.check_fencing(cx));
-                }
+                self.on_fence_exited(step, &resource, node, exit, output)
             }
             Input::WorkerStarted(id, pid) => self.on_worker_started(step, id, pid),
             Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, step.out),
@@ -237,6 +236,21 @@ impl Daemon {
                 self.on_reload_failed(step, why, Some(reply));
             }
             Input::Stop => self.on_stop(step),
+        }
+    }
+
+    fn on_fence_exited(
+        &mut self,
+        step: &mut DaemonStep<'_>,
+        resource: &str,
+        node: String,
+        exit: Exit,
+        output: Vec<String>,
+    ) {
+        let counts_for_all = self.common.shared_fence.end_run(step.now, resource, &node, exit == Exit::Code(0));
+        self.with_named(step, resource, |supervisor, cx| supervisor.on_fence_exited(cx, node, exit, output));
+        if counts_for_all {
+            self.for_each_resource(step, |supervisor, cx| supervisor.check_fencing(cx));
         }
     }
 

@@ -2,8 +2,10 @@
 //! determines its own (`resource/failover/outlook.rs`).
 
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::fmt;
 
+use crate::health::ProbeReport;
 use crate::lease::Refusal;
 use crate::reason::{Kind, Reason};
 
@@ -108,6 +110,10 @@ pub struct Readiness {
     /// It reaches another node on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,
+    /// The probes that run on the node.
+    pub probes: Vec<ProbeReport>,
+    /// A check has failed on the node recently.
+    pub check_failed: bool,
 }
 
 impl Readiness {

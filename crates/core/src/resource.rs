@@ -20,6 +20,7 @@ mod alerts;
 pub(crate) mod context;
 mod drive_role;
 pub(crate) mod failover;
+mod health;
 pub(crate) mod inbound;
 mod key_rotation;
 mod lease_carryover;
@@ -43,6 +44,7 @@ use failover::detect::FailureDetector;
 pub(crate) use failover::eligibility::TakeoverStatus;
 use failover::failback::Failback;
 use failover::start_slot::StartSlot;
+use health::Health;
 use inbound::Inbound;
 use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
@@ -94,6 +96,8 @@ pub struct Supervisor {
     release_reported_at: Option<Instant>,
     failback: Failback,
     complaints: Complaints,
+    /// The probes of `check` and `require`.
+    health: Health,
 
     switchover: Option<Switchover>,
     /// This node handed the resource over, and no node has been heard to run it since. Taking it back is part of the
@@ -154,6 +158,7 @@ impl Supervisor {
             release_reported_at: None,
             failback: Failback::default(),
             complaints: Complaints::default(),
+            health: Health::default(),
             switchover: None,
             handed_over: false,
             requested_by: None,
@@ -256,7 +261,7 @@ impl Supervisor {
         let of_worker = [worker, self.role_deadline(), self.stuck_at(), self.replace_at()];
         let of_others =
             [primary, peers, handshake, self.detector.next_check, self.next_complaint_at(), self.fence_deadline()];
-        let of_steps = [switchover, self.inbound.pause().ends(), self.start_slot.deadline()];
+        let of_steps = [switchover, self.inbound.pause().ends(), self.start_slot.deadline(), self.health.deadline()];
         let of_alerts = [self.pause_state.too_long_at, self.missing_alert.deadline(), self.down_alert.deadline()];
         of_worker.into_iter().chain(of_others).chain(of_steps).chain(of_alerts).flatten().min()
     }
@@ -284,6 +289,7 @@ impl Supervisor {
         self.check_previous_voters(cx);
         self.check_witness(cx);
         self.check_pause(cx);
+        self.check_health(cx);
         self.apply_witness_change(cx);
         self.check_primary_silence(cx);
         self.check_fencing(cx);

@@ -155,6 +155,7 @@ impl RoleMachine {
             failures: Failures::default(),
             not_ready: None,
             host: HostFacts::default(),
+            awaits_checks: false,
             has_passed_test: false,
             monitor: Monitor::default(),
             awaits_monitor: false,

@@ -2,5 +2,6 @@
 
 pub mod fork_server;
 pub mod parts;
+pub mod probes;
 pub mod status_runner;
 pub mod watchdog_feeder;

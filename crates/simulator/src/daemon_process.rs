@@ -291,6 +291,7 @@ impl DaemonProcess {
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
+            Action::StartProbe(_) | Action::StopProbe(_) => unreachable!("no simulated cluster has probes"),
             Action::StartWorker { id, setup } => self.start_worker(kernel, id, setup),
             Action::AdoptWorker(id, resource) => self.adopt_worker(kernel, id, ResourceId::of(&resource)),
             Action::SendToWorker(id, request) => self.send_request(kernel, id, request),

@@ -329,6 +329,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let exec = program(section, layers);
     let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
     let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
+    let (checks, on_check_failure) = layers.checks();
+    let kill_timeout = kill_timeout.or_else(|| stop_times::kill_for_checks(&exec, &checks, stop_timeout));
     let stop_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
     // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one
     // witness can send that many. Such a file was written for 0.3, where the complaints of several witnesses added up.
@@ -342,7 +344,6 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let remotes = derived.as_ref().map(|derived| derived.remotes.clone());
     let friends = layers.addresses(Name::Friends);
     let by_rank = derived.as_ref().map_or(DEFAULT_PRIORITY, |derived| derived.priority);
-    let (checks, on_check_failure) = layers.checks();
     Resource {
         name: section.name.clone(),
         exec,

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Resource;
 use super::limits::{CLEAN_STOP_TIMEOUT, KILL_TIMEOUT_DIVISOR, MIN_DEFAULT_KILL_TIMEOUT};
 use super::program::{Part, Program};
+use super::{Probe, Resource};
 use crate::time::Duration;
 
 /// The longest `stop` of a resource whose agents set their own limits. Twice the longest advice in the resource-agents
@@ -57,6 +57,12 @@ pub(super) fn resolve(
         defaults.kill.filter(|_| exec.scripts().next().is_none())
     };
     (stop_timeout, kill.or(default_kill), defaults)
+}
+
+/// The limit of `kill` for a resource that would otherwise only be stopped. A service that has failed its check must
+/// not use up `stop_timeout`, and all built-in parts know `kill`. With the same limit, a failover takes no longer.
+pub(super) fn kill_for_checks(exec: &Program, checks: &[Probe], stop_timeout: Duration) -> Option<Duration> {
+    (!checks.is_empty() && exec.scripts().next().is_none()).then_some(stop_timeout)
 }
 
 /// Rounded to milliseconds, so that it can be written in a file.
@@ -174,5 +180,14 @@ mod tests {
             let config = load(&text(lines), &NodeName::new("a").unwrap()).config.unwrap();
             assert_eq!(HookTimeouts::of(&read(&config.dump())), HookTimeouts::of(&resource(lines)), "{lines}");
         }
+    }
+
+    #[test]
+    fn parts_with_a_check_can_be_killed_despite_an_explicit_stop_timeout() {
+        let parts = format!("{DISK}\nunit db\nstop_timeout 60");
+        let [plain, checked] =
+            [parts.clone(), format!("{parts}\ncheck tcp://127.0.0.1:5432")].map(|lines| read(&text(&lines)));
+        assert_eq!((plain.kill_limit(), checked.kill_limit()), (None, Some(s(60))));
+        assert_eq!(timing::terms(&plain).hold(), timing::terms(&checked).hold());
     }
 }

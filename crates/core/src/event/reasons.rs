@@ -99,6 +99,22 @@ pub enum GiveUpReason {
     /// This node alone is cut off from the network of the resource's address.
     #[error("{0}")]
     NetworkLost(String),
+    /// A check fails on this node, and another node is ready.
+    #[error("{why}; moving the resource to {to}")]
+    CheckFailed {
+        /// The check and its error.
+        why: String,
+        /// The node that takes over.
+        to: String,
+    },
+    /// This node fails a requirement that another node meets.
+    #[error("{why}; moving the resource to {to}")]
+    RequirementFailed {
+        /// The requirement and its error.
+        why: String,
+        /// The node that takes over.
+        to: String,
+    },
     /// No remote node was connected and no node polled this one for this long.
     #[serde(rename = "isolated_for_ms", with = "as_ms")]
     #[error("no remote was connected and no node polled this one for {}", HumanDuration(*.0))]

@@ -38,6 +38,9 @@ impl Event {
                 | Self::LeftBehind { .. }
                 | Self::LeftAlone
                 | Self::EndsOften { .. }
+                | Self::ProbeFailed { .. }
+                | Self::ProbePassed { .. }
+                | Self::CheckRestart { .. }
                 | Self::StartsInVain { .. }
                 | Self::CannotTakeOver { .. }
                 | Self::RunsNowhere { .. }
@@ -83,6 +86,8 @@ impl Event {
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }
+            Self::ProbeFailed { .. } | Self::CheckRestart { .. } => Level::Warning,
+            Self::ProbePassed { .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Address, Key, Program};
 use crate::event::Event;
+use crate::health::ProbeRun;
 use crate::io::session::SessionId;
 use crate::lease::record::VoteRecord;
 use crate::legacy::action::LegacyAction;
@@ -90,6 +91,10 @@ pub enum Action {
         /// The node that was being fenced.
         node: String,
     },
+    /// Starts running a probe. Each attempt is reported as [`Input::ProbeOutcome`](crate::node::Input::ProbeOutcome).
+    StartProbe(Box<ProbeRun>),
+    /// Stops running the probe with this ID.
+    StopProbe(u64),
     /// Starts a worker process.
     StartWorker {
         /// The ID of the new worker.

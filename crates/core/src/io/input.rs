@@ -11,6 +11,7 @@ use super::action::LinkError;
 use super::caller::Client;
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Config, SecretMatch};
+use crate::health::ProbeOutcome;
 use crate::hooks::Exit;
 use crate::io::path_health;
 use crate::lease::record::{RecordLoadError, VoteRecord};
@@ -87,6 +88,15 @@ pub enum Input {
         resource: String,
         /// Success, or the faulty part followed by the reason.
         result: Result<(), String>,
+    },
+    /// The result of one attempt of a probe.
+    ProbeOutcome {
+        /// The name of the resource.
+        resource: String,
+        /// The ID of the probe's run.
+        id: u64,
+        /// The result.
+        outcome: ProbeOutcome,
     },
     /// The result of writing a pause record.
     PauseRecorded {

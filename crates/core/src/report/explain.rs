@@ -33,6 +33,8 @@ pub(crate) struct Explanation {
     pub(crate) change: Vec<String>,
     /// The script's failures, with its last output.
     pub(crate) script: Vec<String>,
+    /// The states of the health probes, and what a failure leads to.
+    pub(crate) probes: Vec<String>,
 }
 
 impl Explanation {
@@ -66,6 +68,7 @@ impl Explanation {
         let parts = [
             ("Paused", self.paused),
             ("Why", self.why),
+            ("Health", self.probes),
             ("Protection", self.protection),
             ("What would change that", self.change),
             ("What the script said last", self.script),
@@ -141,7 +144,8 @@ pub(crate) fn explain(
         change.insert(0, format!("The end of the pause ({resume}). None of the following happens before then."));
     }
     let script = explainer.script_failures();
-    Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script }
+    let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
+    Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script, probes }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as

@@ -6,6 +6,7 @@ pub(crate) mod explain;
 pub mod forecast;
 pub mod headline;
 mod location;
+mod probes;
 mod redundancy;
 pub mod status;
 pub mod test_exec;

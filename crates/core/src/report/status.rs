@@ -15,6 +15,7 @@ use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
 use crate::report::location::{Location, locate};
+use crate::report::probes;
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
@@ -81,6 +82,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.nodes = nodes(now, supervisor);
     detail.script_failures = supervisor.failures(now).map(Failure::with_last_line).collect();
     detail.part_problems = part_problems(now, supervisor);
+    detail.probes = probes::collect(supervisor);
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
@@ -307,6 +309,7 @@ fn collect_problems(
     }
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
+    problems.extend(probes::problems(detail));
     problems.extend(location_problems(now, supervisor, detail, location));
     let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     if let Some(times) = detail.recent_exits {
@@ -490,6 +493,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
     if let Some(why) = &detail.waiting_for {
         line("waits", why.clone());
     }
+    detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
     detail.script_failures.iter().for_each(|failure| line("script", failure.clone()));
     if let Some(worst) = detail.lateness.filter(|_| !is_legacy) {
         line("lateness", format!("{} ms at worst in the last minute", worst.as_millis()));

@@ -106,9 +106,9 @@ impl Supervisor {
         let id = self.worker().filter(|_| self.role_deadline().is_some_and(|at| cx.now >= at))?;
         self.leave_steady(cx, None);
         self.check_network(cx);
-        let host = self.host_facts(cx.now);
+        let (host, awaits_checks) = (self.host_facts(cx.now), self.start_awaits_checks());
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
-        machine.base.host = host;
+        (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         let actions = machine.finish_step();
         self.save_lease_state(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));

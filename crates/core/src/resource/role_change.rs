@@ -7,7 +7,7 @@ use super::failover::start_slot::StartSlot;
 use super::steady::RESTART_GRACE;
 use super::{Supervisor, WorkerProcess};
 use crate::config::Resource;
-use crate::event::{Event, RoleReason};
+use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::started_by::StartedBy;
 use crate::lease::Grant;
 use crate::lease::two_node::{is_pair, outgrows_pair};
@@ -94,6 +94,7 @@ impl Supervisor {
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
+        self.health.resumes_start = state == State::Starting;
         if state == State::Run {
             self.defer(cx, RESTART_GRACE);
         }
@@ -132,7 +133,10 @@ impl Supervisor {
             self.primary = None;
         }
         let successor = match &reason {
-            RoleReason::YieldsTo { node, .. } => Some(node.clone()),
+            RoleReason::YieldsTo { node, .. }
+            | RoleReason::GaveUp(
+                GiveUpReason::CheckFailed { to: node, .. } | GiveUpReason::RequirementFailed { to: node, .. },
+            ) => Some(node.clone()),
             // The lease that was just won is for this node's next worker.
             _ if reason.is_takeover() => Some(self.inbound.me().to_string()),
             _ => None,
@@ -299,14 +303,19 @@ impl Supervisor {
 
     /// Stops the resource with the script that started it, and starts it with the configured one.
     pub(super) fn replace_program(&mut self, cx: &mut Context<'_>) {
+        self.restart_resource(cx, "the configuration has a new exec");
+    }
+
+    /// Replaces the worker. The old one stops the resource, and the new one starts it if this node is primary.
+    pub(super) fn restart_resource(&mut self, cx: &mut Context<'_>, reason: &str) {
         let WorkerProcess::Running(id) = self.worker else { return };
         if self.role == Role::Primary && !self.is_legacy() {
-            // The votes stay with this node, which restarts the resource with the new script.
+            // The votes stay with this node.
             let me = self.inbound.me().to_string();
-            self.retire_worker(cx, "the configuration has a new exec", Some(me));
+            self.retire_worker(cx, reason, Some(me));
         } else {
-            // The next worker uses the new script, and would not detect what the old one started.
-            self.retire_last_worker(cx, id, "the configuration has a new exec", false);
+            // The next worker may use another script, and would not detect what the old one started.
+            self.retire_last_worker(cx, id, reason, false);
         }
     }
 

@@ -74,6 +74,19 @@ impl RoleMachine {
         }
     }
 
+    /// Sends a heartbeat now, to get a fresh reply from each peer.
+    pub(crate) fn poll_peers(&mut self) {
+        self.with_quorum(Quorum::beat_all);
+    }
+
+    /// Replaces a `stop` that is still running with `kill`, if the resource supports that.
+    pub(crate) fn kill_if_stopping(&mut self) {
+        if self.base.worker.is_stopping() && self.base.resource.kill_limit().is_some() {
+            self.base.worker.send(WorkerCommand::SetUrgent);
+            self.base.stop_now("the service has failed its check and does not stop");
+        }
+    }
+
     /// Extends the lease so that it lasts until the next daemon has replaced this one.
     pub fn extend_for_restart(&mut self) {
         self.with_quorum(Quorum::extend_for_restart);

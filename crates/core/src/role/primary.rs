@@ -51,6 +51,8 @@ pub(crate) struct Primary {
     /// `start` has finished, and the `status` that directly follows it has not. That `status` does not lead to another
     /// attempt.
     just_started: bool,
+    /// When the last `start` began, until the resource runs and its checks have passed.
+    unconfirmed_start: Option<Instant>,
     /// The last `start` has failed, so the resource may be partly running.
     may_run_partly: bool,
     /// Lease mode: when a stop was last ordered because the resource runs without the lease.
@@ -185,6 +187,9 @@ impl Primary {
         if let Some(silence) = self.script_failed_too_long(now, base) {
             return Some(GiveUpReason::ScriptFails(silence));
         }
+        if base.state == State::Starting && self.believed_running && !self.just_started {
+            self.confirm_start(base);
+        }
         self.stop_without_lease(now, base, quorum);
         let has_begun = |quorum: &Quorum| quorum.is_forced() || (self.believed_running && quorum.holds(now));
         self.is_incumbent |= quorum.is_some_and(has_begun);
@@ -243,7 +248,7 @@ impl Primary {
     pub(crate) fn on_finished(&mut self, now: Instant, base: &mut RoleShared, finished: &FinishedHook) {
         match finished.hook {
             Hook::Start => {
-                self.just_started = true;
+                (self.just_started, self.unconfirmed_start) = (true, Some(now - finished.took));
                 self.believed_running = finished.outcome.is_success();
                 self.may_run_partly = !self.believed_running;
                 base.run_hook(Hook::Status, "start has ended");
@@ -282,7 +287,7 @@ impl Primary {
         self.believed_running = answer == State::Run;
         if answer == State::Run {
             (base.attempts, self.retry_at, self.may_run_partly) = (0, None, false);
-            base.set_state(State::Run);
+            self.confirm_start(base);
             base.start_monitor(true);
         } else if !just_started {
             // After a failed stop, an inconclusive `status` leaves the state failed, because the resource may still
@@ -292,6 +297,21 @@ impl Primary {
             }
         }
         self.wants_start = answer != State::Run && !just_started;
+    }
+
+    /// Sets the state of a resource whose `status` says that it runs. After a start, it is starting until its checks pass.
+    fn confirm_start(&mut self, base: &mut RoleShared) {
+        self.unconfirmed_start.take_if(|_| !base.awaits_checks);
+        base.set_state(if self.unconfirmed_start.is_some() { State::Starting } else { State::Run });
+    }
+
+    /// Whether the last `start` or `status` found the resource running, so that its checks can be run.
+    pub(crate) const fn has_parts_up(&self) -> bool {
+        self.believed_running
+    }
+
+    pub(crate) const fn unconfirmed_start(&self) -> Option<Instant> {
+        self.unconfirmed_start
     }
 
     /// The number of recent unexpected exits, if the resource is in a crash loop. It counts as recovered once it has
@@ -457,6 +477,9 @@ impl Primary {
             _ if base.is_paused() => Some(base.pause.without_end().to_string()),
             None => self.legacy.as_ref().and_then(|legacy| legacy.why_not_start(now, base)),
             Some(quorum) if !base.worker.may_start(now) => Some(quorum.why_no_lease(None)),
+            Some(_) if base.host.awaits_requirements && !self.is_incumbent => {
+                Some("a requirement has not been tested yet".to_string())
+            }
             Some(quorum) => self.why_wait_for_peer(now, base, quorum),
         };
         match wait {

@@ -45,6 +45,22 @@ impl RoleMachine {
         if let RoleState::Primary(primary) = &self.role_state { primary.crash_loop_exits(self.now) } else { None }
     }
 
+    /// Whether this is a primary that is neither shutting down nor stopping the resource.
+    pub(crate) fn is_active_primary(&self) -> bool {
+        self.role() == Role::Primary && self.base.shutdown.is_none() && self.base.worker.is_open()
+    }
+
+    /// Whether this is an active primary whose parts are up, so that the checks can be run.
+    pub(crate) fn has_parts_up(&self) -> bool {
+        let is_up = matches!(&self.role_state, RoleState::Primary(primary) if primary.has_parts_up());
+        is_up && self.is_active_primary() && !self.base.has_hook(Hook::Stop)
+    }
+
+    /// When the last `start` began, until the resource runs and its checks have passed.
+    pub(crate) const fn unconfirmed_start(&self) -> Option<Instant> {
+        if let RoleState::Primary(primary) = &self.role_state { primary.unconfirmed_start() } else { None }
+    }
+
     /// The failed hook runs that are still relevant.
     pub(crate) fn failures(&self) -> impl Iterator<Item = &Failure> {
         self.base.failures.current(self.crash_loop_exits().is_some())

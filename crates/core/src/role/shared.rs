@@ -43,6 +43,8 @@ pub(crate) struct RoleShared {
     pub(crate) not_ready: Option<String>,
     /// The supervisor's inputs to the eligibility test, as of this turn.
     pub(crate) host: HostFacts,
+    /// A start does not count as done yet, because a `check` has not passed. Set by the supervisor at each step.
+    pub(crate) awaits_checks: bool,
     /// This node was eligible when it won the lease or asked the holder for it. The old primary is gone or stopping
     /// by now, which alone may make a script print `not ready: `.
     pub(crate) has_passed_test: bool,

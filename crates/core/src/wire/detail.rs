@@ -9,7 +9,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::nv::{Fields, List};
+use super::probes::{probe, with_probe};
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
+use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
 use crate::types::{Role, State};
 
@@ -196,6 +198,8 @@ pub struct StatusDetail {
     pub not_listening: Vec<String>,
     /// The number of recent unexpected exits, if the resource is in a crash loop on this node.
     pub recent_exits: Option<u32>,
+    /// The probes of this node and of the nodes that it reaches, each with its node.
+    pub probes: Vec<(String, ProbeReport)>,
 }
 
 impl NodeDetail {
@@ -328,6 +332,9 @@ impl StatusDetail {
                 .with_str(&format!("differs_here{i}.{j}"), &other.here)
                 .with_str(&format!("differs_there{i}.{j}"), &other.there);
         }
+        for (j, (node, report)) in self.probes.iter().enumerate() {
+            list = with_probe(list.with_str(&format!("probe_on{i}.{j}"), node), &format!("{i}.{j}"), report);
+        }
         for (j, path) in self.lost_paths.iter().enumerate() {
             list = list
                 .with_str(&format!("lost_way{i}.{j}"), &path.address)
@@ -382,6 +389,7 @@ impl StatusDetail {
             script_failures: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
             part_problems: (0..MAX_ITEMS).map_while(|j| item("around", j)).collect(),
             problems: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
+            probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
             differences: (0..MAX_ITEMS)
                 .map_while(|j| {
@@ -487,6 +495,16 @@ mod tests {
                 is_vote_recovered: health.2,
                 hardware_watchdog: health.3,
                 recent_exits: health.4,
+                probes: Vec::from([(
+                    "b".into(),
+                    ProbeReport {
+                        kind: crate::health::ProbeKind::Require,
+                        name: "link eth1".into(),
+                        state: crate::health::ProbeState::Failing,
+                        last_attempt_failed: true,
+                        error: Some("no carrier".into()),
+                    },
+                )]),
                 pause: pause.0,
                 pinned_votes: pause.1,
                 is_lease_pinned: pause.2,

@@ -15,6 +15,7 @@ pub mod detail;
 pub mod frame;
 pub mod nv;
 pub mod peer;
+mod probes;
 pub mod remote_status;
 pub mod reply;
 pub mod request;

@@ -6,13 +6,14 @@
 //! module defines the format, not when to send.
 
 use alloc::borrow::ToOwned;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::MissingField;
 use super::nv::{List, nth};
+use super::probes::{probe, with_probe};
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
-use crate::config::{MAX_NAME_LEN, MAX_SHARED, SharedSettings};
+use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_SHARED, SharedSettings};
 use crate::fence::missed::MissedNode;
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
@@ -352,7 +353,7 @@ impl HeartbeatReply {
             .with_flag("forced", self.is_forced)
             .with_flag("needs_primary", self.readiness.needs_primary)
             .with_some(self.missing_peers.as_deref(), with_missed);
-        with_unfit(list, &self.readiness)
+        with_readiness(list, &self.readiness)
             .with_some(self.pause.as_ref(), with_pause)
             .with_some(self.vote_reply.as_ref(), with_vote_reply)
     }
@@ -407,10 +408,14 @@ impl HeartbeatReply {
     }
 }
 
-fn with_unfit(list: List, reasons: &Readiness) -> List {
+fn with_readiness(list: List, reasons: &Readiness) -> List {
     let vote = reasons.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
     let takeover = reasons.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
-    let list = list.with_flag("reaches_network", reasons.reaches_network);
+    let list =
+        list.with_flag("reaches_network", reasons.reaches_network).with_flag("check_failed", reasons.check_failed);
+    let list = (0..)
+        .zip(&reasons.probes)
+        .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
     let texts = [
         ("no_vote", &vote),
         ("no_takeover", &takeover),
@@ -433,6 +438,8 @@ fn decode_readiness(list: &List) -> Readiness {
         takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
         needs_primary: list.flag("needs_primary"),
         reaches_network: list.flag("reaches_network"),
+        probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
+        check_failed: list.flag("check_failed"),
         script: list.str("script").map(sanitize),
         parts: list.str("parts").map(sanitize),
         trouble: list.str("trouble").map(sanitize),

@@ -1,10 +1,11 @@
 //! The `hastmon` binary. Depending on its process title, it runs as the daemon, the fork server, the status runner, the
-//! hardware watchdog feeder or the helper for parts.
+//! hardware watchdog feeder or the helper for parts,
+//! probes or units.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use hastmon::helper::{fork_server, parts, status_runner, watchdog_feeder};
+use hastmon::helper::{fork_server, parts, probes, status_runner, watchdog_feeder};
 use hastmon::os::init;
 use hastmon::{cli, daemon, unit_upkeep};
 
@@ -14,6 +15,7 @@ fn main() -> ExitCode {
         Some(status_runner::TITLE) => return status_runner::main(),
         Some(watchdog_feeder::TITLE) => return watchdog_feeder::main(),
         Some(parts::TITLE) => return parts::main(),
+        Some(probes::TITLE) => return probes::main(),
         Some(unit_upkeep::TITLE) => return unit_upkeep::main(),
         _ => {}
     }

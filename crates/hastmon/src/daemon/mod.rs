@@ -15,6 +15,7 @@ mod metrics;
 mod notify;
 mod outbound;
 mod part_checks;
+mod probes;
 mod reload;
 mod roles;
 mod sockets;
@@ -51,6 +52,7 @@ use self::inbound::InboundConnections;
 use self::legacy::LegacyConnections;
 use self::outbound::OutboundConnections;
 use self::part_checks::CheckTarget;
+use self::probes::ProbeRunner;
 use self::reload::ReloadError;
 use self::sockets::Sockets;
 pub use self::startup::main;
@@ -162,6 +164,7 @@ struct Shell {
     /// The sockets of a newly loaded configuration, while the core decides whether to apply it.
     opened: Option<Sockets>,
     fences: FenceRunner,
+    probes: ProbeRunner,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
     /// The state recovered from before the start.
@@ -424,6 +427,8 @@ impl Shell {
                 Action::Close(conn) => self.inbound.close(conn),
                 Action::Fence { resource, node } => self.fences.run(daemon, &resource, node),
                 Action::CancelFence { resource, node } => self.fences.abort(resource, node),
+                Action::StartProbe(run) => self.probes.start(daemon, *run),
+                Action::StopProbe(id) => self.probes.stop(id),
                 Action::StartWorker { id, setup } => self.workers.start(id, setup),
                 Action::AdoptWorker(id, resource) => self.workers.adopt(id, &resource),
                 Action::SendToWorker(id, request) => self.workers.send_request(id, request),

@@ -21,7 +21,8 @@ use super::notify::Notifier;
 use super::sockets::{SocketError, Sockets, listen_addresses_cached};
 use super::{
     EVENT_QUEUE_SIZE, EventSink, FeederManager, FenceRunner, InboundConnections, Inbox, LegacyConnections,
-    OutboundConnections, RuntimeFiles, Shell, Signals, StatusClient, VoteStore, Workers, events, part_checks,
+    OutboundConnections, ProbeRunner, RuntimeFiles, Shell, Signals, StatusClient, VoteStore, Workers, events,
+    part_checks,
 };
 use crate::cli::DaemonArgs;
 use crate::config_file::{ConfigSource, LoadError};
@@ -191,6 +192,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             source,
             inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
+            probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
             starter,
             workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
             checks,

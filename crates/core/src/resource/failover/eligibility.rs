@@ -1,6 +1,6 @@
 //! Decides whether a secondary takes over, based on complaints and silence, and what prevents it.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 
 use crate::config::Program;
 use crate::eligibility::{self, Eligibility, HostFacts};
@@ -111,6 +111,8 @@ impl Supervisor {
         HostFacts {
             parts: self.parts_fault.clone(),
             network: self.carryover.network.fault.clone(),
+            requirement: self.unmet_requirement().map(|unmet| unmet.to_string()),
+            awaits_requirements: self.awaits_requirements(now),
             is_checking: awaits_parts || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
             by_operator: self.is_primary_by_operator(),

@@ -74,13 +74,16 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
     let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.part_problems(now)).collect();
     let outlook = takeover_outlook(now, supervisor);
+    let fault = supervisor.parts_fault().or(supervisor.network_fault()).map(ToString::to_string);
     Readiness {
         vote: supervisor.inbound().why_no_vote(now, true),
         needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
             && takes_over_after_release(now, supervisor),
         takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
         script: script.filter(|failure| failure.is_status_unknown()).map(ToString::to_string).next(),
-        parts: supervisor.parts_fault().or(supervisor.network_fault()).map(ToString::to_string),
+        parts: fault.or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.to_string())),
+        probes: supervisor.shared_probes(),
+        check_failed: supervisor.has_check_failed(now),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
     }
@@ -138,6 +141,9 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     }
     if !supervisor.takes_over_automatically() {
         return Some(TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into()));
+    }
+    if is_pending && supervisor.awaits_requirements(now) {
+        return Some(TakeoverOutlook::Cannot("a requirement has not been tested yet".into()));
     }
     if is_pending {
         return Some(TakeoverOutlook::Cannot("its first status check has not ended yet".into()));

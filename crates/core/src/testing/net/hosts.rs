@@ -4,6 +4,7 @@
 use alloc::collections::BTreeSet;
 
 use super::*;
+use crate::health::{ProbeOutcome, ProbeRun};
 use crate::node::StatusResult;
 use crate::worker::{self, WaitingWorker, Worker};
 
@@ -27,6 +28,10 @@ pub(crate) struct Host {
     pub(crate) output: Vec<String>,
     /// How long a watch on the resource remains sufficient.
     pub(crate) watches: Duration,
+    /// The probes that the daemon runs.
+    pub(crate) probes: BTreeMap<u64, ProbeRun>,
+    /// The targets whose probes fail here.
+    pub(crate) failing: BTreeSet<String>,
 }
 
 struct NetWorker {
@@ -105,6 +110,7 @@ impl Net {
 
     pub(super) fn orphan(&mut self, at: usize) {
         self.nodes[at].host.checks.clear();
+        self.nodes[at].host.probes.clear();
         for name in self.nodes[at].host.names(|worker| worker.id.is_some()) {
             self.worker_mut(at, &name).unwrap().id = None;
             self.send_to_worker(at, &name, worker::Input::DaemonGone);
@@ -146,9 +152,29 @@ impl Net {
                 self.after(takes, move |net| net.end_check(at, id, None));
             }
             Action::CancelStatus(id) => self.after(KILL_DELAY, move |net| net.end_check(at, id, Some(Exit::Signal(9)))),
+            Action::StartProbe(ref run) => {
+                host.probes.insert(run.id, (**run).clone());
+                self.attempt_probe(at, run.id, ms(1));
+            }
+            Action::StopProbe(id) => drop(host.probes.remove(&id)),
             _ => {}
         }
         Some(())
+    }
+
+    /// Makes an attempt of a probe after `delay`, and schedules the next one.
+    fn attempt_probe(&mut self, at: usize, id: u64, delay: Duration) {
+        let generation = self.nodes[at].generation;
+        self.after(delay, move |net| {
+            let Node { host, generation: current, .. } = &net.nodes[at];
+            let Some(run) = host.probes.get(&id).filter(|_| *current == generation) else { return };
+            let (outcome, next) = match host.failing.contains(&run.probe.target.to_string()) {
+                true => (ProbeOutcome::Failed("HTTP 503".to_string()), run.retry),
+                false => (ProbeOutcome::Passed, run.probe.interval),
+            };
+            net.give(at, Input::ProbeOutcome { resource: run.resource.clone(), id, outcome });
+            net.attempt_probe(at, id, next);
+        });
     }
 
     fn worker_mut(&mut self, at: usize, name: &str) -> Option<&mut NetWorker> {

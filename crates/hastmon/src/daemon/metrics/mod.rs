@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use hastmon_core::event::Event;
+use hastmon_core::health::ProbeState;
 use hastmon_core::hooks::Hook;
 use hastmon_core::lease::FOREVER;
 use hastmon_core::node::Daemon;
@@ -127,6 +128,7 @@ impl Metrics {
         states(&mut text, daemon);
         leases(&mut text, now, daemon);
         workers(&mut text, now, daemon);
+        probes(&mut text, daemon);
         self.counters(&mut text, daemon, notified);
         self.hooks(&mut text, daemon);
         text.finish()
@@ -219,6 +221,30 @@ fn states(text: &mut MetricsText, daemon: &Daemon) {
     }
     text.family("hastmon_start_attempts", MetricType::Gauge, "Attempts to start the resource since it last ran.");
     each(text, daemon, |supervisor| supervisor.role_machine().map_or(0.0, |machine| f64::from(machine.attempts())));
+}
+
+/// A check has series only on the node that runs the resource.
+fn probes(text: &mut MetricsText, daemon: &Daemon) {
+    let all = || {
+        daemon.resources().iter().flat_map(|supervisor| {
+            supervisor.probes().map(|(report, failures)| {
+                let name = supervisor.settings().name.as_str();
+                (
+                    [("resource", name), ("keyword", report.kind.into()), ("probe", report.name.as_str())],
+                    report.state,
+                    failures,
+                )
+            })
+        })
+    };
+    text.family("hastmon_probe_failing", MetricType::Gauge, "1 while a check or a requirement fails on this node.");
+    all().for_each(|(labels, state, _)| text.sample(&labels, f64::from(u8::from(state == ProbeState::Failing))));
+    text.family(
+        "hastmon_probe_failures_total",
+        MetricType::Counter,
+        "Failed attempts of a probe since it was started.",
+    );
+    all().for_each(|(labels, _, failures)| text.sample(&labels, failures as f64));
 }
 
 fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {

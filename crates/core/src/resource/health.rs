@@ -1,0 +1,157 @@
+//! The health probes of one resource on this node: decides which of them run, and records their outcomes.
+//!
+//! Requirements run on every node that may run the resource. Checks run only on the primary while its parts are up, so
+//! a standby cannot mistake the primary's answer for its own. `reaction.rs` decides what follows from a failure.
+
+mod reaction;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::{Context, Supervisor};
+use crate::config::{CheckFailure, Probe};
+use crate::event::Event;
+use crate::health::{ProbeKind, ProbeOutcome, ProbeReport, ProbeRun, ProbeState, ProbeTracker, name_uniquely};
+use crate::io::action::Action;
+use crate::role::RoleMachine;
+use crate::time::Instant;
+use crate::types::Role;
+use reaction::Reaction;
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    checks: Vec<ProbeTracker>,
+    requirements: Vec<ProbeTracker>,
+    /// The adopted worker's resource was still starting, so its checks get `start_timeout` again.
+    pub(super) resumes_start: bool,
+    /// A check has been reported as failing and not as passing since. This outlives a restart in place.
+    owes_recovery_event: bool,
+    reaction: Reaction,
+}
+
+impl Health {
+    fn all(&self) -> impl Iterator<Item = &ProbeTracker> {
+        self.checks.iter().chain(&self.requirements)
+    }
+
+    fn checks_pass(&self) -> bool {
+        !self.checks.is_empty() && self.checks.iter().all(|check| check.state() == ProbeState::Passing)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.reaction.deadline()
+    }
+}
+
+/// Makes `trackers` match `wanted`. A probe that stays the same keeps its state.
+fn reconcile(
+    cx: &mut Context<'_>,
+    trackers: &mut Vec<ProbeTracker>,
+    wanted: &[Probe],
+    begin: impl Fn(&Probe) -> ProbeTracker,
+) {
+    if trackers.iter().map(|tracker| &tracker.probe).eq(wanted) {
+        return;
+    }
+    let mut old = core::mem::take(trackers);
+    for probe in wanted {
+        let kept = old.iter().position(|tracker| tracker.probe == *probe).map(|at| old.remove(at));
+        trackers.push(kept.unwrap_or_else(|| begin(probe)));
+    }
+    name_uniquely(trackers);
+    cx.out.extend(old.into_iter().filter_map(|tracker| tracker.run).map(|(id, _)| Action::StopProbe(id)));
+}
+
+impl Supervisor {
+    /// Starts and stops the probes that the role and the state of the resource call for, then reacts to their states.
+    pub(super) fn check_health(&mut self, cx: &mut Context<'_>) {
+        self.update_probes(cx);
+        self.react_to_probes(cx);
+    }
+
+    fn update_probes(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now;
+        let may_run = matches!(self.role, Role::Primary | Role::Secondary) && !self.leaving;
+        let wanted = if may_run { self.settings.requirements.as_slice() } else { &[] };
+        let begin = |probe: &Probe| ProbeTracker::new(now, ProbeKind::Require, probe.clone(), None);
+        reconcile(cx, &mut self.health.requirements, wanted, begin);
+
+        let is_primary = may_run && self.role == Role::Primary && self.active_worker().is_some();
+        let machine = self.role_machine().filter(|machine| is_primary && machine.has_parts_up());
+        let resumed = self.health.resumes_start.then_some(now);
+        let started_at = machine.and_then(RoleMachine::unconfirmed_start).or(resumed);
+        let starts_by = started_at.map(|at| at + self.settings.start_timeout);
+        let is_up = machine.is_some();
+        self.health.resumes_start &= is_primary && !is_up;
+        let wanted = if is_up { self.settings.checks.as_slice() } else { &[] };
+        let begin = |probe: &Probe| ProbeTracker::new(now, ProbeKind::Check, probe.clone(), starts_by);
+        reconcile(cx, &mut self.health.checks, wanted, begin);
+
+        for tracker in self.health.checks.iter_mut().chain(&mut self.health.requirements) {
+            let retry = tracker.retry();
+            if tracker.run.is_none_or(|(_, running)| running != retry) {
+                let (id, resource) = (cx.new_id(), self.settings.name.clone());
+                cx.out.extend(tracker.run.replace((id, retry)).map(|(old, _)| Action::StopProbe(old)));
+                cx.out.push(Action::StartProbe(Box::new(ProbeRun {
+                    id,
+                    resource,
+                    probe: tracker.probe.clone(),
+                    retry,
+                })));
+            }
+        }
+    }
+
+    /// Handles the outcome of one attempt.
+    pub(crate) fn on_probe_outcome(&mut self, cx: &mut Context<'_>, id: u64, outcome: ProbeOutcome) {
+        let mut trackers = self.health.checks.iter_mut().chain(&mut self.health.requirements);
+        let Some(tracker) = trackers.find(|tracker| tracker.run.is_some_and(|(run, _)| run == id)) else { return };
+        let was_unmet = tracker.is_unmet();
+        let before = tracker.record(cx.now, outcome);
+        if before.is_none() && was_unmet == tracker.is_unmet() {
+            return;
+        }
+        let ProbeReport { kind: keyword, name: probe, state, error, .. } = tracker.report().clone();
+        let is_check = keyword == ProbeKind::Check;
+        if state == ProbeState::Failing {
+            self.health.owes_recovery_event |= is_check;
+            self.event(cx, Event::ProbeFailed { keyword, probe, error: error.unwrap_or_default() });
+        } else if before == Some(ProbeState::Failing) || (is_check && self.health.owes_recovery_event) {
+            self.health.owes_recovery_event &= !self.health.checks_pass();
+            self.event(cx, Event::ProbePassed { keyword, probe });
+        }
+        // The role machine reads the new state at its next step, and sends it to the other nodes.
+        self.update_active_role(cx, |_| {});
+    }
+
+    /// The probes that run on this node, each with its number of failed attempts.
+    pub fn probes(&self) -> impl Iterator<Item = (&ProbeReport, u64)> {
+        self.health.all().map(|tracker| (tracker.report(), tracker.failures))
+    }
+
+    /// The reports that other nodes get.
+    pub(super) fn shared_probes(&self) -> Vec<ProbeReport> {
+        self.health.all().map(ProbeTracker::shared_report).collect()
+    }
+
+    /// A requirement that this node does not meet.
+    pub(crate) fn unmet_requirement(&self) -> Option<ProbeReport> {
+        self.health.requirements.iter().find(|tracker| tracker.is_unmet()).map(ProbeTracker::shared_report)
+    }
+
+    /// Whether a requirement has no result yet. This includes those that have not been started.
+    pub(super) fn awaits_requirements(&self, now: Instant) -> bool {
+        let requirements = &self.health.requirements;
+        requirements.len() < self.settings.requirements.len()
+            || requirements.iter().any(|tracker| tracker.awaits_first_result(now))
+    }
+
+    /// Whether a start does not count as done yet, because a check has not passed.
+    pub(super) fn start_awaits_checks(&self) -> bool {
+        let reacts = self.settings.on_check_failure != CheckFailure::Log && !self.is_paused();
+        reacts && !self.settings.checks.is_empty() && !self.health.checks_pass()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,250 @@
+//! Tests of `check` and `require` with whole daemons: a and b can run the resource, c is the witness.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use crate::event::Event;
+use crate::hooks::Hook;
+use crate::report::status::lines;
+use crate::testing::net::{A, B, C, Net};
+use crate::testing::{RESOURCE, ms, s};
+use crate::types::{Role, State};
+use crate::wire::request::Request;
+
+const URL: &str = "http://127.0.0.1/health";
+const CHECK: &str = "check http://127.0.0.1/health";
+const UNIT: &str = "unit haproxy";
+const REQUIRE: &str = "require unit haproxy";
+
+fn file(lines: &str) -> String {
+    let nodes = "node a 10.0.0.1\nnode b 10.0.0.2\nwitness c 10.0.0.3";
+    format!("{nodes}\nresource {RESOURCE} {{\nexec /r\nstart_timeout 20\nkill_timeout 1\n{lines}\n}}")
+}
+
+/// A cluster whose daemons have just started.
+fn starting(lines: &str) -> Net {
+    Net::of([&file(lines); 3].map(String::as_str))
+}
+
+/// A cluster in which a has been running the resource for a while.
+fn running(lines: &str) -> Net {
+    let mut net = starting(lines);
+    net.wait(s(15));
+    assert!(net.runs(A, RESOURCE), "{:?}", net.events(A));
+    net.clear_logs();
+    net
+}
+
+fn fail(net: &mut Net, nodes: &[usize], target: &str) {
+    nodes.iter().for_each(|at| drop(net.nodes[*at].host.failing.insert(target.to_string())));
+}
+
+fn count(net: &Net, at: usize, kind: &str) -> usize {
+    net.events(at).iter().filter(|event| event.kind() == kind).count()
+}
+
+fn takeovers(net: &Net) -> usize {
+    let is_takeover =
+        |event: &&Event| matches!(event, Event::RoleChanged { new: Role::Primary, reason, .. } if reason.is_takeover());
+    [A, B].into_iter().flat_map(|at| net.events(at)).filter(is_takeover).count()
+}
+
+fn problems(net: &Net, at: usize) -> String {
+    format!("{:?}", net.detail(at, RESOURCE).problems)
+}
+
+#[test]
+fn checks_run_only_on_the_primary_and_requirements_not_on_the_witness() {
+    let net = running(&format!("{CHECK}\n{REQUIRE}"));
+    assert_eq!([A, B, C].map(|at| net.nodes[at].host.probes.len()), [2, 1, 0]);
+    let shown = lines(Role::Witness, &net.detail(C, RESOURCE));
+    for (name, value) in [("check", format!("{URL} passes on a")), ("require", format!("{UNIT} passes on b"))] {
+        assert!(shown.contains(&(name.to_string(), value)), "{shown:?}");
+    }
+}
+
+#[test]
+fn failed_check_moves_the_resource_and_the_old_primary_stays_a_standby() {
+    let mut net = running(CHECK);
+    fail(&mut net, &[A], URL);
+    net.until(ms(2100), |net| net.runs(B, RESOURCE));
+    net.wait(s(10));
+    assert_eq!((count(&net, A, "probe_failed"), net.calls(A, Hook::Kill), net.calls(A, Hook::Start)), (1, 0, 0));
+    assert!(net.detail(A, RESOURCE).takeover_time.is_some());
+    net.kill(B);
+    net.until(s(10), |net| net.runs(A, RESOURCE));
+}
+
+#[test]
+fn service_that_does_not_stop_is_killed_after_a_short_grace() {
+    let mut net = running(CHECK);
+    net.nodes[A].host.slow = Some((Hook::Stop, s(50)));
+    fail(&mut net, &[A], URL);
+    net.until(ms(2600), |net| net.runs(B, RESOURCE));
+    assert_eq!(net.calls(A, Hook::Kill), 1);
+}
+
+#[test]
+fn start_is_done_when_the_checks_first_pass() {
+    let mut net = starting(CHECK);
+    fail(&mut net, &[A], URL);
+    net.wait(s(15));
+    assert_eq!((net.resource(A, RESOURCE).state(), net.calls(A, Hook::Start)), (Some(State::Starting), 1));
+    net.nodes[A].host.failing.clear();
+    net.until(ms(250), |net| net.resource(A, RESOURCE).state() == Some(State::Run));
+    assert_eq!(count(&net, A, "probe_failed"), 0);
+}
+
+#[test]
+fn check_that_does_not_pass_within_start_timeout_moves_the_resource() {
+    let mut net = starting(CHECK);
+    fail(&mut net, &[A], URL);
+    assert!(net.until(s(30), |net| net.runs(B, RESOURCE)) > s(20));
+}
+
+#[test]
+fn shared_cause_moves_once_and_then_restarts_in_place_with_growing_pauses() {
+    let mut net = running(CHECK);
+    fail(&mut net, &[A, B], URL);
+    net.wait(s(9 * 60));
+    assert_eq!(takeovers(&net), 1);
+    // Each start waits 20 s for its check, and the pauses double from 5 s.
+    assert_eq!(count(&net, B, "check_restart"), 7, "{:?}", net.events(B));
+    assert!(problems(&net, C).contains("on b: check http://127.0.0.1/health fails: HTTP 503"));
+    net.clear_logs();
+    net.nodes[B].host.failing.clear();
+    net.wait(s(120));
+    net.assert_undisturbed();
+    assert_eq!((net.resource(B, RESOURCE).state(), count(&net, B, "probe_passed")), (Some(State::Run), 1));
+}
+
+#[test]
+fn repaired_node_gets_another_try_once_its_failure_is_no_longer_recent() {
+    let mut net = running(CHECK);
+    fail(&mut net, &[A, B], URL);
+    net.wait(s(60));
+    net.nodes[A].host.failing.clear();
+    assert!(net.until(s(11 * 60), |net| net.runs(A, RESOURCE)) > s(8 * 60));
+}
+
+#[test]
+fn restart_of_either_daemon_does_not_move_a_resource_that_fails_everywhere() {
+    let mut net = running(CHECK);
+    fail(&mut net, &[A, B], URL);
+    net.wait(s(100));
+    net.clear_logs();
+    for at in [A, B] {
+        net.until(s(60), |net| net.runs(B, RESOURCE) && net.resource(B, RESOURCE).active_worker().is_some());
+        net.kill(at);
+        net.start(at, &file(CHECK));
+        net.wait(s(60));
+        assert_eq!(net.calls(A, Hook::Start), 0, "after the restart of {at}: {:?}", net.events(B));
+    }
+}
+
+#[test]
+fn policy_restart_tries_in_place_first() {
+    let mut net = running(&format!("{CHECK}\non_check_failure restart"));
+    fail(&mut net, &[A], URL);
+    net.until(s(3), |net| net.calls(A, Hook::Start) == 1);
+    net.until(s(25), |net| net.runs(B, RESOURCE));
+    assert_eq!(count(&net, A, "check_restart"), 1);
+}
+
+#[test]
+fn policy_log_only_reports() {
+    let mut net = running(&format!("{CHECK}\non_check_failure log"));
+    fail(&mut net, &[A], URL);
+    net.wait(s(60));
+    net.assert_undisturbed();
+    assert_eq!(count(&net, A, "probe_failed"), 1);
+    assert!(problems(&net, B).contains("on a: check"));
+}
+
+#[test]
+fn pause_suspends_the_reaction() {
+    let mut net = running(CHECK);
+    let resources = || [RESOURCE.to_string()].into();
+    net.control(A, &Request::Pause { resources: resources(), span: None, by: "root".to_string() });
+    net.wait(s(3));
+    fail(&mut net, &[A], URL);
+    net.wait(s(60));
+    net.assert_undisturbed();
+    net.control(A, &Request::Resume { resources: resources() });
+    net.until(s(5), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
+fn nothing_is_handed_to_a_standby_that_has_just_gone_silent() {
+    let mut net = running(REQUIRE);
+    net.cut_off(B);
+    fail(&mut net, &[A], UNIT);
+    net.wait(s(30));
+    assert_eq!(net.calls(A, Hook::Stop), 0);
+}
+
+#[test]
+fn reload_that_changes_probes_does_not_restart_the_resource() {
+    let mut net = running(CHECK);
+    for lines in ["check tcp://127.0.0.1:80 interval 2\nrequire link eth1", ""] {
+        [A, B, C].into_iter().for_each(|at| net.reload(at, &file(lines)));
+        net.wait(s(10));
+        assert_eq!(net.nodes[A].host.probes.len(), lines.lines().count());
+    }
+    net.assert_undisturbed();
+    assert_eq!(count(&net, A, "state_changed"), 0);
+}
+
+#[test]
+fn primary_that_fails_a_requirement_hands_over_within_moments() {
+    let mut net = running(REQUIRE);
+    fail(&mut net, &[A], UNIT);
+    net.until(s(1), |net| net.resource(A, RESOURCE).probes().any(|(report, _)| report.last_attempt_failed));
+    net.until(ms(100), |net| net.runs(B, RESOURCE));
+    net.wait(s(5));
+    assert!(
+        net.detail(A, RESOURCE).takeover_outlook.unwrap().starts_with("cannot take over: require unit haproxy fails")
+    );
+}
+
+#[test]
+fn resource_stays_if_no_node_meets_a_requirement_and_moves_when_one_does() {
+    let mut net = running("require ping 10.0.0.254");
+    fail(&mut net, &[A, B], "ping 10.0.0.254");
+    net.wait(s(60));
+    net.assert_undisturbed();
+    assert!(problems(&net, A).contains("on a: require ping 10.0.0.254 fails"));
+    net.nodes[B].host.failing.clear();
+    net.until(s(4), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
+fn cold_start_skips_a_node_that_fails_a_requirement_unless_all_do() {
+    for (failing, expected) in [(&[A][..], B), (&[A, B], A)] {
+        for lines in [REQUIRE.to_string(), format!("{REQUIRE}\nfailback on")] {
+            let mut net = starting(&lines);
+            fail(&mut net, failing, UNIT);
+            net.wait(s(30));
+            assert!(net.runs(expected, RESOURCE), "{lines}: {:?}", net.events(A));
+        }
+    }
+}
+
+#[test]
+fn switchover_to_a_node_that_fails_a_requirement_is_refused() {
+    let mut net = running(REQUIRE);
+    fail(&mut net, &[B], UNIT);
+    net.wait(s(3));
+    let refusal = net.resource(A, RESOURCE).quorum().unwrap().why_not_ready("b").unwrap();
+    assert!(refusal.contains("require unit haproxy fails"), "{refusal}");
+}
+
+#[test]
+fn failback_takes_the_resource_back_once_the_requirement_is_met_again() {
+    let mut net = running(&format!("{REQUIRE}\nfailback on"));
+    fail(&mut net, &[A], UNIT);
+    net.wait(s(30));
+    assert!(net.runs(B, RESOURCE));
+    net.nodes[A].host.failing.clear();
+    net.until(s(15), |net| net.runs(A, RESOURCE));
+}
