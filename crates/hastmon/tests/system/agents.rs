@@ -95,7 +95,7 @@ fn check_warns_when_agents_together_need_more_than_an_explicit_stop_timeout() {
         command.args(["--mount", "sh", "-c", WITH_AGENT]).arg(&agent).arg(hastmonctl());
         run(command.args(["check", "-n", "a", "-c"]).arg(lab.config())).stdout
     };
-    assert!(check("stop_timeout 10").contains("it advises 120s for its stop"));
+    assert!(check("stop_timeout 10").contains("the agent advises 120s for stop"));
     assert!(check("stop_timeout 150").contains("together advise 240s"));
     let by_default = check("");
     assert!(by_default.contains("validate-all") && !by_default.contains("advise"), "{by_default}");
