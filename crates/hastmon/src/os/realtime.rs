@@ -137,7 +137,7 @@ impl Starter {
     /// Starts a process without blocking the loop. Do not cancel this, because the process starts anyway.
     ///
     /// # Errors
-    /// As for [`WatchCommand::spawn`].
+    /// As for [`Command::spawn`].
     pub async fn start(&self, command: Command) -> io::Result<Child> {
         let (started, result) = oneshot::channel();
         let ended = || io::Error::other("the thread that starts processes has ended");

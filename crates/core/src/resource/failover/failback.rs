@@ -1,5 +1,5 @@
 //! Failback: a holder yields the lease to another node that was given the primary role, has an equal or better
-//! priority, and can win. That node requests it with [`Said::Outranks`](crate::wire::peer::PeerMessage), and only when
+//! priority, and can win. That node requests it with [`PeerMessage::Outranks`](crate::wire::peer::PeerMessage), and only when
 //! this lease is its sole obstacle. Older versions send no such request and expect a heartbeat to be enough.
 
 use alloc::string::String;

@@ -2,7 +2,7 @@
 //! the new primary. Decides when and what to reply to the operator.
 //!
 //! In a switchover, the primary stops the resource and names a successor in its release (`role/handover.rs`). If the
-//! operator asks on the target node, that node's role machine sends `Said::RequestHandover` to the primary's daemon,
+//! operator asks on the target node, that node's role machine sends `PeerMessage::RequestHandover` to the primary's daemon,
 //! which then hands over.
 
 use alloc::format;
