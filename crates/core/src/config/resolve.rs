@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::cluster::{self, Cluster};
+use super::cluster::{self, Cluster, DerivedSettings};
 use super::diagnostic::Problems;
 use super::format::format_duration;
 use super::key::Key;
@@ -342,7 +342,6 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let lease = if file.has_lines { lease.max(stop_budget) } else { lease };
     let derived = cluster.map(|cluster| cluster.derive(section));
     let remotes = derived.as_ref().map(|derived| derived.remotes.clone());
-    let friends = layers.addresses(Name::Friends);
     let by_rank = derived.as_ref().map_or(DEFAULT_PRIORITY, |derived| derived.priority);
     Resource {
         name: section.name.clone(),
@@ -350,11 +349,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         remotes: remotes
             .filter(|_| layers.find(Name::Remote).is_none())
             .unwrap_or_else(|| layers.addresses(Name::Remote)),
-        friends: match &derived {
-            Some(derived) if layers.own(Name::Friends).is_none() => derived.friends(friends),
-            Some(_) if friends.iter().all(|friend| friend.text == "none") => Vec::new(),
-            _ => friends,
-        },
+        friends: layers.friends(derived.as_ref()),
         priority: layers.get(Name::Priority, Value::try_as_priority).unwrap_or(by_rank),
         weight: layers.get(Name::Weight, Value::try_as_weight).unwrap_or(DEFAULT_WEIGHT),
         timeout: layers.duration(Name::Timeout, timeout),
@@ -363,10 +358,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         complaint_count,
         complaint_interval,
         lease: layers.duration(Name::Lease, lease),
-        role_on_start: match &derived {
-            Some(derived) => derived.role(layers.on_node().role(), layers.role(), layers.switch(Name::Failback, false)),
-            None => layers.role().unwrap_or(DEFAULT_ROLE_ON_START),
-        },
+        role_on_start: layers.role_on_start(derived.as_ref()),
         auto_takeover: layers.switch(Name::AutoTakeover, true),
         start_timeout: layers.duration(Name::StartTimeout, DEFAULT_START_TIMEOUT),
         stop_timeout,
@@ -459,6 +451,23 @@ impl<'a> Layers<'a> {
 
     fn addresses(&self, name: Name) -> Vec<Address> {
         self.get(name, Value::try_as_addresses).unwrap_or_default()
+    }
+
+    /// The friends of a resource. `derived`: the settings that follow from the `node` lines, if there are any.
+    fn friends(&self, derived: Option<&DerivedSettings>) -> Vec<Address> {
+        let friends = self.addresses(Name::Friends);
+        match derived {
+            Some(derived) if self.own(Name::Friends).is_none() => derived.friends(friends),
+            Some(_) if friends.iter().all(|friend| friend.text == "none") => Vec::new(),
+            _ => friends,
+        }
+    }
+
+    fn role_on_start(&self, derived: Option<&DerivedSettings>) -> Role {
+        match derived {
+            Some(derived) => derived.role(self.on_node().role(), self.role(), self.switch(Name::Failback, false)),
+            None => self.role().unwrap_or(DEFAULT_ROLE_ON_START),
+        }
     }
 
     /// Probes add up instead of overriding each other: those of the resource come first, then those of the node.

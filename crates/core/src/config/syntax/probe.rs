@@ -13,7 +13,7 @@ use super::super::problem::Problem;
 use super::super::{mask, program};
 use super::{Parser, Token, raw};
 
-/// A line that continues a list of hosts is searched for a probe in this many words. Options come before the rest.
+/// A line that continues a list of hosts is searched for a probe in this many words: enough for all options.
 const MAX_LOOKAHEAD: usize = 32;
 
 /// A probe with its source span.
@@ -71,8 +71,8 @@ impl<'t> Parser<'t, '_> {
         !line.any(|token| begins_probe(raw(self.text, &token)))
     }
 
-    /// The words up to the end of the line. Adjacent tokens form one word, as in `body="all well"`. Returns `None` after
-    /// reporting an error.
+    /// The words up to the end of the line. Adjacent tokens form one word, as in `body="all well"`. Returns `None`
+    /// after reporting an error.
     fn probe_words(&mut self, keyword: &Token) -> Option<Vec<Word>> {
         let mut tokens = Vec::new();
         while let Some(token) = self.next_if(|next, _| !next.first_on_line && next.is_word()) {
