@@ -71,28 +71,28 @@ pub enum AddressError {
     #[error("it has no host")]
     NoHost,
     /// The host is neither a literal address nor a name.
-    #[error("its host is neither a name nor a literal address")]
+    #[error("its host is neither a name nor an IP address")]
     Host,
     /// The host ends in a number, like an IPv4 address, but is not a valid one.
     #[error("its host is not an IPv4 address")]
     Ipv4,
     /// The host is a name where a literal address is required.
-    #[error("its host is a name")]
+    #[error("its host is a name, not an IP address")]
     Name,
     /// The text in brackets is not an IPv6 address.
-    #[error("what stands in brackets is not an IPv6 address")]
+    #[error("the text in brackets is not an IPv6 address")]
     Ipv6,
     /// A bracket is missing, or the closing bracket is followed by something other than a port.
     #[error("its brackets do not enclose a host")]
     Brackets,
     /// Several colons outside of brackets.
-    #[error("an IPv6 address must stand in brackets")]
+    #[error("an IPv6 address must be in brackets")]
     BareIpv6,
     /// The port is not a number from 1 to 65535.
     #[error("its port is not a number from 1 to 65535")]
     Port,
     /// The scheme and the literal address have different IP versions.
-    #[error("its scheme and its host are of different versions of IP")]
+    #[error("its scheme and its host use different IP versions")]
     Family,
 }
 
@@ -102,7 +102,7 @@ impl AddressError {
         match self {
             Self::Ipv6 | Self::Brackets | Self::BareIpv6 => "for example [2001:db8::1]:8458 or tcp6://[2001:db8::1]",
             Self::Family => "tcp4:// is for 192.0.2.1, tcp6:// for [2001:db8::1], tcp:// for both",
-            _ => "tcp4://HOST:PORT, tcp6://HOST:PORT, tcp://HOST:PORT or HOST:PORT; without :PORT it is port 8458",
+            _ => "write tcp4://HOST:PORT, tcp6://HOST:PORT, tcp://HOST:PORT or HOST:PORT; the default port is 8458",
         }
     }
 }

@@ -12,15 +12,15 @@ use super::problem::Severity;
 const MAX_WORDS: usize = 64;
 
 const COMMENT: &str = "comments begin with #, not with !, ;, //, /* or -- as in other formats";
-const SEMICOLON: &str = "no `;` ends a statement as in nginx: leave it out";
+const SEMICOLON: &str = "unlike in nginx, statements do not end with `;`: leave it out";
 const COLON: &str =
-    "write no `:` as in YAML or JSON, only a blank before a value and braces around a section: timeout 5";
+    "unlike in YAML or JSON, there is no `:`; write a space before a value, and braces around a section: timeout 5";
 const YAML: &str =
-    "this file is not YAML: a list is words on one line, and a section is in braces: resource web { ... }";
+    "this file is not YAML: write a list as words on one line, and a section in braces: resource web { ... }";
 const INI: &str = "sections are not in brackets as in an ini file, but in braces: resource web { ... }";
-const XML: &str = "this file is not XML as Pacemaker's CIB is: write resource web { ... }";
+const XML: &str = "unlike Pacemaker's CIB, this file is not XML: write resource web { ... }";
 const IP_ADDRESS: &str = "write only the address and the interface, without `dev` or other words of `ip address`: address 192.0.2.10/24 eth0";
-const CRM: &str = "write no `params`, `op`, `meta` or `::` as in Pacemaker: ocf heartbeat:IPaddr2 ip=192.0.2.10; time limits are settings of the resource";
+const CRM: &str = "leave out Pacemaker's `params`, `op`, `meta` and `::`, as in: ocf heartbeat:IPaddr2 ip=192.0.2.10; time limits are settings of the resource";
 const FSTAB: &str = "leave out the two numbers that end a line of fstab: filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]";
 
 /// Keywords of other programs, and what to write instead.
@@ -64,7 +64,7 @@ const KEYWORDS: [(&str, &str); 18] = [
     ("op meta", "this is a keyword of Pacemaker: use `start_timeout`, `stop_timeout`, `status_timeout` and `attempts`"),
     (
         "property rsc_defaults op_defaults",
-        "this is a keyword of Pacemaker: settings for all resources stand at the top level",
+        "this is a keyword of Pacemaker: settings for all resources go at the top level",
     ),
     ("stonith", "this is a keyword of Pacemaker: use `fence`"),
 ];

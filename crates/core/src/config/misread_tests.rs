@@ -30,10 +30,10 @@ fn ignored_and_misread_text_is_accepted_with_one_warning() {
         ("", "ocf heartbeat:x dir=a#b port=1", "begins a comment"),
         ("", "ocf heartbeat:x dir=\"a\"#b", "begins a comment"),
         ("", "process /x --color #fff --port 80", "begins a comment"),
-        ("", "process /x -f // the server", "begins no comment"),
-        ("", "filesystem /dev/x /srv // data", "begins no comment"),
-        ("", "exec /x\nfriends 192.0.2.9 unit nginx", "read as the name of a host"),
-        ("", "exec /x\non a { friends 192.0.2.9\nunit nginx }", "read as the name of a host"),
+        ("", "process /x -f // the server", "does not begin a comment"),
+        ("", "filesystem /dev/x /srv // data", "does not begin a comment"),
+        ("", "exec /x\nfriends 192.0.2.9 unit nginx", "read as a host name"),
+        ("", "exec /x\non a { friends 192.0.2.9\nunit nginx }", "read as a host name"),
         ("friends 192.0.2.9\nwitnes w 192.0.2.3", "exec /x", "the parameter `witness`"),
         ("", "filesystem /dev/x /srv weight 10", "read as a value"),
         ("", "process /x stop_timeout 2", "read as a value"),
@@ -41,7 +41,7 @@ fn ignored_and_misread_text_is_accepted_with_one_warning() {
         ("on B { statedir /b }", "exec /x", "no node is called `B`"),
         ("on a.example { statedir /a }", "exec /x", "ignored on this host"),
         ("", "exec /x\non a.example { weight 1 }", "ignored on this host"),
-        ("on b { attempts 2 }", "exec /x attempts 3", "every resource sets it"),
+        ("on b { attempts 2 }", "exec /x attempts 3", "every resource overrides it"),
         ("exec /x", "unit web", "`exec` has no effect"),
         ("", "unit web\npidfile /run/x", "`pidfile` has no effect"),
         ("fence_delay 9", "exec /x", "no `fence` script"),
@@ -123,7 +123,7 @@ fn a_file_of_the_first_release_may_name_hosts_like_later_parameters() {
     let friends = |list: &str| {
         let (outcome, shown) = on_a(&format!("friends {list}\nresource r {{ exec /x on a {{ remote b }} }}"));
         let hosts: Vec<_> = outcome.config?.friends.into_iter().map(|friend| friend.text).collect();
-        assert!(shown.contains("read as the name of a host"), "{shown}");
+        assert!(shown.contains("read as a host name"), "{shown}");
         Some(hosts.join(" "))
     };
     for list in ["fence_delay", "x kill_timeout y", "auto_takeover 192.0.2.9", "x\nwitness y"] {

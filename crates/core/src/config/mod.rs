@@ -279,7 +279,7 @@ pub struct NodeName(String);
 
 /// Error: the text is not a valid node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the name of a node has 1 to {MAX_NAME_LEN} bytes and no control characters")]
+#[error("a node name must have 1 to {MAX_NAME_LEN} bytes and no control characters")]
 pub struct InvalidNodeName;
 
 impl NodeName {

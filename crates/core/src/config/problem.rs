@@ -58,7 +58,7 @@ pub(super) enum Problem<'a> {
     // Included files.
     #[error("cannot include `{}`: {why}", clip(.path))]
     CannotInclude { path: &'a str, why: &'a str },
-    #[error("no other files are read here")]
+    #[error("`include` cannot be used here")]
     NothingToInclude,
     #[error("{}", .0.chars().map(printable).collect::<String>())]
     IncludeSkips(&'a str),
@@ -67,21 +67,23 @@ pub(super) enum Problem<'a> {
     #[error("the settings in these braces are ignored")]
     NodeBlock { name: &'a str },
     #[error("this `#` begins a comment, so the rest of the line is ignored")]
-    #[strum(message = "if it belongs to the value, put the value into quotes; if not, put a blank before and after it")]
+    #[strum(
+        message = "if the `#` belongs to the value, quote the value; otherwise put a space before and after the `#`"
+    )]
     CutByComment,
-    #[error("`//` begins no comment: it and the following words are values of this part")]
-    #[strum(message = "comments begin with #; if it is meant as a value, put it into quotes")]
+    #[error("`//` does not begin a comment: it and the following words are values of this part")]
+    #[strum(message = "comments begin with #; if it is meant as a value, quote it")]
     SlashesInPart,
-    #[error("`{}` is read as the name of a host, because it continues the list after `{list}`", clip(.word))]
+    #[error("`{}` is read as a host name, because it continues the list after `{list}`", clip(.word))]
     ReadAsHost { word: &'a str, list: &'static str, like: &'static Parameter },
     #[error("`{0}` is read as a value of this part, which takes the whole line")]
-    #[strum(message = "write a setting on a line of its own; if it is meant as a value, put it into quotes")]
+    #[strum(message = "write a setting on a line of its own; if it is meant as a value, quote it")]
     ReadAsValue(&'static str),
     #[error("this carriage return does not end the comment, so the text after it is ignored")]
-    #[strum(message = "the file mixes line ends: save it with LF or CR LF throughout")]
+    #[strum(message = "the file mixes line endings: save it with LF or CR LF throughout")]
     ReturnInComment,
-    #[error("the colon is read as a part of this name")]
-    #[strum(message = "no colon follows a name, as it does in YAML; if it belongs to the name, put that into quotes")]
+    #[error("the colon is read as part of this name")]
+    #[strum(message = "unlike in YAML, no colon follows a name; if the colon belongs to the name, quote the name")]
     ColonInName,
     #[error("no node is called `{}`, so this section is ignored", clip(.name))]
     SectionForUnknownNode { name: &'a str, nodes: Vec<&'a str> },
@@ -95,22 +97,22 @@ pub(super) enum Problem<'a> {
     #[error("{} is not allowed outside of quotes", character_name(*.0))]
     Character(Option<char>),
     #[error("this string has no closing quote")]
-    #[strum(message = "a string ends on the line where it begins")]
+    #[strum(message = "a string must end on the line where it begins")]
     Unterminated,
     #[error("unknown escape in a string")]
-    #[strum(message = r#"there are two: \" and \\"#)]
+    #[strum(message = r#"the only escapes are \" and \\"#)]
     Escape,
     #[error("control character in a string")]
-    #[strum(message = "a string holds neither tabs nor other control characters")]
+    #[strum(message = "a string cannot contain tabs or other control characters")]
     Control,
     #[error("this is not UTF-8 text")]
-    #[strum(message = "save the file as UTF-8: another encoding may stand in comments alone")]
+    #[strum(message = "save the file as UTF-8: other encodings are allowed only in comments")]
     NotText,
 
     // Structure.
-    #[error("this `}}` closes nothing")]
+    #[error("this `}}` has no matching `{{`")]
     StrayClose,
-    #[error("this `{{` opens nothing")]
+    #[error("unexpected `{{`: no section begins here")]
     StrayOpen,
     #[error("this `{{` is never closed")]
     Unclosed,
@@ -120,7 +122,7 @@ pub(super) enum Problem<'a> {
     MissingOpen { name_has_blanks: bool },
     #[error("unknown parameter `{}`", clip(.word))]
     Unknown { word: &'a str, suggestion: Option<&'static Parameter>, scope: Scope, in_list: bool },
-    #[error("neither `algorithm` nor `secret`, and nothing else is allowed in `key`")]
+    #[error("only `algorithm` and `secret` are allowed in `key`")]
     UnknownInKey,
     #[error("a parameter is expected here")]
     NoParameter,
@@ -130,117 +132,123 @@ pub(super) enum Problem<'a> {
     NoValue { parameter: &'static Parameter, next: Option<&'static str> },
     #[error("`{}` takes one value", .parameter.keyword)]
     ExtraValue { parameter: &'static Parameter, unit: bool },
-    #[error("`{word}` is given twice here: the last one counts")]
+    #[error("`{word}` is given twice here: the last value is used")]
     Twice { word: &'static str, list: bool, line: SourceLine },
 
     // Values.
-    #[error("`{}` is not a length of time", clip(.0))]
-    #[strum(message = "seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h")]
+    #[error("`{}` is not a duration", clip(.0))]
+    #[strum(message = "write seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h")]
     NotADuration(&'a str),
     #[error("unknown unit `{}`", clip(.0))]
     #[strum(message = "the units are ms, s, m and h")]
     Unit(&'a str),
-    #[error("`{}` is finer than a millisecond", clip(.0))]
+    #[error("`{}` is not a whole number of milliseconds", clip(.0))]
     TooFine(&'a str),
     #[error("`{}` is not a number of bytes", clip(.0))]
-    #[strum(message = "a number of bytes, or with a unit: 512k, 16M, 1G; 0 for none")]
+    #[strum(message = "write a number of bytes, with or without a unit: 512k, 16M, 1G; 0 for none")]
     NotASize(&'a str),
     #[error("`{}` is not an address: {error}", clip(.word))]
-    #[strum(message = "an IP address with :PORT, or a port alone for this host; without a port it is 9458")]
+    #[strum(
+        message = "write an IP address with :PORT, or only a port to listen on loopback; without a port it is 9458"
+    )]
     MetricsAddress { word: &'a str, error: AddressError },
     #[error("`{}` is not a whole number", clip(.0))]
     NotANumber(&'a str),
     #[error("`{word}` must be from {min} to {max}")]
     OutOfRange { word: &'static str, min: String, max: String },
     #[error("`priority` cannot be negative")]
-    #[strum(message = "the lowest number is 0, and the lower is preferred")]
+    #[strum(message = "the lowest priority number is 0, and the node with the lower number is preferred")]
     NegativePriority,
     #[error("`{}` is not a role", clip(.0))]
     NotARole(&'a str),
     #[error("`{}` is neither `on` nor `off`", clip(.0))]
     NotASwitch(&'a str),
-    #[error("`{}` is neither `on` nor `off`, nor the path of a device", clip(.0))]
+    #[error("`{}` is not `on`, `off` or the path of a device", clip(.0))]
     NotADevice(&'a str),
-    #[error("`{}` is nothing that could follow a `stop` that failed", clip(.0))]
+    #[error("`{}` is not a valid value of `on_stop_failure`", clip(.0))]
     NotAStopFailure(&'a str),
     #[error("unknown algorithm `{}`", clip(.0))]
     Algorithm(&'a str),
     #[error("the secret is empty")]
-    #[strum(message = "a long random text, the same on all nodes")]
+    #[strum(message = "use a long random text, the same on all nodes")]
     EmptySecret,
-    #[error("the secret ends before this")]
+    #[error("unexpected text after the secret")]
     #[strum(
-        message = r#"a secret with blanks, quotes, braces or # in it must stand in quotes, with \" for " and \\ for \"#
+        message = r#"a secret that contains spaces, quotes, braces or # must be in quotes, with \" for " and \\ for \"#
     )]
     TextAfterSecret,
     #[error("the secret ends before this `{0}`")]
-    #[strum(message = "if it belongs to the secret, put the whole secret into quotes")]
+    #[strum(message = "if this character belongs to the secret, quote the whole secret")]
     SecretTouches(char),
     #[error("the path is empty")]
-    #[strum(message = "write the whole path, from /")]
+    #[strum(message = "write an absolute path")]
     EmptyPath,
     #[error("the path is relative: the daemon looks it up from its own working directory")]
-    #[strum(message = "write the whole path, from /")]
+    #[strum(message = "write an absolute path")]
     RelativePath,
     #[error("the path has more than {0} bytes")]
     LongPath(usize),
     #[error("`{}` is not the path of a socket", clip(.0))]
-    #[strum(message = "uds:///PATH, unix:///PATH or /PATH")]
+    #[strum(message = "write uds:///PATH, unix:///PATH or /PATH")]
     NotASocket(&'a str),
     #[error("`{}` is not an address: {error}", clip(.word))]
     Address { word: &'a str, error: AddressError },
-    #[error("`none` stands alone")]
-    #[strum(message = "`remote none` says that no address is known yet: leave out either it or the others")]
+    #[error("`none` cannot be combined with addresses")]
+    #[strum(message = "`remote none` means that no address is known yet: remove either `none` or the addresses")]
     NoneAmongOthers,
     #[error("`{word}` lists more than {max} addresses")]
     TooManyAddresses { word: &'static str, max: usize },
     #[error("`{}` is listed twice", clip(.0))]
-    #[strum(message = "the second is ignored")]
+    #[strum(message = "the second entry is ignored")]
     AddressTwice(&'a str),
 
     // Parts of a resource.
-    #[error("this is no part of a resource: {form}")]
-    #[strum(message = "a value with blanks in it must stand in quotes, and each part has a line of its own")]
+    #[error("unexpected text after the part; the syntax is: {form}")]
+    #[strum(message = "a value with spaces must be in quotes, and each part needs a line of its own")]
     TextAfterPart { form: &'static str },
-    #[error("something is missing behind this")]
+    #[error("a value is missing after this")]
     IncompletePart { form: &'static str },
     #[error("there are more than {MAX_PARTS} parts")]
     TooManyParts,
     #[error("`{}` is not an IP address", clip(.0))]
-    #[strum(message = "a part needs the address itself, with its subnet: 192.0.2.10/24")]
+    #[strum(message = "write a numeric address with its prefix length: 192.0.2.10/24")]
     NotAnIp(&'a str),
-    #[error("`{ip}` has no subnet")]
+    #[error("`{ip}` has no prefix length")]
     NoSubnet { ip: IpAddr },
-    #[error("the subnet of `{ip}` must be from 1 to {bits}")]
+    #[error("the prefix length of `{ip}` must be from 1 to {bits}")]
     NotAPrefix { ip: IpAddr, bits: u8 },
     #[error("`{}` is not the name of an interface", clip(.0))]
-    #[strum(message = "as `ip link` shows it: eth0; without one it is found by the subnet")]
+    #[strum(
+        message = "write it as `ip link` shows it: eth0; or leave it out to use the interface in the address's subnet"
+    )]
     NotAnInterface(&'a str),
-    #[error("nothing can be mounted on `{}`", clip(.0))]
-    #[strum(message = "write the whole path of a directory, from /")]
+    #[error("`{}` is not a valid mount point", clip(.0))]
+    #[strum(message = "write the absolute path of a directory other than /")]
     NotAMountPoint(&'a str),
     #[error("`{}` is not the name of a unit", clip(.0))]
-    #[strum(message = "as `systemctl list-unit-files` shows it: nginx, or nginx.service")]
+    #[strum(message = "write it as `systemctl list-unit-files` shows it: nginx, or nginx.service")]
     NotAUnit(&'a str),
-    #[error("`{}` is not the path of a program", clip(.0))]
-    #[strum(message = "write the whole path, from /: `command -v` tells it")]
+    #[error("`{}` is not the absolute path of a program", clip(.0))]
+    #[strum(message = "write an absolute path; `command -v NAME` prints it")]
     NotAProgram(&'a str),
     #[error("`{}` is not the name of an OCF agent", clip(.0))]
-    #[strum(message = "PROVIDER:AGENT, for example heartbeat:IPaddr2")]
+    #[strum(message = "write PROVIDER:AGENT, for example heartbeat:IPaddr2")]
     NotAnAgent(&'a str),
-    #[error("`{}` is not a parameter of an agent", clip(.0))]
-    #[strum(message = "NAME=VALUE; with blanks in it the value must stand in quotes")]
+    #[error("`{}` is not a valid agent parameter", clip(.0))]
+    #[strum(message = "write NAME=VALUE; a value with spaces must be in quotes")]
     NotAParameter(&'a str),
     #[error("`{}` is given twice", clip(.name))]
     ParameterTwice { name: &'a str },
-    #[error("resource `{}` has {part}, too", clip(.other))]
-    #[strum(message = "two resources may run on two nodes: put both into one resource, or give each its own")]
+    #[error("resource `{}` already has {part}", clip(.other))]
+    #[strum(
+        message = "two resources can run on different nodes, so they cannot share a part: merge the resources, or give each its own"
+    )]
     PartTwice { part: &'static str, other: &'a str },
     #[error("this is the address of the host `{}`", clip(.node))]
-    #[strum(message = "it stays with that host: the service needs an address that moves")]
+    #[strum(message = "a node's own address cannot move: give the service a separate address")]
     AddressOfNode { node: &'a str },
-    #[error("`exec` stands beside the parts of resource `{}`, not among them", clip(.resource))]
-    #[strum(message = "write it in the resource itself, where it belongs in the order of its parts")]
+    #[error("resource `{}` has parts, so `exec` is not allowed in its `on` sections", clip(.resource))]
+    #[strum(message = "write `exec` in the resource itself, at its position among the parts")]
     ExecBesideParts { resource: &'a str },
 
     // Probes. A URL may hold credentials, so no message quotes one.
@@ -312,46 +320,52 @@ pub(super) enum Problem<'a> {
     RequiresOwnUnit(&'a str),
 
     // `node` and `witness` lines.
-    #[error("an address stands where the name of the host belongs")]
+    #[error("the node name is missing before this address")]
     AddressFirst { parameter: &'static Parameter },
     #[error("`{}` has no address", clip(.name))]
     NoAddress { name: &'a str },
-    #[error("the line of `{}` goes on", clip(.name))]
-    #[strum(message = "each `node` and `witness` has a line of its own")]
+    #[error("unexpected keyword on the line of node `{}`", clip(.name))]
+    #[strum(message = "each `node` and `witness` needs a line of its own")]
     TextAfterNodeLine { name: &'a str },
     #[error("`{}` has more than {MAX_NODE_ADDRESSES} addresses", clip(.name))]
-    #[strum(message = "name one in each network between the nodes")]
+    #[strum(message = "list one address for each network between the nodes")]
     TooManyNodeAddresses { name: &'a str },
-    #[error("the first address of this node has port {first}, and this one {port}")]
-    #[strum(message = "a node listens on one port: leave the others out, unless that network passes them on to it")]
+    #[error("the first address of this node has port {first}, but this one has port {port}")]
+    #[strum(
+        message = "a node listens on only one port: leave out the other ports, unless the network forwards them to that port"
+    )]
     TwoPorts { first: u16, port: u16 },
-    #[error("`{}` is one address, and the line of this node has several", clip(.listen))]
-    #[strum(message = "calls to the others are refused: leave `listen` out, or write tcp4://0.0.0.0 or tcp6://[::]")]
+    #[error("`{}` is a single address, but this node's line lists several", clip(.listen))]
+    #[strum(
+        message = "connections to the other addresses are refused: leave `listen` out, or write tcp4://0.0.0.0 or tcp6://[::]"
+    )]
     ListensOnOneAddress { listen: &'a str },
-    #[error("`{}` is the address of no host", clip(.0))]
-    #[strum(message = "name the address at which the other nodes reach the host")]
+    #[error("`{}` is not a valid host address", clip(.0))]
+    #[strum(message = "write the address at which the other nodes reach the host")]
     NotAHostAddress(&'a str),
-    #[error("`{}` has two lines", clip(.name))]
+    #[error("node `{}` is defined twice", clip(.name))]
     LineTwice { name: &'a str, line: SourceLine },
-    #[error("`{}` has the address of `{}`", clip(.name), clip(.other))]
-    #[strum(message = "who calls is known by the address, whatever the port: each node needs one of its own")]
+    #[error("`{}` has the same address as `{}`", clip(.name), clip(.other))]
+    #[strum(message = "nodes are identified by their address, whatever the port: give each node its own address")]
     SameAddress { name: &'a str, other: &'a str },
     #[error("there are more than {MAX_NODES} nodes")]
     TooManyLines,
-    #[error("there is no `node`, and a `witness` runs nothing")]
+    #[error("there is no `node` line, and a `witness` cannot run resources")]
     OnlyWitnesses,
-    #[error("no `node` or `witness` is called `{}`, as this host is", clip(.node))]
+    #[error("no `node` or `witness` line matches this host's name, `{}`", clip(.node))]
     NoLine { node: &'a str, nodes: Vec<&'a str> },
     #[error("no `node` or `witness` is called `{}`", clip(.name))]
     NotInLines { name: &'a str, nodes: Vec<&'a str> },
-    #[error("`{}` is a witness, which runs nothing", clip(.name))]
-    #[strum(message = "a host that is to run something has a `node` line")]
+    #[error("`{}` is a witness, which cannot run resources", clip(.name))]
+    #[strum(message = "a host that runs resources needs a `node` line")]
     WitnessRuns { name: &'a str },
-    #[error("`{0}` is about `node` lines, and there is none")]
-    #[strum(message = "node NAME ADDRESS, for each host, outside of all braces")]
+    #[error("`{0}` needs `node` lines, but the configuration has none")]
+    #[strum(message = "add `node NAME ADDRESS` for each host, at the top level")]
     WithoutLines(&'static str),
-    #[error("`listen` has port {listens}, and the others call port {expected}, as the line of this node says")]
-    #[strum(message = "write the port behind the address in the line, or leave it out in both")]
+    #[error("`listen` has port {listens}, but the other nodes connect to port {expected}, which this node's line sets")]
+    #[strum(
+        message = "write the same port after the address in this node's line, or leave out the port in both places"
+    )]
     PortMismatch { listens: u16, expected: u16 },
 
     // Semantic checks.
@@ -368,9 +382,9 @@ pub(super) enum Problem<'a> {
     TooManyNodes,
     #[error("resource `{}` is defined twice", clip(.name))]
     ResourceTwice { name: &'a str, line: SourceLine },
-    #[error("a second section for node `{}`", clip(.name))]
+    #[error("node `{}` has two `on` sections here", clip(.name))]
     NodeTwice { name: &'a str, line: SourceLine },
-    #[error("both `secret` and `key` say what the secret is")]
+    #[error("both `secret` and `key` set the secret")]
     #[strum(message = "leave out one of them")]
     TwoSecrets,
     #[error("`key` has no `{0}`")]
@@ -380,7 +394,7 @@ pub(super) enum Problem<'a> {
     #[error("no resource has a section for this node, `{}`", clip(.node))]
     NoSections { node: &'a str, nodes: Vec<&'a str> },
     #[error("node `{}` of resource `{}` has no `remote`", clip(.node), clip(.resource))]
-    #[strum(message = "`remote none` says that no address is known yet")]
+    #[strum(message = "add `remote ADDRESS`, or `remote none` if no address is known yet")]
     NoRemote { resource: &'a str, node: &'a str, ours: bool },
     #[error("resource `{}` has no `exec`", clip(.resource))]
     NoExec { resource: &'a str, node: &'a str },
@@ -389,20 +403,20 @@ pub(super) enum Problem<'a> {
     #[error(
         "complaint_interval {interval} is shorter than (complaint_count {count} + 1) x heartbeat_interval {heartbeat} = {needed}"
     )]
-    #[strum(message = "complaints grow old before there are enough of them for a takeover")]
+    #[strum(message = "complaints expire before there are enough of them for a takeover")]
     ShortInterval { interval: String, count: u32, heartbeat: String, needed: String },
     #[error("lease {lease} is shorter than {MIN_LEASE_HEARTBEATS} x heartbeat_interval {heartbeat} = {needed}")]
     #[strum(message = "one late heartbeat would stop the resource")]
     ShortLease { lease: String, heartbeat: String, needed: String },
     #[error("{hold} is longer than {}", format_duration(MAX_DURATION))]
-    #[strum(message = "nobody could start the resource for so long after a power loss")]
+    #[strum(message = "after a power loss on the primary, no node could start the resource for that long")]
     LongHold { hold: Hold },
     #[error("{} {} is longer than the lease {}", .hold.keyword, format_duration(.hold.stop), format_duration(.hold.lease))]
     LongStop { hold: Hold },
     #[error("timeout {timeout} is longer than the lease {lease}")]
-    #[strum(message = "a peer that is slow to answer costs the lease before it is given up")]
+    #[strum(message = "the lease can expire before the connection to a slow peer times out")]
     LongTimeout { timeout: String, lease: String },
-    #[error("{written} without a `fence` script")]
+    #[error("{written} needs a `fence` script")]
     NoFence { written: &'static str, resource: &'a str },
 }
 
@@ -447,30 +461,30 @@ impl Problem<'_> {
     /// Fixed hints that depend on the variant's fields. Other fixed hints are the variant's `message` attribute.
     fn conditional_hint(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Character(Some(';' | ',')) => "blanks alone separate parameters and values",
-            Self::Character(Some('=')) => "write no `=` as in an ini file, only a blank: timeout 5",
+            Self::Character(Some(';' | ',')) => "only spaces separate parameters and values",
+            Self::Character(Some('=')) => "unlike in an ini file, write a space instead of `=`: timeout 5",
             Self::Character(Some('\0')) => {
-                "the file is damaged, as by a full disk or a loss of power: take it from another node, or write it anew"
+                "the file is damaged, perhaps by a full disk or a power loss: copy it from another node, or rewrite it"
             }
             Self::Character(Some('&' | '|' | '<' | '>' | '$' | '`')) => {
-                "no shell reads this file: leave out what is meant for one, or put the whole value into quotes"
+                "no shell reads this file: remove the shell syntax, or quote the whole value"
             }
-            Self::Character(Some('\\')) => "no line is continued in the next one: write all of it in one line",
+            Self::Character(Some('\\')) => "a line cannot be continued with a backslash: write everything on one line",
             Self::Character(Some('\'' | '\u{2018}'..='\u{201f}')) => {
                 "single and typographic quotes do not quote: use straight double quotes (\")"
             }
-            Self::Character(Some('!'..='~')) => "put the whole value into quotes",
+            Self::Character(Some('!'..='~')) => "quote the whole value",
             Self::Character(None) => {
-                "put the whole value into double quotes (\"), or type it anew if it came here by copying; it is not shown, since it may be a secret"
+                "put the whole value in double quotes (\"), or retype it if it was pasted; the value is not shown, since it may be a secret"
             }
             Self::Character(_) => {
-                "perhaps it is invisible and came here by copying: write the word anew, or put it into quotes"
+                "the character may be invisible and may have been pasted: retype the word, or quote it"
             }
-            Self::MissingOpen { name_has_blanks: true } => "a name with blanks in it must stand in quotes",
+            Self::MissingOpen { name_has_blanks: true } => "a name with spaces must be in quotes",
             Self::UnknownInKey | Self::IncompleteKey(_) => KEY_FORM,
             Self::ExtraValue { parameter, .. } if parameter.name == Name::Algorithm => KEY_FORM,
-            Self::ExtraValue { unit: true, .. } => "the unit follows the number without a blank: 500ms",
-            Self::ExtraValue { .. } => "a value with blanks in it must stand in quotes",
+            Self::ExtraValue { unit: true, .. } => "the unit follows the number without a space: 500ms",
+            Self::ExtraValue { .. } => "a value with spaces must be in quotes",
             Self::IncompletePart { form } => form,
             Self::NotAProbe { is_path: true } => "to run a program, write `command` before its path",
             Self::NotAProbe { .. } | Self::NoProbe => PROBE_FORMS,
@@ -484,46 +498,49 @@ impl Problem<'_> {
         Some(match self {
             Self::MissingClose { line, .. } => format!("the block that begins at {line} is still open"),
             Self::Unknown { suggestion: Some(meant), in_list, .. } => {
-                let host = if *in_list { " A host of this name must stand in quotes" } else { "" };
+                let host = if *in_list { " A host with this name must be in quotes" } else { "" };
                 format!("did you mean {}?{host}", meant.keyword)
             }
             Self::Unknown { suggestion: None, scope, .. } => {
                 let allowed = keyword_list(|parameter| parameter.is_allowed(*scope));
-                format!("{} there may be: {allowed}", scope.as_str())
+                format!("allowed {}: {allowed}", scope.as_str())
             }
             Self::Misplaced { parameter, .. } => {
                 let scopes: Vec<_> = parameter.scopes.iter().map(|scope| scope.as_str()).collect();
-                format!("it may stand {}", scopes.join(", or "))
+                format!("it is allowed {}", scopes.join(", or "))
             }
-            Self::NoValue { next: Some(next), .. } => format!("if `{next}` is meant as the value, put it into quotes"),
+            Self::NoValue { next: Some(next), .. } => format!("if `{next}` is meant as the value, quote it"),
             Self::NoValue { parameter, .. } => format!("for example: {} {}", parameter.keyword, parameter.example),
             Self::Twice { word, list, line } => {
                 let first = format!("the first one is at {line}");
-                if *list { format!("{first}; several addresses stand after one `{word}`") } else { first }
+                if *list { format!("{first}; list all addresses after a single `{word}`") } else { first }
             }
             Self::AddressFirst { parameter } => format!("for example: {} {}", parameter.keyword, parameter.example),
             Self::NoAddress { name } => {
-                format!("write the address at which the others reach it behind the name: {} 192.0.2.1", clip(name))
+                format!(
+                    "after the name, write the address at which the other nodes reach the host: {} 192.0.2.1",
+                    clip(name)
+                )
             }
             Self::NoLine { node, nodes } => format!(
-                "the file has {}: add `node {} ADDRESS`, or say with `-n NAME` which of them this host is",
+                "the nodes are {}: add `node {} ADDRESS`, or select one of them with `-n NAME`",
                 name_list(nodes),
                 clip(node)
             ),
             Self::NotInLines { nodes, .. } | Self::SectionForUnknownNode { nodes, .. } => {
-                format!("the file has {}", name_list(nodes))
+                format!("the nodes are {}", name_list(nodes))
             }
             Self::NodeBlock { name } => format!("write them in a section of their own: on {} {{ ... }}", clip(name)),
             Self::ReadAsHost { like, .. } => misplaced_in_list(like),
             Self::NoSubnet { ip } => {
-                format!("write it with the length of its prefix: {ip}/{}", if ip.is_ipv4() { 24 } else { 64 })
+                format!("add the prefix length, for example {ip}/{}", if ip.is_ipv4() { 24 } else { 64 })
             }
             Self::NotARole(_) => one_of(&Role::ALL.map(Role::as_str)),
             Self::NotAStopFailure(_) => one_of(&StopFailure::ALL.map(StopFailure::as_str)),
             Self::NotACheckFailure(_) => one_of(&CheckFailure::ALL.map(CheckFailure::as_str)),
             Self::UnknownProbeOption { is_http, .. } => probe_options(*is_http),
             Self::LongStop { hold } => format!(
-                "after a power loss nobody may start the resource for {hold}; give it less time, or the lease at least as much"
+                "after a power loss on the primary, no node may start the resource for {hold}; shorten the timeout, or make the lease at least as long"
             ),
             Self::NoFence { resource, .. } => {
                 format!("set `fence /PATH` in resource `{}`, or at the top of the file", clip(resource))
@@ -535,7 +552,7 @@ impl Problem<'_> {
             Self::NoSection { node, nodes, .. } | Self::NoSections { node, nodes } => no_section(node, nodes),
             Self::NoExec { node, .. } => {
                 format!(
-                    "say what it is made of, such as `unit nginx`, or set `exec /PATH` in the resource, in its section `on {}`, or at the top of the \
+                    "add a part, such as `unit nginx`, or set `exec /PATH` in the resource, in its section `on {}`, or at the top of the \
                      file",
                     clip(node)
                 )
@@ -576,11 +593,7 @@ fn keyword_list(allowed: impl Fn(&Parameter) -> bool) -> String {
 
 fn misplaced_in_list(like: &Parameter) -> String {
     let scopes: Vec<_> = like.scopes.iter().map(|place| place.as_str()).collect();
-    format!(
-        "put a host of this name into quotes; the parameter `{}` begins a line {}",
-        like.keyword,
-        scopes.join(", or ")
-    )
+    format!("if it is a host, quote it; the parameter `{}` must begin a line {}", like.keyword, scopes.join(", or "))
 }
 
 fn probe_options(is_http: bool) -> String {
@@ -599,7 +612,7 @@ fn no_section(node: &str, nodes: &[&str]) -> String {
     }
     let listed = name_list(nodes);
     format!(
-        "there is one for {listed}: add `on {node} {{ remote ADDRESS }}`, or say with `-n node` which of them this node is"
+        "there are sections for {listed}: add `on {node} {{ remote ADDRESS }}`, or select one of them with `-n NAME`"
     )
 }
 

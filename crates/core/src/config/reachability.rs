@@ -50,7 +50,7 @@ pub fn refusal_warnings(nodes: &[NodeAddresses]) -> Vec<String> {
         for (other, address) in known().filter(|(other, _)| other.name != node.name) {
             if let Some(address) = address.filter(|address| !node.allowed.contains(*address)) {
                 found.push(format!(
-                    "{} refuses the calls of {} ({address}), which is neither in its `remote` nor in its `friends`: add it to `friends` in `on {}`.",
+                    "{} refuses connections from {} ({address}), which is neither in its `remote` nor in its `friends`: add it to `friends` in `on {}`.",
                     node.name, other.name, node.name
                 ));
             }
@@ -60,7 +60,7 @@ pub fn refusal_warnings(nodes: &[NodeAddresses]) -> Vec<String> {
     let lacks_one = nodes.len() > 1 && all.len() + 1 == nodes.len();
     if let (true, Some((node, _)), None) = (lacks_one, without_address.next(), without_address.next()) {
         found.push(format!(
-            "No other node knows the address of {}, so its calls are refused: add it to `friends` in the sections of the others.",
+            "No other node knows the address of {}, so its connections are refused: add its address to `friends` in the other nodes' sections.",
             node.name
         ));
     }
@@ -90,7 +90,7 @@ mod tests {
     fn witness_missing_from_one_list_is_reported() {
         let found = refusal_warnings(&nodes(&[("a", "2 3"), ("b", "1"), ("w", "1 2")]));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].starts_with("b refuses the calls of w (3)"), "{found:?}");
+        assert!(found[0].starts_with("b refuses connections from w (3)"), "{found:?}");
     }
 
     #[test]

@@ -114,7 +114,11 @@ fn check_reports_parts_that_cannot_run_here_with_their_line() {
 fn check_finds_a_node_that_another_node_does_not_list() {
     let files = Files::new();
     let [a, _, w] = USUAL;
-    files.assert_check(&files.config("", [a, "remote 198.51.100.1", w]), 0, "b refuses the calls of w (198.51.100.3)");
+    files.assert_check(
+        &files.config("", [a, "remote 198.51.100.1", w]),
+        0,
+        "b refuses connections from w (198.51.100.3)",
+    );
 }
 
 #[test]
@@ -267,7 +271,7 @@ fn check_finds_an_example_or_truncated_secret() {
     files.assert_check(&with("\"put a long random text here\""), 0, "the secret is a publicly known example");
     files.assert_check(&with("0123456789abcdef#ghi"), 0, "the secret ends before this `#`");
     let output = files.ctl("check", with("Wq8ZkT3u}Lm0RxV7yN2s").as_bytes());
-    assert!(output.code == CONFIG && output.stderr.contains("the secret ends before this"), "{output:?}");
+    assert!(output.code == CONFIG && output.stderr.contains("unexpected text after the secret"), "{output:?}");
     assert!(!format!("{output:?}").contains("Lm0R") && !format!("{output:?}").contains("Wq8Z"), "{output:?}");
 }
 

@@ -206,7 +206,7 @@ fn setup_writes_the_configuration_once_and_explains_what_two_hosts_lack() {
     assert!(missing.code == 66 && missing.stderr.contains("hastmonctl setup"), "{missing:?}");
     assert_eq!(setup(&file, &[]).code, 64, "there is nobody to ask");
     let wrong = setup(&file, &["a=192.0.2.1", "b=192.0.2.1"]);
-    assert!(wrong.code == 78 && wrong.stderr.contains("`b` has the address of `a`"), "{wrong:?}");
+    assert!(wrong.code == 78 && wrong.stderr.contains("`b` has the same address as `a`"), "{wrong:?}");
     assert!(!file.exists());
     let pair = setup(&file, &["a=192.0.2.1", "b=192.0.2.2", "--exec", "/bin/true"]);
     assert_eq!((pair.code, fs::metadata(&file).unwrap().permissions().mode() & 0o777), (0, 0o600), "{pair:?}");

@@ -64,18 +64,14 @@ fn check_overridden(file: &Section, problems: &mut Problems) {
         let name = setting.parameter.name;
         // These two also apply to the daemon as a whole.
         if !matches!(name, Name::Friends | Name::Notify) && file.resources.iter().all(|it| it.setting(name).is_some()) {
-            no_effect(
-                setting,
-                "every resource sets it too, and that wins; move it into `on` inside the resource",
-                problems,
-            );
+            no_effect(setting, "every resource overrides it; move it into `on` inside the resource", problems);
         }
     }
 }
 
 fn check_scripts(file: &Section, problems: &mut Problems) {
     if let Some(exec) = file.setting(Name::Exec).filter(|_| file.resources.iter().all(|resource| resource.has_parts)) {
-        no_effect(exec, "a resource with parts runs only a script that is named among them", problems);
+        no_effect(exec, "a resource with parts does not inherit `exec`; list the script among its parts", problems);
     }
     for resource in
         file.resources.iter().filter(|resource| resource.has_parts && resource.setting(Name::Exec).is_none())
@@ -83,7 +79,7 @@ fn check_scripts(file: &Section, problems: &mut Problems) {
         for pidfile in with_nodes(resource).filter_map(|section| section.setting(Name::Pidfile)) {
             no_effect(
                 pidfile,
-                "it is for the process that an `exec` script starts, and the resource has no script",
+                "it applies to the process that an `exec` script starts, and the resource has no script",
                 problems,
             );
         }
