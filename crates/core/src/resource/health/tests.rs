@@ -36,7 +36,7 @@ fn running(lines: &str) -> Net {
 }
 
 fn fail(net: &mut Net, nodes: &[usize], target: &str) {
-    nodes.iter().for_each(|at| drop(net.nodes[*at].host.failing.insert(target.to_string())));
+    nodes.iter().for_each(|at| _ = net.nodes[*at].host.failing.insert(target.to_string()));
 }
 
 fn count(net: &Net, at: usize, kind: &str) -> usize {
