@@ -7,6 +7,7 @@
 //! - `events`: the resource's event log, and the check that it never ran on two nodes at once
 //! - `peer`: an independent implementation of protocol 0 that acts as a legacy node
 //! - `terminal`, `picture`: a pseudo-terminal that a test can read and type on, and its rendering as SVG
+//! - `web`: nginx on separate hosts, with a floating address and a client
 //! - `process`, `time`: `/proc`, the clock and waiting
 //!
 //! These modules use none of the daemon's code, so that a bug there is not repeated here.
@@ -23,3 +24,4 @@ pub(crate) mod recorded;
 pub(crate) mod status;
 pub(crate) mod terminal;
 pub(crate) mod time;
+pub(crate) mod web;

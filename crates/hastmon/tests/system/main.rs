@@ -28,6 +28,8 @@ mod hardware_watchdog;
 #[cfg(test)]
 mod harness;
 #[cfg(test)]
+mod health;
+#[cfg(test)]
 mod history;
 #[cfg(test)]
 mod hooks;
