@@ -28,55 +28,50 @@ macro_rules! alone {
 }
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
-    alone!("failover: host dies, heartbeat 1 s", 4.0, host_dies(plan()), Some(|_| vec![keepalived::host_dies("1")])),
+    alone!("failover: power loss", 4.0, host_dies(plan()), Some(|_| vec![keepalived::host_dies("1")])),
     alone!(
-        "failover: host dies, 1 s, killed at once",
+        "failover: power loss, fast kill",
         2.9,
         host_dies(plan().in_resource("kill_timeout 333ms")),
         Some(|_| vec![keepalived::host_dies("1")])
     ),
     alone!(
-        "failover: host dies, 100 ms, killed at once",
+        "failover: power loss, 100 ms heartbeat, fast kill",
         0.3,
         host_dies(beats("100ms", "300ms").in_resource("kill_timeout 33ms")),
         Some(|_| vec![keepalived::host_dies("0.1")])
     ),
     alone!(
-        "failover: host dies, 100 ms",
+        "failover: power loss, 100 ms heartbeat",
         0.4,
         host_dies(beats("100ms", "300ms")),
         Some(|_| vec![keepalived::host_dies("0.1")])
     ),
     // keepalived counts in hundredths of a second.
     alone!(
-        "failover: host dies, 25 ms",
+        "failover: power loss, 25 ms heartbeat",
         0.12,
         host_dies(beats("25ms", "75ms")),
         Some(|_| vec![keepalived::host_dies("0.02")])
     ),
-    alone!("failover: daemon killed, back in 0.1 s: nobody ran", 0.0, restarted(&["a"]), None),
-    alone!("failover: the same on all nodes at once", 0.0, restarted(&["a", "b", "w"]), None),
-    alone!("failover: daemon killed: back by itself", 0.1, daemon_comes_back(), None),
-    alone!("failover: daemon stopped: runs elsewhere", 0.1, daemon_ends(|lab| lab.signal("a", Signal::TERM)), None),
-    alone!("failover: daemon and worker killed: runs elsewhere", 4.0, both_killed(), None),
+    alone!("downtime: primary's daemon killed and restarted", 0.0, restarted(&["a"]), None),
+    alone!("downtime: all daemons killed and restarted", 0.0, restarted(&["a", "b", "w"]), None),
+    alone!("self-restart: daemon killed, until it answers again", 0.1, daemon_comes_back(), None),
+    alone!("failover: daemon stopped", 0.1, daemon_ends(|lab| lab.signal("a", Signal::TERM)), None),
+    alone!("failover: daemon and worker killed", 4.0, both_killed(), None),
     alone!(
-        "failover: daemon dead for good: runs elsewhere",
+        "failover: daemon killed and not restarted",
         4.0,
         daemon_ends(|lab| lab.kill("a")),
         Some(|_| vec![keepalived::daemon_killed()])
     ),
-    alone!("failover: switchover, beyond the scripts", 0.1, switchover(), None),
-    alone!(
-        "failover: resource dies: started again",
-        1.1,
-        resource_dies(plan()),
-        Some(|_| vec![keepalived::resource_dies()])
-    ),
-    alone!("failover: resource dies, 100 ms", 0.11, resource_dies(beats("100ms", "300ms")), None),
-    alone!("isolated primary: both ran", 0.0, isolated(), Some(|_| vec![keepalived::isolated()])),
-    alone!("frozen primary wakes: both ran", 0.1, frozen(), None),
-    alone!("one of two secondaries kept: both ran", 0.0, keeps_one(), None),
-    alone!("stop takes 90 %, 2 watchdogs: both ran", 0.0, slow_stop(), None),
+    alone!("switchover: without the time of stop", 0.1, switchover(), None),
+    alone!("recovery: service dies", 1.1, resource_dies(plan()), Some(|_| vec![keepalived::resource_dies()])),
+    alone!("recovery: service dies, 100 ms heartbeat", 0.11, resource_dies(beats("100ms", "300ms")), None),
+    alone!("overlap: primary isolated", 0.0, isolated(), Some(|_| vec![keepalived::isolated()])),
+    alone!("overlap: frozen primary resumes", 0.1, frozen(), None),
+    alone!("overlap: primary and one standby isolated", 0.0, keeps_one(), None),
+    alone!("overlap: primary isolated, slow stop", 0.0, slow_stop(), None),
 ];
 
 fn beats(heartbeat: &str, timeout: &str) -> Plan {

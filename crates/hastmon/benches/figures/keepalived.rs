@@ -24,6 +24,9 @@ const MAX_ROUTERS: usize = 255;
 /// For how long the master is cut off from the other host.
 const CUT: Duration = Duration::from_secs(10);
 
+/// The time for the backup to pass its first check and to hear the master.
+const BACKUP_READY_TIME: Duration = Duration::from_secs(2);
+
 /// The checked service. It runs on both hosts, like a server that listens on a floating address.
 const SERVICE: &str = "service";
 
@@ -57,6 +60,19 @@ fn config(lab: &Lab, node: &str, count: usize, interval: &str) -> String {
     text
 }
 
+/// Starts keepalived with the file `keepalived.conf` in the node's directory.
+pub(crate) fn spawn(lab: &Lab, node: &str) {
+    let pidfile = |name: &str| lab.node_dir(node).join(name);
+    let mut command = lab.hosts().command(node, "keepalived");
+    command
+        .args(["--vrrp", "--dont-fork", "--log-console", "--use-file"])
+        .arg(lab.node_dir(node).join("keepalived.conf"));
+    command.arg("--pid").arg(pidfile("pid")).arg("--vrrp_pid").arg(pidfile("vrrp.pid"));
+    let log = File::create(lab.log_path(node)).unwrap();
+    #[expect(clippy::zombie_processes, reason = "it runs until the laboratory ends all processes of its hosts")]
+    command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+}
+
 /// Starts two hosts with keepalived, where `a` is the master of all instances.
 fn running(count: usize, interval: &str) -> Lab {
     assert!(count <= MAX_ROUTERS, "keepalived has {MAX_ROUTERS} routers on a network at most");
@@ -70,18 +86,12 @@ fn running(count: usize, interval: &str) -> Lab {
         fs::copy(program, lab.script(node)).unwrap();
         let file = lab.node_dir(node).join("keepalived.conf");
         fs::write(&file, config(&lab, node, count, interval)).unwrap();
-        let pidfile = |name: &str| lab.node_dir(node).join(name);
-        let mut command = lab.hosts().command(node, "keepalived");
-        command.args(["--vrrp", "--dont-fork", "--log-console", "--use-file"]).arg(file);
-        command.arg("--pid").arg(pidfile("pid")).arg("--vrrp_pid").arg(pidfile("vrrp.pid"));
-        let log = File::create(lab.log_path(node)).unwrap();
-        #[expect(clippy::zombie_processes, reason = "it runs until the laboratory ends all processes of its hosts")]
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        spawn(&lab, node);
     }
     wait_some_within(START_TIMEOUT, "all have their master", || {
         (runs(&lab, "a") == count && runs(&lab, "b") == 0).then_some(())
     });
-    pause(SETTLE_TIME);
+    pause(BACKUP_READY_TIME);
     await_moment(Duration::from_secs_f64(interval.parse().unwrap()));
     lab
 }
@@ -105,6 +115,8 @@ fn processes(lab: &Lab, node: &str) -> Vec<i32> {
 /// The time from isolating the host until the other one starts the resource.
 pub(crate) fn host_dies(interval: &str) -> f64 {
     let lab = running(1, interval);
+    // With a short interval, the backup can take over before the isolated host has been killed.
+    lab.allow_overlap();
     lab.hosts().isolate("a");
     let start = now_ns();
     lab.power_off("a");
@@ -144,6 +156,7 @@ pub(crate) fn isolated() -> f64 {
 /// The figures for one resource. keepalived has no control socket, so the status figures are NaN.
 pub(crate) fn one() -> Vec<f64> {
     let lab = running(1, "1");
+    pause(SETTLE_TIME);
     let pids = processes(&lab, "a");
     let [own, _, packets, bytes] = idle(&lab, &pids, 1.0);
     vec![own, packets, bytes, pss_kb(pids[0]), pss_kb(pids[1]), f64::NAN, f64::NAN]
@@ -158,6 +171,7 @@ pub(crate) fn many(count: usize) -> Vec<f64> {
     let start = now_ns();
     let lab = running(count, "1");
     let last = lab.events().iter().filter(|event| event.call().starts_with("up ")).map(|event| event.at_ns).max();
+    pause(SETTLE_TIME);
     let pids = processes(&lab, "a");
     let idle = idle(&lab, &pids, resources);
     let memory = [pids.iter().copied().map(pss_kb).sum::<f64>() / resources, pss_kb(pids[0])];

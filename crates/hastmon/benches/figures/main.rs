@@ -27,6 +27,8 @@ mod failover;
 #[cfg(test)]
 mod figure;
 #[cfg(test)]
+mod health;
+#[cfg(test)]
 mod idle;
 #[cfg(test)]
 mod keepalived;

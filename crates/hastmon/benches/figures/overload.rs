@@ -17,17 +17,17 @@ const OVERLOAD_TIME: Duration = Duration::from_secs(60);
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         figures: &[
-            Figure { name: "{N} with /bin/true: primaries that gave up", unit: "", goal: Some(0.0) },
-            Figure { name: "{N} with /bin/true: standbys that are late", unit: "", goal: None },
-            Figure { name: "{N} with /bin/true: all is as before after", unit: "s", goal: None },
+            Figure { name: "{N} overloaded: primaries that stepped down", unit: "", goal: Some(0.0) },
+            Figure { name: "{N} overloaded: late standbys", unit: "", goal: None },
+            Figure { name: "{N} overloaded: time to recover", unit: "s", goal: None },
         ],
         measure: |options: &ManyOptions| overload(options.resources),
         keepalived: None,
     },
     Measurement {
         figures: &[
-            Figure { name: "{N} restarted: one daemon, services stopped", unit: "", goal: Some(0.0) },
-            Figure { name: "{N} restarted: all daemons, services stopped", unit: "", goal: Some(0.0) },
+            Figure { name: "{N} restarted: services stopped, one daemon", unit: "", goal: Some(0.0) },
+            Figure { name: "{N} restarted: services stopped, all daemons", unit: "", goal: Some(0.0) },
         ],
         measure: |options: &ManyOptions| restarts(options.resources),
         keepalived: None,

@@ -8,10 +8,10 @@ use crate::support::time::{now_ns, pause, seconds, wait_some_within};
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
     figures: &[
-        Figure { name: "{N} programs: all run after", unit: "s", goal: None },
-        Figure { name: "{N} programs: processor, each and heartbeat", unit: "us", goal: Some(10.0) },
-        Figure { name: "{N} programs: hooks, each and heartbeat", unit: "us", goal: Some(0.0) },
-        Figure { name: "{N} programs: host dies, all run elsewhere", unit: "s", goal: None },
+        Figure { name: "{N} programs: time to start all", unit: "s", goal: None },
+        Figure { name: "{N} programs: CPU time per resource and heartbeat", unit: "us", goal: Some(10.0) },
+        Figure { name: "{N} programs: hook CPU time per resource and heartbeat", unit: "us", goal: Some(0.0) },
+        Figure { name: "{N} programs: time to move all after a power loss", unit: "s", goal: None },
     ],
     measure: |options: &ManyOptions| programs(options),
     keepalived: None,

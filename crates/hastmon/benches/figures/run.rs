@@ -8,17 +8,24 @@ use std::time::Duration;
 use crate::cluster::MOMENT;
 use crate::figure::{Figure, ManyOptions, Measurement};
 use crate::support::lab::{hastmon, hastmonctl};
+use crate::support::time::now_ns;
 use crate::table::{Column, Table};
-use crate::{costs, failover, overload, programs, start};
+use crate::{costs, failover, health, overload, programs, start};
 
 fn measurements() -> impl Iterator<Item = &'static Measurement> {
-    [failover::MEASUREMENTS, costs::MEASUREMENTS, programs::MEASUREMENTS, overload::MEASUREMENTS, start::MEASUREMENTS]
-        .into_iter()
-        .flatten()
+    [
+        failover::MEASUREMENTS,
+        health::MEASUREMENTS,
+        costs::MEASUREMENTS,
+        programs::MEASUREMENTS,
+        overload::MEASUREMENTS,
+        start::MEASUREMENTS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
-const USAGE: &str =
-    "[--programs NAME=DIR]... [--peer keepalived] [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
+const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived] [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
 #[derive(Clone, Debug)]
@@ -31,6 +38,8 @@ enum Measured {
 pub(crate) struct Options {
     columns: Vec<(String, Measured)>,
     runs: usize,
+    /// Figures whose names contain one of these words are measured only once.
+    once: Vec<String>,
     /// The resource counts for measurements with many resources. Each is measured.
     many: Vec<usize>,
     pub(crate) resources: usize,
@@ -47,6 +56,7 @@ impl Options {
         let mut options = Options {
             columns: Vec::new(),
             runs: 5,
+            once: Vec::new(),
             many: Vec::new(),
             resources: 100,
             watch: Duration::ZERO,
@@ -66,6 +76,7 @@ impl Options {
                 }
                 "--peer" => peer = Some(arguments.next().filter(|peer| peer == "keepalived")?),
                 "--runs" => options.runs = arguments.next()?.parse().ok().filter(|runs| *runs > 0)?,
+                "--once" => options.once.push(arguments.next()?),
                 "--resources" => options.many.push(arguments.next()?.parse().ok().filter(|count| *count > 0)?),
                 "--watch" => options.watch = Duration::from_secs(arguments.next()?.parse().ok()?),
                 "--one" => options.one = Some(arguments.next()?.parse().ok()?),
@@ -127,10 +138,13 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
         return;
     }
     let mut columns: Vec<Vec<Column>> = names.iter().map(|_| vec![Column::default(); options.columns.len()]).collect();
-    let runs = if measurement.is_of_many() { 1 } else { options.runs };
+    let is_once = names.iter().any(|name| options.once.iter().any(|word| name.contains(word.as_str())));
+    let runs = if measurement.is_of_many() || is_once { 1 } else { options.runs };
     let number = |count: usize| f64::from(u32::try_from(count).unwrap());
+    // The faults are evenly spaced from a random phase, so that no timer is always hit at the same points.
+    let phase = f64::from(u32::try_from(now_ns() / 1000 % 1000).unwrap()) / 1e3;
     for run in 0..runs {
-        let moment = (number(run) + 0.5) / number(runs);
+        let moment = (number(run) + phase) / number(runs);
         // Rotate the order, because the first run finds the host in a different state than later ones.
         for offset in 0..options.columns.len() {
             let which = (run + offset) % options.columns.len();

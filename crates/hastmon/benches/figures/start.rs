@@ -31,19 +31,19 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         figures: &[
-            Figure { name: "start: hastmonctl --version, until its end", unit: "ms", goal: Some(5.0) },
-            Figure { name: "start: hastmon --version, until its end", unit: "ms", goal: Some(5.0) },
+            Figure { name: "startup: hastmonctl --version", unit: "ms", goal: Some(5.0) },
+            Figure { name: "startup: hastmon --version", unit: "ms", goal: Some(5.0) },
         ],
         measure: |_| vec![version(Command::new(hastmonctl())), version(Command::new(hastmon()))],
         keepalived: None,
     },
     Measurement {
-        figures: &[Figure { name: "start: daemon, until it answers status", unit: "ms", goal: Some(5.0) }],
+        figures: &[Figure { name: "startup: daemon", unit: "ms", goal: Some(5.0) }],
         measure: |_| vec![daemon(1)],
         keepalived: None,
     },
     Measurement {
-        figures: &[Figure { name: "start: the same with {N} resources", unit: "ms", goal: None }],
+        figures: &[Figure { name: "startup: daemon with {N} resources", unit: "ms", goal: None }],
         measure: |options: &ManyOptions| vec![daemon(options.resources)],
         keepalived: None,
     },

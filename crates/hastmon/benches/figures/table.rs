@@ -16,6 +16,13 @@ impl Column {
     }
 
     fn text(&self) -> String {
+        match self.failed {
+            0 => self.summary(),
+            failed => format!("{}, {failed} failed", self.summary()),
+        }
+    }
+
+    fn summary(&self) -> String {
         let (Some(median), Some(least), Some(most)) = (self.median(), self.values.first(), self.values.last()) else {
             return "-".to_owned();
         };
@@ -37,7 +44,7 @@ fn short(value: f64) -> String {
     format!("{value:.digits$}")
 }
 
-const NAME: usize = 50;
+const NAME: usize = 58;
 const CELL: usize = 24;
 const RATIO: usize = 10;
 
@@ -54,7 +61,7 @@ impl Table {
         let heads = names.iter().map(|name| format!(" {name:<CELL$} |"));
         let ratios = compared.iter().map(|name| format!(" {:>RATIO$} |", format!("{name} / {first}")));
         let head: String = heads.chain(ratios).collect();
-        println!("| {:<NAME$} | unit |   goal |{head}", "median (least–most)");
+        println!("| {:<NAME$} | Unit |   Goal |{head}", "Measurement");
         let lines = names.iter().map(|_| format!("{:-<1$}|", "", CELL + 2));
         let ratios = compared.iter().map(|name| format!("{:->1$}|", ":", RATIO.max(name.len() + first.len() + 3) + 2));
         println!("|{:-<1$}|------|-------:|{2}", "", NAME + 2, lines.chain(ratios).collect::<String>());
