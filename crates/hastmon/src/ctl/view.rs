@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -63,9 +64,26 @@ pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: 
             text += &screen.paint_problem(problem.is_severe, &format!("  ! {}", problem.text));
             text.push('\n');
         }
-        text.extend(lines);
+        for line in lines {
+            text += &match failing_probe(entry, line) {
+                Some(report) => screen.paint_problem(report.kind == ProbeKind::Check, line.trim_end()) + "\n",
+                None => line.to_string(),
+            };
+        }
     }
     text
+}
+
+/// The line of `status` and `watch` for a probe on one node.
+pub(crate) fn probe_line(node: &str, report: &ProbeReport) -> String {
+    clean(&format!("{}: {}", report.kind, report.describe(node)))
+}
+
+/// The failing probe that this line of a resource's block describes.
+fn failing_probe<'a>(entry: &'a Entry<ResourceStatus>, line: &str) -> Option<&'a ProbeReport> {
+    let probes = &entry.outcome.as_ref().ok()?.detail.as_ref()?.probes;
+    let mut failing = probes.iter().filter(|(_, report)| report.state == ProbeState::Failing);
+    failing.find(|(node, report)| probe_line(node, report).trim() == clean(line.trim())).map(|(_, report)| report)
 }
 
 /// The summary line: how many resources run, and the worst problem.
@@ -259,9 +277,15 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
         ("nodes", nodes.collect()),
         ("differences", differences.collect()),
         ("lost_ways", lost_paths.collect()),
+        ("probes", detail.probes.iter().map(probe_json).collect()),
         ("hardware_watchdog_seconds", json!(seconds(&reset))),
     ];
     fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
+}
+
+fn probe_json((node, report): &(String, ProbeReport)) -> Value {
+    let (keyword, state) = (report.kind.to_string(), report.state.to_string());
+    json!({ "node": node, "keyword": keyword, "probe": report.name, "state": state, "last_error": report.error })
 }
 
 /// The suffix with which the daemon marks a timestamp in a sentence.
@@ -338,6 +362,33 @@ pub(crate) mod tests {
             detail: Some(detail),
         };
         Entry { resource: name.to_string(), outcome: Ok(status) }
+    }
+
+    /// A check that fails on a, and a requirement that passes on b.
+    pub(crate) fn probes() -> Vec<(String, ProbeReport)> {
+        let report = |kind, name: &str, state, error: &str| ProbeReport {
+            kind,
+            name: name.into(),
+            state,
+            last_attempt_failed: false,
+            error: Some(error.into()),
+        };
+        vec![
+            ("a".into(), report(ProbeKind::Check, "http://x/", ProbeState::Failing, "HTTP 503")),
+            ("b".into(), report(ProbeKind::Require, "link eth1", ProbeState::Passing, "no carrier")),
+        ]
+    }
+
+    #[test]
+    fn probes_are_in_the_json_and_failing_ones_are_coloured() {
+        let mut web = entry("web", State::Run, Some("a"), &[]);
+        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().probes = probes();
+        let expected = json!({ "node": "a", "keyword": "check", "probe": "http://x/", "state": "failing", "last_error": "HTTP 503" });
+        assert_eq!(json_of(&web)["probes"][0], expected);
+        let failing = "  check: http://x/ FAILS on a: HTTP 503";
+        let passing = "  require: link eth1 passes on b (last error: no carrier)";
+        let text = for_terminal(&[(&web, format!("web:\n{failing}\n{passing}\n"))], Screen { has_colours: true });
+        assert!(text.ends_with(&format!("\n{RED}{failing}{PLAIN}\n{passing}\n")), "{text:?}");
     }
 
     #[test]

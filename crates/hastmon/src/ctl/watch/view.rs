@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -14,7 +15,7 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};
 
 use super::model::{Mode, Now, WatchModel, nodes};
-use crate::ctl::view::{StatusSummary, summarize};
+use crate::ctl::view::{StatusSummary, probe_line, summarize};
 use crate::os::log::{clean, format_line};
 use crate::text::wrap;
 
@@ -342,6 +343,7 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
     for node in nodes(status) {
         page.cells("", &node_cells(node, node.node == me));
     }
+    detail.into_iter().for_each(|detail| probes(page, detail, theme));
     for silent in nodes(status).iter().filter_map(NodeDetail::describe_silence) {
         page.line(&format!("  silent: {}", clean(&silent)), PLAIN);
     }
@@ -353,6 +355,19 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
         page.line(&format!("  calls {}: {}", clean(&remote.addr), clean(&state)), PLAIN);
     }
     height - page.area.height
+}
+
+/// Draws each probe's result on each node. Failing probes come first, because lines that do not fit are dropped.
+fn probes(page: &mut Page<'_>, detail: &StatusDetail, theme: &Theme) {
+    let (failing, others): (Vec<_>, Vec<_>) =
+        detail.probes.iter().partition(|(_, report)| report.state == ProbeState::Failing);
+    for (node, report) in failing {
+        let style = theme.problem_style(report.kind == ProbeKind::Check).bold();
+        page.line(&format!("! {}", probe_line(node, report)), style);
+    }
+    for (node, report) in others {
+        page.line(&format!("  {}", probe_line(node, report)), PLAIN);
+    }
 }
 
 fn node_cells(node: &NodeDetail, is_me: bool) -> [(u16, String, Style); 6] {
@@ -503,6 +518,17 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
         let found = screen(&answered(vec![taken_over]), at(0), (80, 24));
         assert!(found.contains("\n  b            -         -          silent        4 s     -\n"), "{found}");
         assert!(found.contains("\n  silent: b for 4.1 s; before that it was primary, state run\n"), "{found}");
+    }
+
+    #[test]
+    fn probes_are_shown_with_failing_ones_first_and_marked() {
+        let mut web = entry("web");
+        let probes = crate::ctl::view::tests::probes().into_iter().rev().collect();
+        web.outcome.as_mut().unwrap().detail.as_mut().unwrap().probes = probes;
+        let found = screen(&answered(vec![web]), at(0), (80, 24));
+        let lines =
+            "\n! check: http://x/ FAILS on a: HTTP 503\n  require: link eth1 passes on b (last error: no carrier)\n";
+        assert!(found.contains(lines), "{found}");
     }
 
     #[test]
