@@ -86,6 +86,12 @@ pub struct SetupArgs {
     /// Script that runs the resource
     #[arg(long, value_name = "PATH")]
     pub exec: Option<String>,
+    /// Health check of the running resource
+    #[arg(long = "check", value_name = "PROBE")]
+    pub checks: Vec<String>,
+    /// Condition that a host must meet to run it
+    #[arg(long = "require", value_name = "PROBE")]
+    pub requirements: Vec<String>,
     /// Hosts that can run it, the preferred one first
     #[arg(value_name = "NAME=ADDR")]
     pub words: Vec<String>,

@@ -82,7 +82,7 @@ fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
     }
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
     let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
-    let (comment, parts) = match parts(wanted) {
+    let (comment, parts) = match [parts(wanted), probes(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
             ("# ", EXAMPLE.map(str::to_string).to_vec())
@@ -103,32 +103,62 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
     let addresses = wanted.addresses.iter().map(|address| {
         format!("address {}", address.split_whitespace().map(config::word).collect::<Vec<_>>().join(" "))
     });
-    let process = wanted.process.iter().map(|command| format!("process {}", command_line(command)));
+    let process = wanted
+        .process
+        .iter()
+        .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
     addresses.chain(others).collect()
 }
 
-/// Converts a command to configuration syntax. Single and double quotes group words as in a shell; `\"` and `\\` are
-/// escapes in double quotes.
-fn command_line(command: &str) -> String {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut characters = command.chars().peekable();
+/// The `check` and `require` lines of the resource.
+fn probes(wanted: &SetupArgs) -> Vec<String> {
+    let line = |keyword: &'static str| move |probe: &String| format!("{keyword} {}", config_words(probe, probe_word));
+    wanted.checks.iter().map(line("check")).chain(wanted.requirements.iter().map(line("require"))).collect()
+}
+
+/// One word of a command or a probe.
+#[derive(Default)]
+struct TypedWord {
+    text: String,
+    begins_with_quote: bool,
+}
+
+/// Quotes a word of a probe. Only unquoted words name options, so quotes are kept as typed, and none are added to a
+/// word that may be such a name.
+fn probe_word(TypedWord { text, begins_with_quote }: &TypedWord) -> String {
+    let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase());
+    let written = config::word(text).to_string();
+    match text.split_once('=') {
+        _ if *begins_with_quote && !written.starts_with('"') => format!("\"{written}\""),
+        _ if *begins_with_quote => written,
+        Some((name, value)) if is_name(name) => format!("{name}={}", config::word(value)),
+        _ if is_name(text) => text.clone(),
+        _ => written,
+    }
+}
+
+/// Converts a command or a probe to configuration syntax, with `write` for each word. Single and double quotes group
+/// words as in a shell; `\"` and `\\` are escapes in double quotes.
+fn config_words(typed: &str, write: fn(&TypedWord) -> String) -> String {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<TypedWord>, None);
+    let mut characters = typed.chars().peekable();
     while let Some(character) = characters.next() {
         match (character, quote) {
             ('"' | '\'', None) => {
                 quote = Some(character);
-                word.get_or_insert_default();
+                word.get_or_insert(TypedWord { text: String::new(), begins_with_quote: true });
             }
             (_, Some(open)) if character == open => quote = None,
             (_, None) if character.is_whitespace() => words.extend(word.take()),
             ('\\', Some('"')) => {
-                word.get_or_insert_default()
-                    .push(characters.next_if(|next| matches!(next, '"' | '\\')).unwrap_or('\\'));
+                let escaped = characters.next_if(|next| matches!(next, '"' | '\\'));
+                word.get_or_insert_default().text.push(escaped.unwrap_or('\\'));
             }
-            _ => word.get_or_insert_default().push(character),
+            _ => word.get_or_insert_default().text.push(character),
         }
     }
-    let line = words.iter().chain(&word).map(|word| config::word(word)).collect::<Vec<_>>().join(" ");
+    let line = words.iter().chain(&word).map(write).collect::<Vec<_>>().join(" ");
     // A quote that is never closed stays open, so that the file is refused with the usual error.
     if quote.is_some() { line + " \"" } else { line }
 }
@@ -232,11 +262,28 @@ mod tests {
     }
 
     #[test]
+    fn probes_keep_their_options_and_arguments() {
+        let checks = vec!["http://u:p@[::1]/x?a=b&c body='all } well' status 200,204 timeout 3 fall=4".to_string()];
+        let requirements = ["unit getty@1", "command /bin/x #a lease 'timeout' 5"].map(String::from).to_vec();
+        let text = text_of(&SetupArgs { checks, requirements, ..wanted(Some("/x")) }, "a secret that nobody guesses");
+        let found = config::load(&text, &NodeName::new("b").unwrap()).config.expect(&text).resources.remove(0);
+        let check = &found.checks[0];
+        let config::ProbeTarget::Http(http) = &check.target else { panic!("{check:?}") };
+        assert_eq!((http.url.as_str(), http.body.as_deref()), ("http://u:p@[::1]/x?a=b&c", Some("all } well")));
+        assert_eq!((&http.status[..], check.timeout.as_secs(), check.fall), (&[200, 204][..], 3, 4));
+        assert_eq!(found.requirements[0].target, config::ProbeTarget::Unit("getty@1".into()));
+        let words = ["/bin/x", "#a", "lease", "timeout", "5"].map(String::from).to_vec();
+        assert_eq!(found.requirements[1].target, config::ProbeTarget::Command(words));
+    }
+
+    #[test]
     fn no_value_can_cut_its_line_or_add_a_statement() {
         for wanted in [
             SetupArgs { addresses: vec!["192.0.2.10/24#x".to_string()], ..wanted(None) },
             SetupArgs { addresses: vec!["192.0.2.10/24\nlease 5".to_string()], ..wanted(None) },
             SetupArgs { process: Some("/bin/x it's".to_string()), ..wanted(None) },
+            SetupArgs { checks: vec!["unit x\nlease 5".to_string()], ..wanted(Some("/x")) },
+            SetupArgs { checks: vec!["unit x".to_string()], ..wanted(None) },
             SetupArgs { resource: "a\nlease 5 #".to_string(), ..wanted(None) },
         ] {
             let text = text_of(&wanted, "a secret that nobody guesses");
