@@ -107,7 +107,7 @@ impl Program {
     }
 
     /// The text that 1.0.0-beta.1 shows for it. It may hold passwords, so it is only for comparison.
-    pub(super) fn beta_display(&self) -> String {
+    pub fn beta_display(&self) -> String {
         match self {
             Self::Script(path) => path.clone(),
             Self::Parts(parts) => {

@@ -1,6 +1,8 @@
 //! Predicts what a reload would do to the resources running here. The daemon identifies a resource by its name and its
 //! script or parts, so changing either stops it. Changes nothing.
 
+use std::collections::{HashMap, HashSet};
+
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::pause::renamed_too_early;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -16,10 +18,11 @@ pub(crate) enum StopCause {
     Changed { is_paused: bool },
 }
 
-/// Why `config` would stop the resource here, if it would. Resources running on other nodes are ignored.
-pub(crate) fn stop_cause(config: &Config, name: &str, status: &ResourceStatus) -> Option<StopCause> {
+/// Why a reload would stop the resource here, if it would. `new` is its definition in the edited configuration.
+/// Resources running on other nodes are ignored.
+pub(crate) fn stop_cause(new: Option<&Resource>, status: &ResourceStatus) -> Option<StopCause> {
     let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
-    match config.resource(name) {
+    match new {
         None => Some(StopCause::Removed),
         Some(new) => {
             (!new.exec.is_shown_as(&status.exec)).then_some(StopCause::Changed { is_paused: detail.pause.is_some() })
@@ -30,32 +33,29 @@ pub(crate) fn stop_cause(config: &Config, name: &str, status: &ResourceStatus) -
 /// Reports the effects of a reload. `file`: the path of the edited configuration. `entries`: the daemon's status of all
 /// resources.
 pub(super) fn check(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
+    let by_name: HashMap<&String, &Resource> =
+        config.resources.iter().map(|resource| (&resource.name, resource)).collect();
+    let added = added_by_definition(config, entries);
     for Entry { resource: name, outcome } in entries {
         let Ok(status) = outcome else { continue };
-        if let (Some(detail), Some(resource)) = (&status.detail, config.resource(name)) {
+        let edited = by_name.get(name).copied();
+        let renamed = added.get(&status.exec).copied().filter(|_| edited.is_none());
+        if let (Some(detail), Some(resource)) = (&status.detail, edited) {
             let known: Vec<&String> = detail.nodes.iter().map(|node| &node.node).collect();
             let new = resource.nodes.iter().filter(|node| !known.is_empty() && !known.contains(node));
             new.for_each(|new| found.warning(added_warning(name, new, resource.nodes.len())));
         }
-        match stop_cause(config, name, status) {
-            Some(StopCause::Removed) => {
-                found.warning(removed_warning(file, name, find_renamed(config, entries, &status.exec)))
-            }
+        match stop_cause(edited, status) {
+            Some(StopCause::Removed) => found.warning(removed_warning(file, name, renamed)),
             Some(StopCause::Changed { is_paused }) => found.warning(changed_warning(file, name, is_paused)),
-            None => why_not_rename(config, entries, name, status).into_iter().for_each(|why| found.error(why)),
+            None => why_not_rename(name, status, renamed).into_iter().for_each(|why| found.error(why)),
         }
     }
 }
 
 /// Why a reload that renames this resource would be refused.
-fn why_not_rename(
-    config: &Config,
-    entries: &[Entry<ResourceStatus>],
-    name: &str,
-    status: &ResourceStatus,
-) -> Option<String> {
-    let holder = status.detail.as_ref()?.renames_first.as_ref().filter(|_| config.resource(name).is_none())?;
-    Some(renamed_too_early(name, &find_renamed(config, entries, &status.exec)?.name, holder))
+fn why_not_rename(name: &str, status: &ResourceStatus, renamed: Option<&Resource>) -> Option<String> {
+    Some(renamed_too_early(name, &renamed?.name, status.detail.as_ref()?.renames_first.as_ref()?))
 }
 
 /// The warning for a new node, which counts towards the majority as soon as it is configured, even if it is not
@@ -71,10 +71,15 @@ fn added_warning(name: &str, new: &str, nodes: usize) -> String {
     )
 }
 
-/// A new resource in the configuration with the same script or parts, which suggests a rename.
-fn find_renamed<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>], exec: &str) -> Option<&'a Resource> {
-    let is_new = |resource: &&Resource| entries.iter().all(|entry| entry.resource != resource.name);
-    config.resources.iter().filter(is_new).find(|resource| resource.exec.is_shown_as(exec))
+/// The new resources in the configuration, by their script or parts as a daemon of any version shows them. One that
+/// matches a removed resource suggests a rename.
+fn added_by_definition<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>]) -> HashMap<String, &'a Resource> {
+    let known: HashSet<&String> = entries.iter().map(|entry| &entry.resource).collect();
+    // In reverse, so that the first of several equal definitions remains.
+    let added = config.resources.iter().rev().filter(|resource| !known.contains(&resource.name));
+    added
+        .flat_map(|resource| [(resource.exec.to_string(), resource), (resource.exec.beta_display(), resource)])
+        .collect()
 }
 
 fn removed_warning(file: &str, name: &str, renamed: Option<&Resource>) -> String {

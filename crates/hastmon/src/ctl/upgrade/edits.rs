@@ -57,7 +57,7 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
 
 /// Why the restart would stop this resource, if it runs here.
 fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
-    let what = match stop_cause(config, name, outcome.as_ref().ok()?)? {
+    let what = match stop_cause(config.resource(name), outcome.as_ref().ok()?)? {
         StopCause::Removed => "is no longer in the configuration",
         StopCause::Changed { is_paused: false } => "has a different script or different parts in the configuration",
         StopCause::Changed { is_paused: true } => return None,
