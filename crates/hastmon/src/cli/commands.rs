@@ -85,7 +85,7 @@ pub enum CtlCommand {
     /// Check the configuration and show its effects
     #[command(after_help = help::CHECK_HELP, override_usage = help::CHECK_USAGE)]
     Check {
-        /// Also run each script's status
+        /// Also run each script's status and each probe
         #[arg(long)]
         run: bool,
         /// As JSON

@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 
-use hastmon_core::config::{Address, Config, Program, Resource};
+use hastmon_core::config::{Address, Config, Probe, Program, Resource};
 use hastmon_core::node::Daemon;
 use hastmon_core::types::Role;
 
 use super::part_checks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use crate::config_file::{ConfigSource, LoadError};
+use crate::helper::probes;
 use crate::net::why_nobody_reaches;
 use crate::os::realtime::Starter;
 use crate::os::thread;
@@ -44,6 +45,9 @@ pub(super) fn read(
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
     let fences = needed.clone().map(|of| (of.settings().name.clone(), of.settings().fence.clone())).collect();
     let needed = needed.map(|of| (of.settings().name.clone(), of.settings().exec.clone())).collect();
+    let probed =
+        daemon.resources().iter().map(|of| (of.settings().name.clone(), ProbesInUse::of(of.settings(), of.role())));
+    let probed: BTreeMap<_, _> = probed.collect();
     let listens = daemon.config().listen.clone();
     let load = move || -> Result<_, ReloadError> {
         let config = source.load()?;
@@ -52,7 +56,8 @@ pub(super) fn read(
         let scripts = scripts.chain(config.resources.iter().filter_map(|new| fault_of_new_fence(new, &fences)));
         let listen_fault =
             listen.first().filter(|_| config.listen != listens).and_then(|at| fault_of_new_listen(&config, at.ip()));
-        let faults: Vec<_> = scripts.chain(listen_fault).collect();
+        let probes = config.resources.iter().flat_map(|new| faults_of_new_probes(new, probed.get(&new.name)));
+        let faults: Vec<_> = scripts.chain(probes).chain(listen_fault).collect();
         Ok((config, listen, faults))
     };
     async move {
@@ -92,4 +97,53 @@ fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>)
     let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Witness;
     let path = new.fence.as_ref().filter(|path| is_needed && Path::new(path).is_absolute())?;
     Some(format!("{}: fence {path}: {}", new.name, why_it_cannot_start(Path::new(path))?))
+}
+
+/// The probes that a resource has before the reload.
+struct ProbesInUse {
+    probes: Vec<Probe>,
+    is_witness: bool,
+}
+
+impl ProbesInUse {
+    fn of(resource: &Resource, role: Role) -> Self {
+        Self {
+            probes: probes::all(resource).map(|(_, probe)| probe.clone()).collect(),
+            is_witness: role == Role::Witness,
+        }
+    }
+}
+
+/// Why new probes can never run here, which would move or restart a healthy service. A fault of a probe that is already
+/// in use does not hold up other changes.
+fn faults_of_new_probes(new: &Resource, old: Option<&ProbesInUse>) -> Vec<String> {
+    if new.role_on_start == Role::Witness || old.is_some_and(|old| old.is_witness) {
+        return Vec::new();
+    }
+    let added = probes::all(new).filter(|(_, probe)| old.is_none_or(|old| !old.probes.contains(probe)));
+    let fault = |(kind, probe)| {
+        probes::fault(new, kind, probe).map(|why| format!("{}: {kind} {}: {why}", new.name, probe.target))
+    };
+    added.filter_map(fault).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::config::{NodeName, load};
+
+    use super::*;
+
+    fn resource(line: &str) -> Resource {
+        let text = format!("node a 192.0.2.1\nnode b 192.0.2.2\nresource web {{\nunit x\n{line}\n}}\n");
+        load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0)
+    }
+
+    #[test]
+    fn only_a_new_probe_that_cannot_run_is_refused() {
+        let (sound, broken) = (resource("check command true"), resource("check command /no/such"));
+        let faults = |old, role| faults_of_new_probes(&broken, Some(&ProbesInUse::of(old, role)));
+        assert_eq!(faults(&sound, Role::Primary), ["web: check command /no/such: /no/such does not exist"]);
+        assert_eq!(faults_of_new_probes(&broken, None).len(), 1);
+        assert!(faults(&broken, Role::Primary).is_empty() && faults(&sound, Role::Witness).is_empty());
+    }
 }

@@ -3,12 +3,15 @@
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use hastmon_core::config::{HttpProbe, Probe, ProbeTarget};
+use hastmon_core::config::{HttpProbe, Probe, ProbeTarget, Program, Resource};
+use hastmon_core::health::ProbeKind;
 use hastmon_probes::{Http, Target};
 
+use super::parts;
 use crate::os::{process::self_program, title};
 
 /// The title of this process, which selects it.
@@ -26,6 +29,29 @@ pub(crate) fn command() -> io::Result<Command> {
 pub fn main() -> ExitCode {
     title::set_short_name();
     hastmon_probes::serve()
+}
+
+/// The probes of a resource on this node, checks first.
+pub(crate) fn all(resource: &Resource) -> impl Iterator<Item = (ProbeKind, &Probe)> {
+    let checks = resource.checks.iter().map(|probe| (ProbeKind::Check, probe));
+    checks.chain(resource.requirements.iter().map(|probe| (ProbeKind::Require, probe)))
+}
+
+/// Why a probe can never run on this node. May block on files. A check runs after the parts are up, so its program or
+/// CA file may be on a file system of the resource that is not mounted now.
+pub(crate) fn fault(resource: &Resource, kind: ProbeKind, probe: &Probe) -> Option<String> {
+    let file = match &probe.target {
+        ProbeTarget::Http(http) => http.ca_file.as_ref(),
+        ProbeTarget::Command(words) => words.first(),
+        _ => None,
+    };
+    if let (ProbeKind::Check, Program::Parts(parts), Some(file)) = (kind, &resource.exec, file)
+        && parts::is_on_any(parts, file)
+        && !Path::new(file).exists()
+    {
+        return None;
+    }
+    hastmon_probes::validate(&runnable(probe, probe.interval, &resource.name, "")).err()
 }
 
 /// Converts a configured probe into what the helper runs. `retry` is the time from a failed attempt to the next one.

@@ -7,6 +7,7 @@ mod hardware;
 mod network;
 mod nodes;
 mod parts;
+mod probes;
 pub(crate) mod reload;
 mod services;
 
@@ -26,6 +27,7 @@ use hastmon_core::wire::detail::TroubleKind;
 use serde_json::{Value, json};
 
 use self::network::ResolvedNames;
+use self::probes::{Attempt, ListedProbe};
 use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::client;
 use crate::script::file::why_it_cannot_start;
@@ -74,6 +76,10 @@ pub(crate) struct CheckReport {
     progress: BTreeMap<String, String>,
     /// For each resource that the daemon manages: how many nodes may fail right now.
     may_fail_now: BTreeMap<String, u32>,
+    /// The resources that run on this node.
+    running_here: HashSet<String>,
+    /// The health probes of each resource.
+    probes: BTreeMap<String, Vec<ListedProbe>>,
     max_hooks: u32,
     /// The hardware watchdog status reported by the daemon.
     hardware_watchdog: Option<Result<Duration, String>>,
@@ -82,7 +88,7 @@ pub(crate) struct CheckReport {
 }
 
 /// Runs all checks and returns the loaded configuration with the result. `control` overrides the configured control
-/// socket. With `run`, each script's `status` is run.
+/// socket. With `run`, each script's `status` and each probe is run.
 ///
 /// # Errors
 /// If the file cannot be read or has errors.
@@ -122,6 +128,7 @@ pub(crate) fn check(
         checked.resources.push((resource.name.clone(), found));
     }
     checked.query_daemon(control.unwrap_or(Path::new(&config.control)), checked.is_edited.then_some(&config));
+    checked.check_probes(&config, run, &locations);
     if let Some(device) = &config.hardware_watchdog {
         checked.reset_after = hardware::check(device, checked.hardware_watchdog.take(), &mut checked.found);
     }
@@ -173,6 +180,19 @@ impl CheckReport {
             let line = prefix(locations.path(&resource.name, what, path));
             files::check_script(resource, (what, path), &line, &mut self.found);
         }
+    }
+
+    fn check_probes(&mut self, config: &Config, run: bool, locations: &SourceLocations) {
+        for resource in &config.resources {
+            let runs_here = self.running_here.contains(&resource.name);
+            let attempt = if run { Attempt::Once { runs_here } } else { Attempt::None };
+            let listed = probes::check(resource, resource.own_name(&config.node), attempt, locations, &mut self.found);
+            self.probes.insert(resource.name.clone(), listed);
+        }
+    }
+
+    fn probes_of(&self, resource: &str) -> impl Iterator<Item = &ListedProbe> {
+        self.probes.get(resource).into_iter().flatten()
     }
 
     /// The daemon's own `notify` script, where no resource has had it checked.
@@ -239,6 +259,9 @@ impl CheckReport {
         let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
         for entry in entries {
             let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
+            if detail.runs_on.as_ref() == Some(&detail.node) {
+                self.running_here.insert(entry.resource.clone());
+            }
             if let Some((node, paused)) = &detail.pause {
                 let (by, name) = (&paused.by, &entry.resource);
                 self.found.warning(format!(
@@ -295,6 +318,7 @@ impl CheckReport {
             if let Some(progress) = self.progress.get(name) {
                 let _ = writeln!(text, "  have these nodes in their file          {progress}");
             }
+            text.extend(self.probes_of(name).map(ListedProbe::text));
         }
         if self.resources.len() > usize::try_from(self.max_hooks).unwrap_or(usize::MAX) {
             let (many, max_hooks) = (self.resources.len(), self.max_hooks);
@@ -325,8 +349,10 @@ impl CheckReport {
 
     /// The report as JSON.
     pub(crate) fn json(&self) -> String {
-        let resources: Vec<Value> =
-            self.resources.iter().map(|(name, found)| json_of(name, found, self.may_fail_now.get(name))).collect();
+        let resources = self.resources.iter().map(|(name, found)| {
+            json_of(name, found, self.may_fail_now.get(name), self.probes_of(name).map(ListedProbe::json).collect())
+        });
+        let resources: Vec<Value> = resources.collect();
         let value = json!({
             "schema": SCHEMA,
             "file": self.file.display().to_string(),
@@ -376,7 +402,7 @@ fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u
     )
 }
 
-fn json_of(name: &str, found: &Forecast, now: Option<&u32>) -> Value {
+fn json_of(name: &str, found: &Forecast, now: Option<&u32>, probes: Value) -> Value {
     json!({
         "name": name,
         "detection_seconds": found.detection.as_secs_f64(),
@@ -390,6 +416,7 @@ fn json_of(name: &str, found: &Forecast, now: Option<&u32>) -> Value {
         "not_started_elsewhere": found.why_no_failover,
         "may_run": found.eligible_nodes,
         "watchdogs": found.witnesses,
+        "probes": probes,
         "warnings": found.warnings,
     })
 }
