@@ -133,3 +133,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, resource: web}
             exp_annotations: {summary: "status of web takes 975ms on a"}
+
+  - name: a check fails between restarts
+    interval: 15s
+    input_series:
+      - series: 'hastmon_probe_failing{instance="a",resource="web",keyword="check",probe="http://127.0.0.1/"}'
+        values: "0x7 1 1 0 1 0x40"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HastmonProbeFailing}
+      - eval_time: 2m30s
+        alertname: HastmonProbeFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a, resource: web, keyword: check, probe: "http://127.0.0.1/"}
+            exp_annotations: {summary: "check http://127.0.0.1/ of web has failed on a"}
+      - {eval_time: 10m, alertname: HastmonProbeFailing}

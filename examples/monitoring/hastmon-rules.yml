@@ -123,6 +123,13 @@ groups:
         annotations:
           summary: "The worker of {{ $labels.resource }} on {{ $labels.instance }} does not respond"
 
+      - alert: HastmonProbeFailing
+        # Each restart in place resets a check, so look back instead of waiting for an unbroken failure.
+        expr: max_over_time(hastmon_probe_failing[5m]) == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.keyword }} {{ $labels.probe }} of {{ $labels.resource }} has failed on {{ $labels.instance }}"
+
       - alert: HastmonRefusesCallers
         expr: sum by (instance) (rate(hastmon_refused_callers_total[10m])) > 1
         for: 10m
