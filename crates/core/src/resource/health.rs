@@ -116,7 +116,9 @@ impl Supervisor {
         if state == ProbeState::Failing {
             self.health.owes_recovery_event |= is_check;
             self.event(cx, Event::ProbeFailed { keyword, probe, error: error.unwrap_or_default() });
-        } else if before == Some(ProbeState::Failing) || (is_check && self.health.owes_recovery_event) {
+        } else if state == ProbeState::Passing
+            && (before == Some(ProbeState::Failing) || (is_check && self.health.owes_recovery_event))
+        {
             self.health.owes_recovery_event &= !self.health.checks_pass();
             self.event(cx, Event::ProbePassed { keyword, probe });
         }

@@ -33,6 +33,9 @@ const MAX_RESTART_PAUSE: Duration = Duration::from_secs(5 * 60);
 const STOP_GRACE: Duration = Duration::from_millis(500);
 /// A standby has this long, or one heartbeat if that is longer, to confirm that it can take over.
 const MIN_CONFIRM_TIME: Duration = Duration::from_secs(1);
+/// After a pause, a restart in place waits for this many heartbeats. Until the standbys have learned that the votes are
+/// free again, they report that they cannot take over.
+const BEATS_AFTER_PAUSE: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Reaction {
@@ -45,6 +48,8 @@ pub(super) struct Reaction {
     restarts: u32,
     /// The earliest time for the next restart in place.
     next_restart: Instant,
+    /// Whether the resource was paused at the last decision.
+    was_paused: bool,
     /// Since when all checks have been passing.
     passing_since: Option<Instant>,
     /// The standbys have been asked for their present state, and must reply by this time.
@@ -141,6 +146,10 @@ impl Supervisor {
         reaction.failed_peers.retain(|node, until| now < *until || failed.contains(node));
         for node in failed {
             reaction.failed_peers.entry(node).or_insert(now + RECENT);
+        }
+        if core::mem::replace(&mut reaction.was_paused, is_paused) && !is_paused {
+            let settled = now + self.settings.heartbeat_interval * BEATS_AFTER_PAUSE;
+            reaction.next_restart = reaction.next_restart.max(settled);
         }
         // A check that fails during maintenance says nothing about this node.
         if is_failing && !is_paused {

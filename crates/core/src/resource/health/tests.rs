@@ -110,6 +110,7 @@ fn shared_cause_moves_once_and_then_restarts_in_place_with_growing_pauses() {
     assert_eq!(takeovers(&net), 1);
     // Each start waits 20 s for its check, and the pauses double from 5 s.
     assert_eq!(count(&net, B, "check_restart"), 7, "{:?}", net.events(B));
+    assert_eq!(count(&net, B, "probe_passed"), 0, "a restart alone is no recovery");
     assert!(problems(&net, C).contains("on b: check http://127.0.0.1/health fails: HTTP 503"));
     net.clear_logs();
     net.nodes[B].host.failing.clear();
