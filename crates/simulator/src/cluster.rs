@@ -43,6 +43,8 @@ pub(crate) struct Cluster {
     pub(crate) fence: Option<&'static str>,
     /// Whether one run of the fence script counts for all resources.
     pub(crate) fence_shared: bool,
+    /// The configuration lines for health probes.
+    pub(crate) probes: String,
     /// Whether the configuration uses `node` lines and their defaults. The times, roles and priorities above are then
     /// ignored.
     pub(crate) uses_node_lines: bool,
@@ -86,6 +88,7 @@ impl Cluster {
             drift_ppm: 0,
             fence: None,
             fence_shared: false,
+            probes: String::new(),
             uses_node_lines: false,
             resources: 1,
         }
@@ -109,7 +112,8 @@ impl Cluster {
             format!("{keyword} {} {}\n", node.name, HostId(at).address())
         };
         let lines: String = self.nodes.iter().enumerate().filter(|(at, _)| is_voter(*at)).map(line).collect();
-        format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{}}}\n", self.fence.unwrap_or_default())
+        let (fence, probes) = (self.fence.unwrap_or_default(), &self.probes);
+        format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{fence}{probes}}}\n")
     }
 
     /// The configuration text shared by all nodes. `is_voter` selects the voters by index.
@@ -138,6 +142,7 @@ impl Cluster {
             ms(self.hook_timeout),
         );
         text += self.fence.unwrap_or_default();
+        text += &self.probes;
         text += if self.fence_shared { " fence_shared on\n" } else { "" };
         if let Some(limit) = self.kill_timeout {
             let _ = writeln!(text, " kill_timeout {}", ms(limit));

@@ -3,6 +3,7 @@
 
 mod legacy;
 mod links;
+mod probes;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use hastmon_core::wire::v0_session::LegacyReply;
 
 use self::legacy::LegacyConnections;
 use self::links::SimLinks;
+use self::probes::SimProbes;
 use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::network::EndpointId;
@@ -46,6 +48,7 @@ pub(crate) struct DaemonProcess {
     clients: BTreeMap<ConnId, Conn>,
     pub(crate) workers: BTreeMap<WorkerId, Pid>,
     links: SimLinks,
+    probes: SimProbes,
     legacy: BTreeMap<WorkerId, LegacyConnections>,
     /// The actions that the core returned at startup, until they are executed.
     startup_actions: Vec<Action>,
@@ -85,6 +88,7 @@ impl DaemonProcess {
             clients: BTreeMap::new(),
             workers: BTreeMap::new(),
             links: SimLinks::default(),
+            probes: SimProbes::default(),
             legacy: BTreeMap::new(),
             startup_actions,
             checks: BTreeMap::new(),
@@ -142,6 +146,13 @@ impl DaemonProcess {
                     output: Vec::new(),
                 }]))
             }
+            ProcessEvent::ProbeDue(id) => {
+                self.probes.begin_attempt(kernel, (self.host, self.pid), &self.core, id);
+                None
+            }
+            ProcessEvent::ProbeEnded(of, id, outcome) => {
+                Some(self.probes.end_attempt(kernel, self.pid, (of, id), outcome))
+            }
             ProcessEvent::FenceBegins(of, node) => {
                 Some(Input::FencePrechecked { resource: of.name(), node, cut_off: None })
             }
@@ -156,7 +167,7 @@ impl DaemonProcess {
             ProcessEvent::RequestTimeout(conn) => match self.clients.get(&conn) {
                 Some(Conn::AwaitingRequest(end)) => {
                     let end = *end;
-                    self.reject(kernel, conn, end, "it said nothing that makes sense")
+                    self.reject(kernel, conn, end, "no valid request arrived in time")
                 }
                 _ => None,
             },
@@ -169,14 +180,7 @@ impl DaemonProcess {
             ProcessEvent::Terminate => Some(Input::Stop),
             ProcessEvent::Hangup => Some(Input::Hangup),
             ProcessEvent::Loaded(config) => Some(Input::Reload(config)),
-            ProcessEvent::FindRecord(resource) => {
-                let of = ResourceId::of(&resource);
-                let found = kernel.record_found((self.host, of));
-                // A node that has lost its record does not know which epochs it has seen.
-                kernel.exclusion_of(of).epochs_may_decrease |= matches!(found, Err(RecordLoadError::Damaged(_)));
-                kernel.log(self.host, "daemon", || format!("{}finds on disk: {found:?}", of.prefix()));
-                Some(Input::VoteRecordLoaded { resource, found })
-            }
+            ProcessEvent::FindRecord(resource) => Some(self.load_vote_record(kernel, resource)),
             ProcessEvent::Recorded((of, id), result) => {
                 let resource = of.name();
                 Some(Input::VoteRecorded { resource, id, result })
@@ -187,6 +191,15 @@ impl DaemonProcess {
             }
             ProcessEvent::ToWorker | ProcessEvent::Beat(_) => unreachable!("not for a daemon"),
         }
+    }
+
+    fn load_vote_record(&self, kernel: &mut Kernel, resource: String) -> Input {
+        let of = ResourceId::of(&resource);
+        let found = kernel.record_found((self.host, of));
+        // A node that has lost its record does not know which epochs it has seen.
+        kernel.exclusion_of(of).epochs_may_decrease |= matches!(found, Err(RecordLoadError::Damaged(_)));
+        kernel.log(self.host, "daemon", || format!("{}finds on disk: {found:?}", of.prefix()));
+        Input::VoteRecordLoaded { resource, found }
     }
 
     fn new_conn(&mut self, conn: Conn) -> ConnId {
@@ -291,7 +304,8 @@ impl DaemonProcess {
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
-            Action::StartProbe(_) | Action::StopProbe(_) => unreachable!("no simulated cluster has probes"),
+            Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
+            Action::StopProbe(id) => self.probes.stop(id),
             Action::StartWorker { id, setup } => self.start_worker(kernel, id, setup),
             Action::AdoptWorker(id, resource) => self.adopt_worker(kernel, id, ResourceId::of(&resource)),
             Action::SendToWorker(id, request) => self.send_request(kernel, id, request),

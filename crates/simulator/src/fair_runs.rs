@@ -11,6 +11,7 @@ use crate::event_queue::Time;
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::ScriptProfile;
 use crate::maintenance::{Admin, AllowedDisruption, Operation};
+use crate::probe_faults::ProbeFaults;
 use crate::rng::Rng;
 use crate::second_faults::SecondFault;
 use crate::trace::TraceLevel;
@@ -20,6 +21,8 @@ use crate::world::World;
 const OPERATIONS_PER_RUN: usize = 24;
 /// Percentage of operations during which a second fault occurs.
 const SECOND_FAULT_PERCENT: u64 = 30;
+/// Percentage of runs with health probes. Their targets work, so they must cause no interruption.
+const PROBE_PERCENT: u64 = 30;
 /// After an operation, `status` must stop reporting problems within this many heartbeats.
 const HEALTHY_WITHIN_BEATS: u32 = 100;
 /// `status` shows the effect of an operation within this many heartbeats. A node that receives from the primary sends
@@ -51,7 +54,11 @@ fn random_cluster(rng: &mut Rng) -> Cluster {
 /// Executes one run and returns the violated guarantees. The run ends at the first operation that violates one.
 pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
     let mut rng = Rng::new(seed ^ 0xda11_da11);
-    let cluster = random_cluster(&mut rng);
+    let mut cluster = random_cluster(&mut rng);
+    let mut probe_rng = Rng::new(seed ^ 0x9e0b_e500);
+    if probe_rng.percent(PROBE_PERCENT) {
+        cluster.probes = ProbeFaults::new(probe_rng).config_lines(cluster.heartbeat);
+    }
     let voters = (0..cluster.nodes.len()).filter(|at| !cluster.spare.contains(at)).map(HostId).collect();
     let mut world = cluster.build(seed, detail);
     world.kernel.fences.reboot_after = Some(rng.between((cluster.heartbeat * 2, cluster.heartbeat * 30)));
@@ -87,15 +94,15 @@ pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
 fn excess_disruption(world: &World, since: Time, allowed: &AllowedDisruption) -> Option<String> {
     let mut fenced = world.kernel.fences.done.iter().filter(|(at, ..)| *at >= since);
     if let Some((_, by, whom)) = fenced.find(|(.., whom)| !allowed.fenced.contains(whom)) {
-        return Some(format!("{by:?} has turned {whom:?} off"));
+        return Some(format!("{by:?} has fenced {whom:?}"));
     }
     let changes = world.kernel.exclusion.changes.iter().filter(|(at, ..)| *at >= since);
     let changes: Vec<Time> = changes.map(|(at, ..)| *at).collect();
     if changes.len() % 2 == 1 || changes.len() > allowed.interruptions * 2 {
-        return Some(format!("it was stopped and started at {changes:.3?}"));
+        return Some(format!("the resource was stopped and started at {changes:.3?}"));
     }
     let (took, most) = (changes.chunks(2).map(|span| span[1] - span[0]).sum::<Duration>(), allowed.downtime);
-    (took > most).then(|| format!("it was interrupted for {took:.3?}, and {most:.3?} were promised"))
+    (took > most).then(|| format!("the resource was down for {took:.3?}, but the limit is {most:.3?}"))
 }
 
 /// Waits until `status` reports no problem, as an administrator would. Returns the problem if it lasts too long.
@@ -107,7 +114,7 @@ fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
         reported = admin
             .voters
             .iter()
-            .find_map(|host| Some(format!("{host:?} says: {}", first_problem(world, admin, *host)?)));
+            .find_map(|host| Some(format!("{host:?} reports: {}", first_problem(world, admin, *host)?)));
         if reported.is_none() {
             break;
         }
@@ -118,7 +125,7 @@ fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
 
 /// The first unexpected problem that `status` reports on a host.
 fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<String> {
-    let Some(detail) = world.status(host) else { return Some("nothing".to_string()) };
+    let Some(detail) = world.status(host) else { return Some("no reply".to_string()) };
     // Two nodes without fencing cannot fail over, and `status` always reports that.
     let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
     let mut problems = detail.problems.into_iter().map(|problem| problem.text);

@@ -9,12 +9,14 @@ pub(crate) mod fences;
 pub(crate) mod host;
 pub(crate) mod ids;
 pub(crate) mod network;
+pub(crate) mod probes;
 pub(crate) mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hastmon_core::config::Config;
+use hastmon_core::health::ProbeOutcome;
 use hastmon_core::hooks::Exit;
 use hastmon_core::node::{ConnId, WorkerId};
 use hastmon_core::resource::WorkerExit;
@@ -76,6 +78,10 @@ pub(crate) enum ProcessEvent {
     /// The timeout for a client's request has expired.
     RequestTimeout(ConnId),
     HookExited(u64, Exit),
+    /// The next attempt of a probe is due.
+    ProbeDue(u64),
+    /// An attempt of a probe has ended.
+    ProbeEnded(ResourceId, u64, ProbeOutcome),
     /// The fence script starts for a node.
     FenceBegins(ResourceId, String),
     /// The fence script has exited.
@@ -139,6 +145,8 @@ pub(crate) struct Kernel {
     pub(crate) checks: usize,
     /// How often a daemon has adopted a worker.
     pub(crate) adoptions: usize,
+    /// The number of attempts of all health probes.
+    pub(crate) probe_attempts: usize,
     next_id: u64,
 }
 
@@ -164,6 +172,7 @@ impl Kernel {
             to_kill: Vec::new(),
             checks: 0,
             adoptions: 0,
+            probe_attempts: 0,
             next_id: 0,
         }
     }

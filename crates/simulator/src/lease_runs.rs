@@ -15,6 +15,8 @@ use crate::cluster::{Cluster, Node};
 use crate::fair_runs;
 use crate::kernel::faults::{Fault, FaultMode};
 use crate::kernel::ids::HostId;
+use crate::probe_faults::ProbeFaults;
+use crate::probe_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
 use crate::rng::Rng;
 use crate::trace::TraceLevel;
@@ -47,6 +49,8 @@ const WRONG_CONFIG_PERCENT: u64 = 30;
 const RESTART_PERCENT: u64 = 20;
 /// Percentage of runs in which two or three resources share daemons and links.
 const MULTI_RESOURCE_PERCENT: u64 = 10;
+/// Percentage of runs with health probes.
+const PROBE_PERCENT: u64 = 25;
 /// Percentage of runs with a fence script.
 const FENCE_PERCENT: u64 = 30;
 /// Percentage of the runs with fencing that set `fence_required`.
@@ -73,7 +77,7 @@ const RESUME_BEATS: u32 = 6;
 pub(crate) struct RunOutcome {
     /// The violated guarantees.
     pub(crate) violations: Vec<String>,
-    /// No node ran the resource without interruption after the faults had ended.
+    /// No node ran the resource without interruption after the faults had ended, or its probes did not recover.
     pub(crate) is_stuck: bool,
     /// An administrator had to remove the vote records for the cluster to recover.
     pub(crate) needed_reset: bool,
@@ -87,6 +91,7 @@ pub(crate) struct RunOutcome {
     /// How often a daemon ran `status` for a steady resource.
     checks: usize,
     adoptions: usize,
+    probe_attempts: usize,
 }
 
 impl RunOutcome {
@@ -104,6 +109,7 @@ impl RunOutcome {
             faults: world.faults.clone(),
             checks: world.kernel.checks,
             adoptions: world.kernel.adoptions,
+            probe_attempts: world.kernel.probe_attempts,
             ..Self::default()
         }
     }
@@ -111,6 +117,8 @@ impl RunOutcome {
 
 /// Percentage of runs in which the script supports `kill`.
 const KILL_PERCENT: u64 = 25;
+/// The same for runs with a check. Only with `kill` can a hung service keep `stop` from ending.
+const KILL_WITH_CHECK_PERCENT: u64 = 60;
 /// With `kill`, `stop` may take up to this many heartbeats.
 const SLOW_STOP_BEATS: u32 = 6;
 
@@ -149,6 +157,16 @@ fn optional_rng(seed: u64, percent: u64) -> Option<Rng> {
     rng.percent(percent).then_some(rng)
 }
 
+/// Most runs have long heartbeats, which simulate more time for the same work.
+const fn random_heartbeat(rng: &mut Rng) -> Duration {
+    match rng.below(20) {
+        0 => Duration::from_millis(100),
+        1..=4 => Duration::from_secs(1),
+        5..=9 => Duration::from_secs(3),
+        _ => Duration::from_secs(10),
+    }
+}
+
 /// Builds a random cluster and its fault generator: typically two or three nodes that can run the resource, one or two
 /// witnesses, and possibly nodes that join later.
 fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
@@ -167,20 +185,17 @@ fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
     let runs = |at: &usize| !spare.contains(at) && nodes.get(*at).is_some_and(|node| node.role != Role::Witness);
     let runners = (0..nodes.len()).filter(runs).map(HostId).collect();
     let mut cluster = Cluster::new(&nodes);
-    // Most runs have long heartbeats, which simulate more time for the same work.
-    cluster.heartbeat = match rng.below(20) {
-        0 => Duration::from_millis(100),
-        1..=4 => Duration::from_secs(1),
-        5..=9 => Duration::from_secs(3),
-        _ => Duration::from_secs(10),
-    };
+    cluster.heartbeat = random_heartbeat(&mut rng);
+    let mut probes = optional_rng(seed ^ 0x9e0b_e500, PROBE_PERCENT).map(ProbeFaults::new);
+    cluster.probes = probes.as_mut().map(|probes| probes.config_lines(cluster.heartbeat)).unwrap_or_default();
     cluster.complaint_count = rng.pick(&[2, 3, 3, 4]);
     cluster.complaint_interval = cluster.heartbeat * 10;
     cluster.timeout = cluster.heartbeat * rng.pick(&[1, 2]);
     cluster = cluster.with_lease();
     cluster.stop_timeout = cluster.heartbeat * rng.pick(&[1, 1, 2]);
     let last_budget = cluster.stop_timeout;
-    if Rng::new(seed ^ 0x5100_51ee).percent(KILL_PERCENT) {
+    let has_check = probes.as_ref().is_some_and(ProbeFaults::has_check);
+    if Rng::new(seed ^ 0x5100_51ee).percent(if has_check { KILL_WITH_CHECK_PERCENT } else { KILL_PERCENT }) {
         // A clean stop may take longer than the lease.
         (cluster.kill_timeout, cluster.stop_timeout) = (Some(last_budget), cluster.heartbeat * SLOW_STOP_BEATS);
     }
@@ -215,6 +230,7 @@ fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
         wrong_configs: optional_rng(seed ^ 0xf11e_5000, WRONG_CONFIG_PERCENT),
         fences,
         restarts: optional_rng(seed ^ 0x2e57_a275, RESTART_PERCENT),
+        probes,
         is_mixed: mixed.is_some(),
     };
     generator.cluster.script_profile = generator.normal_profile();
@@ -267,20 +283,28 @@ pub(crate) fn run_one(
         world.reset_cluster(&roles, &off, beat);
         lives = live(&mut world);
     }
-    let mut violations = world.kernel.violations();
-    if !lives {
-        violations.push(format!("since {:.6}: no node runs the resource for good", since.as_secs_f64()));
-    }
     let last_start = world.kernel.exclusions().map(|of| of.since()).max().unwrap_or_default();
     let recovered_in = last_start.saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
+    let failure = match lives {
+        true => verify_probes(&mut world, &mut generator).err(),
+        false => Some(format!("since {:.6}: no node runs the resource without interruption", since.as_secs_f64())),
+    };
     let outcome = RunOutcome {
-        violations,
-        is_stuck: !lives,
+        is_stuck: failure.is_some(),
+        violations: world.kernel.violations().into_iter().chain(failure).collect(),
         needed_reset,
         recovered_in: Some(recovered_in),
         ..RunOutcome::of(&world)
     };
     (world, outcome)
+}
+
+/// Verifies the guarantees of health probes, if the cluster has any.
+fn verify_probes(world: &mut World, generator: &mut FaultGenerator) -> Result<(), String> {
+    let Some(probes) = &mut generator.probes else { return Ok(()) };
+    let may_run = |host: &HostId| generator.cluster.nodes[host.0].role != Role::Witness;
+    let candidates: Vec<HostId> = generator.voters.iter().copied().filter(may_run).collect();
+    probe_runs::verify(world, probes, generator.cluster.heartbeat, &candidates)
 }
 
 /// The command-line options.
@@ -305,6 +329,7 @@ pub(crate) struct Summary {
     faults: BTreeMap<&'static str, usize>,
     checks: usize,
     adoptions: usize,
+    probe_attempts: usize,
     overlaps: usize,
     longest_overlap: (Duration, u64),
     /// The recovery time in heartbeats and the seed of each run.
@@ -322,6 +347,7 @@ impl Summary {
         self.simulated += outcome.simulated;
         self.checks += outcome.checks;
         self.adoptions += outcome.adoptions;
+        self.probe_attempts += outcome.probe_attempts;
         if (before / PROGRESS_INTERVAL_HOURS).floor() < (self.hours() / PROGRESS_INTERVAL_HOURS).floor() {
             eprintln!("so far {:.0} cluster hours in {} runs, seeds from {}", self.hours(), self.runs, options.seed);
         }
@@ -360,15 +386,18 @@ impl Summary {
         let faults: Vec<_> = self.faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
         println!("{:.1} cluster hours in {} runs", self.hours(), self.runs);
         println!("faults: {}", faults.join(", "));
-        println!("{} workers adopted, {} checks of calm resources", self.adoptions, self.checks);
+        println!(
+            "{} workers adopted, {} status runs for steady resources, {} probe attempts",
+            self.adoptions, self.checks, self.probe_attempts
+        );
         if !self.recoveries.is_empty() {
             println!(
-                "runs again after all faults: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
+                "recovery after the faults end: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
             );
         }
         if self.resets > 0 {
             println!(
-                "{} more after the records of all nodes were removed, which had split over changes of voters",
+                "{} runs recovered only after all vote records were removed, because the voter sets had diverged",
                 self.resets
             );
         }
@@ -384,7 +413,7 @@ impl Summary {
 pub(crate) fn run(options: &Options) -> ExitCode {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        eprintln!("the run with --seed {} ends with a panic:", SEED.get());
+        eprintln!("the run with --seed {} panicked:", SEED.get());
         default_hook(info);
     }));
     if options.trace {
@@ -412,19 +441,19 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 
 fn report_violations(seed: u64, options: &Options, violations: &[String]) -> ExitCode {
     for what in violations {
-        println!("BROKEN {what}");
+        println!("VIOLATION {what}");
     }
     if violations.is_empty() {
         return ExitCode::SUCCESS;
     }
     let resources = options.resources.map_or(String::new(), |count| format!(" --resources {count}"));
-    let weather = match options.mode {
+    let mode = match options.mode {
         FaultMode::Fair => " --fair",
         FaultMode::Covered => "",
         FaultMode::Beyond => " --beyond",
     };
     println!(
-        "to see it again: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{weather}{resources} --trace"
+        "to replay the run: cargo run --profile simulation -p hastmon-simulator -- --seed {seed}{mode}{resources} --trace"
     );
     ExitCode::FAILURE
 }
@@ -466,7 +495,7 @@ fn print_takeover_times() {
         took.sort();
         let (median, worst) = (took[took.len() / 2], took[took.len() - 1]);
         println!(
-            "power loss -> runs elsewhere, heartbeat {beat} ms: median {median:.3?}, worst {worst:.3?} of {seeds}"
+            "failover after power loss, heartbeat {beat} ms: median {median:.3?}, worst {worst:.3?} in {seeds} runs"
         );
     }
 }
@@ -504,7 +533,7 @@ fn mutate(options: &Options, name: &str) -> ExitCode {
         names => names.split(',').map(named).collect(),
     };
     let Some(chosen) = chosen else {
-        eprintln!("{name}: not known; the rules are {:?}", Rule::ALL);
+        eprintln!("{name}: unknown rule; the rules are {:?}", Rule::ALL);
         return ExitCode::from(64);
     };
     for rules in chosen {
@@ -512,8 +541,8 @@ fn mutate(options: &Options, name: &str) -> ExitCode {
         if let Some(off) = crate::rule_scenarios::run_scenario(rules[0]) {
             disable(&[]);
             let on = crate::rule_scenarios::run_scenario(rules[0]).unwrap_or_default();
-            println!("{rules:?} off: in its story: {}", off.first().map_or("NOT FOUND", String::as_str));
-            println!("{rules:?} on: {}", on.first().map_or("nothing", String::as_str));
+            println!("{rules:?} off: in its scenario: {}", off.first().map_or("NOT FOUND", String::as_str));
+            println!("{rules:?} on: {}", on.first().map_or("no violation", String::as_str));
             missed += usize::from(off.is_empty() || !on.is_empty());
             continue;
         }
@@ -527,10 +556,10 @@ fn mutate(options: &Options, name: &str) -> ExitCode {
         println!("{rules:?} off: seed {seed}, {hours:.2} h: {}", violations[0]);
         let control = run_many(&Options { hours: *hours, mutation: None, ..options.clone() });
         match &control.first_failure {
-            None => println!("{rules:?} on: nothing in {:.2} h with the same seeds", control.hours()),
+            None => println!("{rules:?} on: no violation in {:.2} h with the same seeds", control.hours()),
             Some((seed, violations, _)) => {
                 missed += 1;
-                println!("{rules:?} on: BROKEN, seed {seed}: {}", violations[0]);
+                println!("{rules:?} on: VIOLATION, seed {seed}: {}", violations[0]);
             }
         }
     }
@@ -539,6 +568,6 @@ fn mutate(options: &Options, name: &str) -> ExitCode {
 
 #[cfg(not(feature = "mutations"))]
 fn mutate(_: &Options, _: &str) -> ExitCode {
-    eprintln!("this build has all rules in force for good: cargo run --features mutations");
+    eprintln!("this build cannot disable rules; build it with --features mutations");
     ExitCode::from(64)
 }

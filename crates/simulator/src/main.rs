@@ -6,13 +6,13 @@
 //!
 //! - [`cluster`]: describes a cluster and builds a [`world::World`] from it.
 //! - [`world`]: the event loop, and the effect of faults on processes. [`kernel::faults`] lists the faults.
-//! - `random_faults`, `state_loss`, `restarts`: random fault plans for the lease. `legacy_fault_plans`: the same for
-//!   protocol 0, in tests.
+//! - `random_faults`, `state_loss`, `restarts`, `probe_faults`: random fault plans for the lease.
+//!   `legacy_fault_plans`: the same for protocol 0, in tests.
 //! - [`daemon_process`], `worker_startup`, [`worker_process`]: the processes around the state machines, as in the real
 //!   program.
 //! - [`kernel`]: the environment of the processes: hosts, disks, scripts and the network.
 //! - `lease_runs`: many random runs with the lease. `legacy_runs`: the same with protocol 0, in tests.
-//!   `rule_scenarios`: scripted scenarios for single rules.
+//!   `rule_scenarios`: scripted scenarios for single rules. `probe_runs`: the guarantees of health probes.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
@@ -28,6 +28,8 @@ mod legacy_fault_plans;
 #[cfg(test)]
 mod legacy_runs;
 mod maintenance;
+mod probe_faults;
+mod probe_runs;
 mod process;
 mod random_faults;
 mod restarts;
@@ -56,6 +58,8 @@ mod maintenance_tests;
 #[cfg(test)]
 mod node_line_tests;
 #[cfg(test)]
+mod probe_tests;
+#[cfg(test)]
 mod reconnect_tests;
 #[cfg(test)]
 mod restart_tests;
@@ -73,16 +77,16 @@ use lease_runs::Options;
 
 const USAGE: &str = "\
 usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--mixed] [--resources N] [--trace]
-  --hours N    simulate N cluster hours (10)
-  --seed S     the first run has the seed S, the next one S + 1 (a fresh one)
-  --threads N  at the same time (one for each processor)
-  --fair       maintenance, and one fault at a time: nothing is interrupted for longer than the manual says
-  --beyond     with faults that the lease cannot help: two primaries are counted, and no failure
-  --mixed      only the seeds with a fence script and wrong files at once (one in 28)
-  --resources N  in each storm (one; in a tenth two or three)
-  --trace      only the run with the seed S, with all that happens
-  --mutation R with the rule R switched off: two primaries must be found, and none with it; R+S: both off; R,S: first R, then S;
-               all: each in turn (needs --features mutations)";
+  --hours N      simulate N cluster hours (default: 10)
+  --seed S       use the seeds S, S + 1, ... for the runs (default: random)
+  --threads N    execute N runs in parallel (default: one per processor)
+  --fair         simulate maintenance and everyday faults, and check the manual's limits on downtime
+  --beyond       add faults outside the lease's guarantee; two primaries are counted but are not a failure
+  --mixed        use only the seeds that combine fencing with wrong configurations (one in 28)
+  --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
+  --trace        execute only the run with seed S, and print its events
+  --mutation R   disable the lease rule R and expect two primaries, then enable it and expect none;
+                 R+S: both together; R,S: one after the other; all: each in turn (needs --features mutations)";
 
 fn main() -> ExitCode {
     match parse_args(std::env::args().skip(1)) {
@@ -118,7 +122,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--beyond" => options.mode = FaultMode::Beyond,
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
-            _ => return Err(format!("{arg}: not known")),
+            _ => return Err(format!("{arg}: unknown option")),
         }
     }
     Ok(options)

@@ -237,7 +237,7 @@ fn primary_reports_that_it_waits_for_the_role_hook() {
     ));
     apply_in_order(&mut world, [Fault::Switchover(A, Some(B))]);
     let waits = world.status(B).unwrap().waiting_for;
-    assert!(waits.as_ref().is_some_and(|waits| waits.contains("the event `role`")), "{waits:?}");
+    assert!(waits.as_ref().is_some_and(|waits| waits.contains("the `role` event")), "{waits:?}");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::event_queue::Time;
 use crate::kernel::faults::{Fault, FaultMode, FreezeTarget};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::{Behaviour, ScriptProfile};
+use crate::probe_faults::ProbeFaults;
 use crate::restarts;
 use crate::rng::Rng;
 use crate::state_loss;
@@ -64,6 +65,8 @@ pub(crate) struct FaultGenerator {
     pub(crate) fences: Option<Rng>,
     /// Separate generator for daemon restarts, several at once.
     pub(crate) restarts: Option<Rng>,
+    /// Separate generator for faults of the targets of health probes. Set if probes are configured.
+    pub(crate) probes: Option<ProbeFaults>,
     /// Whether membership changes and wrong configurations also occur while votes may be pinned.
     pub(crate) is_mixed: bool,
 }
@@ -83,12 +86,15 @@ impl FaultGenerator {
                 .collect();
             let restarts =
                 self.restarts.as_mut().map(|rng| restarts::next_faults(rng, self.cluster.heartbeat, &self.voters));
+            let (beat, running) = (self.cluster.heartbeat, world.kernel.exclusion.running());
+            let probes = self.probes.as_mut().map(|probes| probes.next_faults(beat, &self.voters, running));
             let independent = self
                 .pause_faults(world)
                 .into_iter()
                 .chain(self.fill_start_slots())
                 .chain(state_loss)
-                .chain(restarts.unwrap_or_default());
+                .chain(restarts.unwrap_or_default())
+                .chain(probes.unwrap_or_default());
             for (after, fault) in
                 independent.chain(self.wrong_config()).chain(self.fence_script_faults()).collect::<Vec<_>>()
             {

@@ -25,6 +25,7 @@ use crate::worker_startup::{StartingWorker, StartupStep};
 
 mod daemons;
 mod faults;
+mod probes;
 mod recovery;
 mod unsupported_faults;
 
@@ -128,7 +129,10 @@ impl World {
         let (second, count) = &mut self.events;
         *count = if *second == now.as_secs() { *count + 1 } else { 1 };
         *second = now.as_secs();
-        assert!(*count < MAX_EVENTS_IN_A_SECOND * self.kernel.hosts[0].sites.len() as u64, "somebody is in a loop");
+        assert!(
+            *count < MAX_EVENTS_IN_A_SECOND * self.kernel.hosts[0].sites.len() as u64,
+            "a process is in a busy loop"
+        );
         self.dispatch(event);
         while let Some(pid) = self.kernel.to_kill.pop() {
             self.kill(pid);

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use hastmon_core::config::Config;
+use hastmon_core::health::ProbeKind;
 use hastmon_core::types::Role;
 
 use crate::kernel::ids::HostId;
+use crate::kernel::probes::TargetBehaviour;
 use crate::kernel::scripts::ScriptProfile;
 
 #[derive(Clone, Debug)]
@@ -52,6 +54,10 @@ pub(crate) enum Fault {
     Lag(HostId, Duration),
     /// The resource exits by itself.
     ResourceDies(HostId),
+    /// The running resource stops answering until it is restarted.
+    ServiceHangs(HostId),
+    /// Sets the behaviour of the target of the host's checks or requirements.
+    SetTarget(HostId, ProbeKind, TargetBehaviour),
     SetScriptProfile(HostId, Box<ScriptProfile>),
     /// Whether the host is unable to start processes.
     NoProcesses(HostId, bool),
@@ -97,22 +103,28 @@ impl Fault {
         match self {
             Self::PowerLoss(_) => Some("power losses"),
             Self::KillDaemon(_) => Some("daemons killed"),
-            Self::CrashDaemon(..) => Some("crashes within a turn"),
-            Self::Leave(..) => Some("daemons that made way"),
-            Self::HangInStart(_) => Some("starts that hung"),
+            Self::CrashDaemon(..) => Some("daemon crashes in mid-step"),
+            Self::Leave(..) => Some("planned daemon restarts"),
+            Self::HangInStart(_) => Some("hung daemon startups"),
             Self::StopDaemon(_) => Some("daemons stopped"),
             Self::KillWorker(_) => Some("workers killed"),
             Self::Freeze(..) => Some("freezes"),
-            Self::Pause(_) => Some("pauses"),
-            Self::PauseWithClock(_) => Some("clocks that stood still"),
+            Self::Pause(_) => Some("suspended hosts"),
+            Self::PauseWithClock(_) => Some("stopped clocks"),
             Self::Slew(_, ppm) => (*ppm != 0).then_some("slewed clocks"),
             Self::LoseRecords(_) => Some("lost records"),
-            Self::RestoreOldRecords(_) => Some("records put back"),
+            Self::RestoreOldRecords(_) => Some("restored old records"),
             Self::Cut(..) => Some("one-way cuts"),
-            Self::DropConnections(_) => Some("forgotten connections"),
-            Self::Slow(_, _, extra) => (!extra.is_zero()).then_some("slow ways"),
+            Self::DropConnections(_) => Some("dropped connections"),
+            Self::Slow(_, _, extra) => (!extra.is_zero()).then_some("slow network paths"),
             Self::Lag(_, late) => (!late.is_zero()).then_some("late timers"),
-            Self::ResourceDies(_) => Some("deaths of the resource"),
+            Self::ResourceDies(_) => Some("resource crashes"),
+            Self::ServiceHangs(_) => Some("hung services"),
+            Self::SetTarget(_, _, TargetBehaviour::Works) => None,
+            Self::SetTarget(_, _, TargetBehaviour::Flaps(_)) => Some("flapping probes"),
+            Self::SetTarget(_, _, TargetBehaviour::Untestable) => Some("skipped probes"),
+            Self::SetTarget(_, ProbeKind::Check, _) => Some("failing checks"),
+            Self::SetTarget(_, ProbeKind::Require, _) => Some("failing requirements"),
             Self::SetScriptProfile(_, profile) => {
                 (**profile != ScriptProfile::healthy()).then_some("slow or bad scripts")
             }
@@ -121,13 +133,13 @@ impl Fault {
             Self::DiskFull(_, is_full) => is_full.then_some("full disks"),
             Self::DiskDamaged(_) => Some("damaged disks"),
             Self::DiskSlow(_, slow) => (!slow.is_zero()).then_some("slow disks"),
-            Self::SetRole(..) => Some("operators' commands"),
+            Self::SetRole(..) => Some("role commands"),
             Self::Switchover(..) => Some("switchovers"),
             Self::Force(_) => Some("forced primaries"),
             Self::PauseResource(..) => Some("paused resources"),
-            Self::Voters(..) | Self::TryVoters(..) => Some("changes of voters"),
-            Self::FillStartSlots(_, is_crowded) => is_crowded.then_some("crowds of other resources"),
-            Self::ChangeTimes(_) => Some("changes of times"),
+            Self::Voters(..) | Self::TryVoters(..) => Some("membership changes"),
+            Self::FillStartSlots(_, is_crowded) => is_crowded.then_some("full start slots"),
+            Self::ChangeTimes(_) => Some("timing changes"),
             Self::Reload(_) => Some("reloads"),
             Self::Boot(_)
             | Self::StartDaemon(_)

@@ -255,11 +255,13 @@ impl Kernel {
                 format!("{} for {:.3?}, lease {:.3?}", self.host(*by).name, now - contact.last, lease_of(*by))
             };
             let silence = nodes.iter().filter(|by| **by != target).map(silence).collect::<Vec<_>>().join("; ");
-            self.exclusion
-                .add_violation(now, format!("{target:?} is fenced, missed by {missed_by} of {of}: {silence}"));
+            self.exclusion.add_violation(
+                now,
+                format!("{target:?} is fenced although it is silent to only {missed_by} of {of} voters: {silence}"),
+            );
         }
         if of > 2 && !self.fences.candidates.contains(&target) {
-            self.exclusion.add_violation(now, format!("{target:?} is fenced, and never stood for the lease"));
+            self.exclusion.add_violation(now, format!("{target:?} is fenced although it never requested the lease"));
         }
     }
 }

@@ -16,6 +16,7 @@ use hastmon_core::time::{Instant, slew_safe_wait};
 use crate::event_queue::Time;
 use crate::kernel::SimEvent;
 use crate::kernel::ids::{Pid, ResourceId};
+use crate::kernel::probes::Targets;
 use crate::kernel::scripts::ScriptProfile;
 
 /// The resource that every cluster has. Faults that kill, pause or move a resource apply to this one.
@@ -47,6 +48,7 @@ pub(crate) struct Host {
     /// The state read by a daemon that hangs during startup.
     pub(crate) recovered: Option<RecoveredState>,
     pub(crate) script_profile: ScriptProfile,
+    pub(crate) targets: Targets,
     pub(crate) no_processes_left: bool,
     /// How late the host's timers may fire.
     pub(crate) lateness: Duration,
@@ -69,6 +71,10 @@ pub(crate) struct SiteState {
     pub(crate) must_read_state_file: bool,
     /// Whether the resource runs.
     pub(crate) runs: bool,
+    /// The resource runs but does not answer. If the script supports `kill`, then `stop` does not end.
+    pub(crate) is_hung: bool,
+    /// The resource has exited by itself, and no hook has started or stopped it since.
+    pub(crate) has_crashed: bool,
 }
 
 /// The files of one resource on a disk.
@@ -139,6 +145,7 @@ impl Host {
             roles: SavedRoles::default(),
             recovered: None,
             script_profile,
+            targets: Targets::default(),
             no_processes_left: false,
             lateness: LATENESS,
             config_version: 0,

@@ -122,6 +122,11 @@ impl Kernel {
             return;
         }
         let (behaviour, takes) = self.host(host).script_profile.of(call.hook);
+        // Without `kill`, a `stop` that does not end is outside the lease's guarantee.
+        let is_stuck = call.hook == Hook::Stop
+            && self.site_state((host, resource)).is_hung
+            && self.host(host).config.resources[resource.0].kill_timeout.is_some();
+        let behaviour = if is_stuck { Behaviour::Hangs } else { behaviour };
         let id = ScriptId(self.new_id());
         let (hook, since) = (call.hook, self.now);
         let (call_id, is_check) = (call.id, self.host(host).daemon == Some(worker));
@@ -191,11 +196,14 @@ impl Kernel {
         let Some(script) = self.scripts.get_mut(&id) else { return };
         let (host, site, hook) = (script.host, (script.host, script.resource), script.hook);
         match step {
-            ScriptStep::Effect if !std::mem::replace(&mut script.done, true) => match hook {
-                Hook::Start => self.set_runs(site, true, "started"),
-                Hook::Stop | Hook::Kill => self.set_runs(site, false, "stopped"),
-                _ => {}
-            },
+            ScriptStep::Effect if !std::mem::replace(&mut script.done, true) => {
+                match hook {
+                    Hook::Start => self.set_runs(site, true, "started"),
+                    Hook::Stop | Hook::Kill => self.set_runs(site, false, "stopped"),
+                    _ => return,
+                }
+                self.site_state_mut(site).has_crashed = false;
+            }
             ScriptStep::Effect => {}
             ScriptStep::End(exit) => {
                 // A script that was terminated by a signal does not also exit normally.
@@ -219,7 +227,8 @@ impl Kernel {
         if self.site_state(site).runs == runs {
             return;
         }
-        self.site_state_mut(site).runs = runs;
+        let changed = self.site_state_mut(site);
+        (changed.runs, changed.is_hung) = (runs, false);
         let state = if runs { "RUNS" } else { "does not run" };
         self.log(host, "", || format!("{}==== the resource {state}: {why}", resource.prefix()));
         self.update_exclusions();

@@ -54,7 +54,9 @@ impl World {
             Fault::DropConnections(host) => self.kernel.drop_connections(host),
             Fault::Slow(from, to, extra) => self.kernel.slow_down(from, to, extra),
             Fault::Lag(host, late) => self.kernel.host_mut(host).lateness = late.max(LATENESS),
-            Fault::ResourceDies(host) => self.kernel.set_runs((host, ResourceId::FIRST), false, "it died"),
+            Fault::ResourceDies(host) => self.kernel.crash_service((host, ResourceId::FIRST)),
+            Fault::ServiceHangs(host) => self.kernel.hang_service((host, ResourceId::FIRST)),
+            Fault::SetTarget(host, kind, behaviour) => *self.kernel.host_mut(host).targets.of(kind) = behaviour,
             Fault::SetScriptProfile(host, profile) => self.kernel.host_mut(host).script_profile = *profile,
             Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
             Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
@@ -167,7 +169,7 @@ impl World {
         (lost.up, lost.paused, lost.daemon, lost.recovered) = (false, false, None, None);
         for resource in self.kernel.resources() {
             let site = self.kernel.site_state_mut((host, resource));
-            (site.state_file, site.lock) = (None, None);
+            (site.state_file, site.lock, site.has_crashed) = (None, None, false);
             self.kernel.set_runs((host, resource), false, "no power");
         }
     }

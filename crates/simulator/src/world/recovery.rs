@@ -8,6 +8,7 @@ use super::World;
 use crate::kernel::faults::Fault;
 use crate::kernel::host::LATENESS;
 use crate::kernel::ids::HostId;
+use crate::kernel::probes::Targets;
 use crate::kernel::scripts::ScriptProfile;
 
 impl World {
@@ -20,6 +21,7 @@ impl World {
             self.resume(*host);
             self.thaw(*host);
             self.kernel.host_mut(*host).script_profile = ScriptProfile::healthy();
+            self.kernel.host_mut(*host).targets = Targets::default();
             self.kernel.host_mut(*host).no_processes_left = false;
             self.kernel.host_mut(*host).fill_start_slots(false);
             self.kernel.host_mut(*host).lateness = LATENESS;
@@ -61,7 +63,10 @@ impl World {
         let hosts: Vec<HostId> = (0..self.kernel.hosts.len()).map(HostId).filter(|host| !off.contains(host)).collect();
         hosts.iter().for_each(|host| self.apply(Fault::StopDaemon(*host)));
         self.run_for(beat * 12);
-        assert!(self.kernel.exclusions().all(|of| of.running().is_empty()), "all daemons were told to stop");
+        assert!(
+            self.kernel.exclusions().all(|of| of.running().is_empty()),
+            "a resource runs although all daemons were stopped"
+        );
         self.kernel.resources().for_each(|resource| self.kernel.exclusion_of(resource).epochs_may_decrease = true);
         for host in &hosts {
             self.kernel.host_mut(*host).disk.files.iter_mut().for_each(|files| files.record = None);

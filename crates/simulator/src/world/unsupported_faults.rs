@@ -1,4 +1,4 @@
-//! The faults that are outside hastmon's guarantees. They are skipped if `gentle` or `strict` is set.
+//! The faults that are outside hastmon's guarantees. They are skipped if the world is set to do so.
 
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::record::VoteRecord;
