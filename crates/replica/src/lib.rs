@@ -1,0 +1,182 @@
+//! The interface between hastmon's decisions and a data store that replicates, such as PostgreSQL.
+//!
+//! Each data node has one *copy* of the data. The daemon sets a [`Goal`] for it. A helper process calls
+//! [`Replica::step`] in a loop, and sends each [`Report`] back. The server outlives that process and the daemon.
+//!
+//! No goal makes a copy writable. Only the worker does that, inside the lease, through the hooks of the resource:
+//!
+//! | Hook | Meaning for a replicating part |
+//! |---|---|
+//! | `start` | Promotes the running standby, **with acknowledgements blocked** until [`Goal::Lead`] names the copies to wait for. Never launches a server. Does nothing if the copy is writable already. |
+//! | `stop` | Ends all writes, and gives connected replicas a bounded time to receive everything. Leaves a standby alone. |
+//! | `kill` | Ends all writes at once, including a promotion that was interrupted. Leaves a standby alone. |
+//! | `status` | Running if the copy is writable. Stopped if it is a standby or no process of it is left. |
+//!
+//! `docs/replication.md` has the rules that decide which copy may be promoted.
+
+#![no_std]
+
+extern crate alloc;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A data store that replicates.
+pub trait Replica {
+    /// Moves the copy towards `goal`, then reports its present state. Returns within about a second: longer work, such
+    /// as cloning, runs in another process and is reported as [`CopyState::Preparing`]. The caller may be killed at any
+    /// point, so the first call must find out the actual state.
+    fn step(&mut self, goal: &Goal) -> Report;
+}
+
+/// Identifies one copy of the data. It is random, is stored with the data, and changes whenever the data may have gone
+/// back in time: before a rewind or a new clone, and when a server that keeps its data in memory restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CopyId(pub u64);
+
+impl fmt::Display for CopyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// A place in the replicated log. Positions are ordered by generation, then by offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Position {
+    /// Increases with each promotion, like PostgreSQL's timeline. A replica has the generation of the newest data that
+    /// it has received. Zero for a store without such a number.
+    pub generation: u64,
+    /// The length of the log, in bytes. It continues across generations.
+    pub offset: u64,
+}
+
+/// A copy, and the node that has it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Member {
+    /// The node's name.
+    pub node: String,
+    /// The copy's ID.
+    pub copy: CopyId,
+}
+
+/// The state that the daemon wants for this node's copy. Only [`Lead`](Self::Lead) acts on a writable copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Goal {
+    /// Change nothing and only report, for example during a pause.
+    Observe,
+    /// Stop the standby and any work on the data.
+    Stop,
+    /// Run as a standby, because no primary is known. Start the server if there is data, but never rewind or clone.
+    /// A store that would discard its data for whatever answers at the old primary's address must detach from it.
+    Standby,
+    /// Run as a standby of this primary, which holds the lease and is writable.
+    Follow {
+        /// The primary.
+        primary: Upstream,
+        /// Whether the copy's data may be replaced.
+        rebuild: Rebuild,
+    },
+    /// This node holds the lease. Never start or restart the server: the daemon has checked the copy that runs now.
+    /// While the copy is a standby, only report, because the worker is promoting it.
+    Lead {
+        /// The epoch of the lease.
+        epoch: u64,
+        /// Once the copy is writable, every write must wait for **all** of these. An empty list acknowledges writes
+        /// without waiting. `None` changes nothing, so a copy that was just promoted stays blocked.
+        wait_for: Option<Vec<Member>>,
+    },
+}
+
+/// The primary that a standby follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upstream {
+    /// The primary's node and copy.
+    pub member: Member,
+    /// The epoch of its lease.
+    pub epoch: u64,
+    /// The node's host names or IP addresses, one for each network, without port or brackets.
+    pub hosts: Vec<String>,
+    /// Its [`Report::port`].
+    pub port: Option<u16>,
+    /// Its [`Report::database`].
+    pub database: Option<String>,
+    /// The generation of its position.
+    pub generation: u64,
+}
+
+/// Whether a standby may rewind its data or clone it again. It must durably discard its [`CopyId`] first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rebuild {
+    /// The copy is in the in-sync set. If it cannot follow, it reports [`CopyState::Diverged`] and waits.
+    Forbidden,
+    /// Allowed if the copy cannot follow otherwise.
+    IfNeeded,
+    /// An operator wants this copy replaced by a new clone. For any other copy this means `IfNeeded`.
+    Replace(CopyId),
+}
+
+/// The state of a copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyState {
+    /// The node has no data yet, or only the remains of an interrupted rebuild.
+    Empty,
+    /// There is data, but no server runs.
+    #[default]
+    Down,
+    /// The copy is being started, recovered, rewound or cloned, or is too far behind in replay to be promoted.
+    Preparing,
+    /// A standby that can be promoted now, and is not receiving from a primary.
+    Standby,
+    /// A standby that can be promoted now, and is receiving from the primary.
+    Streaming,
+    /// A standby that can be promoted now, but cannot follow the present primary without a rebuild.
+    Diverged,
+    /// The copy has been promoted.
+    Writable,
+    /// The server hangs, or has a problem that needs an operator.
+    Failed,
+}
+
+impl CopyState {
+    /// Whether `start` would succeed promptly.
+    pub const fn is_promotable(self) -> bool {
+        matches!(self, Self::Standby | Self::Streaming | Self::Diverged | Self::Writable)
+    }
+}
+
+/// The observed state of this node's copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The copy's state.
+    pub state: CopyState,
+    /// Progress, or a problem with advice, in one line for the operator. It contains no secret.
+    pub detail: Option<String>,
+    /// The copy's ID. Data without one gets one when it is first seen. `None` while it is empty or being rebuilt.
+    pub copy: Option<CopyId>,
+    /// Identifies the data set that all copies descend from, like PostgreSQL's system identifier.
+    pub database: Option<String>,
+    /// The end of the data that the copy would have if it were promoted now. Required while it is promotable. After a
+    /// clean `stop`, a replica that has received everything must report at least this position.
+    pub position: Option<Position>,
+    /// The TCP port from which other copies replicate.
+    pub port: Option<u16>,
+    /// Set while the copy is writable, if the store implements `wait_for`.
+    pub leader: Option<LeaderReport>,
+}
+
+/// A writable copy's view of synchronous replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderReport {
+    /// The copies that are connected, are receiving the log, and have replied within the last two seconds, with the
+    /// offset up to which each has it on disk.
+    pub followers: Vec<(CopyId, u64)>,
+    /// Set once writes are **proven** to wait for the goal's `wait_for`: an offset that covers every write that was
+    /// acknowledged without waiting for all of them.
+    pub waits_since: Option<u64>,
+    /// A recent offset that this copy and all of `wait_for` are certain to reach again after a crash. It must not be
+    /// in the middle of a log record. A copy behind it is taken for a restored backup and is never promoted.
+    pub floor: Option<u64>,
+}
