@@ -178,7 +178,7 @@ fn values_of(text: &str, label: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
-    let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease());
+    let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("require link lo"));
     lab.run_standard();
     lab.role("a", "secondary");
     lab.wait_stopped("a");

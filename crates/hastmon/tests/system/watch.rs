@@ -82,7 +82,7 @@ fn switchover_by_key_needs_confirmation() {
     terminal.wait_text("Nothing was done.");
     assert_eq!(lab.count("a", "stop res"), 0);
     terminal.press("sj\ry");
-    terminal.wait_text("-- hastmonctl switchover res b (over");
+    terminal.wait_text("-- hastmonctl switchover res b (finished");
     let screen = terminal.wait_text("runs on b: 0.");
     assert!(screen.contains("stopped here: 0.") && screen.contains("together: "), "{screen}");
     lab.wait_runs("b");
@@ -101,9 +101,9 @@ fn pause_and_resume_work_by_key() {
     terminal.press("y");
     terminal.wait_text("\npaused: by ");
     wait_row(&terminal, &["res", "primary", "paused,run", "a"]);
-    terminal.wait_text("-- hastmonctl pause res (over");
+    terminal.wait_text("-- hastmonctl pause res (finished");
     terminal.press("uy");
-    terminal.wait_text("-- hastmonctl resume res (over");
+    terminal.wait_text("-- hastmonctl resume res (finished");
     wait_row(&terminal, &["res", "primary", "run", "a"]);
 }
 
@@ -114,7 +114,7 @@ fn killed_daemon_is_shown_as_silent_until_it_returns() {
     wait_row(&terminal, &["res", "watchdog", "run", "a"]);
     lab.kill("w");
     let screen = terminal.wait_text("no answer from hastmon since ");
-    assert!(has_row(&screen, &["res", "watchdog", "run", "a"]), "what was known is still there: {screen}");
+    assert!(has_row(&screen, &["res", "watchdog", "run", "a"]), "the last known state is still shown: {screen}");
     assert!(screen.contains("; trying again"), "{screen}");
     lab.start("w");
     terminal.wait_until("it answers", |screen| !screen.contains("no answer"));

@@ -571,7 +571,7 @@ fn premature_membership_change_is_refused_with_advice() {
     // No peer is reachable. Advice to reload would not help if they are gone for good.
     let logged = next(&mut bench);
     assert!(logged.starts_with("start hastmon on b and c, and try again."), "{logged}");
-    assert!(logged.ends_with("gone for good: hastmon(8), the end of \"Changing the nodes\""), "{logged}");
+    assert!(logged.ends_with("gone for good, see hastmon(8), the end of \"Changing the nodes\""), "{logged}");
     // `b` replies, but still has another configuration.
     set_active_voters(&mut bench, &["b"], &["a", "b"]);
     let logged = next(&mut bench);

@@ -262,9 +262,13 @@ fn node_with_wrong_or_no_secret_gets_no_reply_and_both_sides_log_addresses() {
         lab.write_config(&text.replace(SECRET, secret));
         lab.start(node);
     }
-    for (node, advice) in [("b", "has a different secret"), ("w", "With a `secret`, it is accepted from any address")] {
+    for (node, advice) in [("b", "has another secret"), ("w", "With a `secret`, it is accepted from any address")] {
         let (from, expected) = (socket_address(&lab, node, INSIDE), lab.ip(node));
-        let parts = [format!("from {} without an answer", from.ip()), format!(" is {expected}"), advice.to_owned()];
+        let parts = [
+            format!("from {} without an answer", from.ip()),
+            format!("lists this node as {expected}"),
+            advice.to_owned(),
+        ];
         wait_for(&format!("{node} logs {parts:?}"), || {
             lab.log_text(node).lines().any(|line| parts.iter().all(|part| line.contains(part)))
         });

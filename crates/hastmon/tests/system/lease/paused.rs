@@ -153,7 +153,7 @@ fn commands_on_a_paused_resource_are_refused_with_the_reason() {
 fn timed_pause_does_not_shorten_another_operators_longer_pause() {
     let lab = paused();
     let output = lab.ctl("b", &["pause", "--for", "1s", "all"]);
-    assert!(output.code == 0 && output.stdout.contains("lasts longer than yours, and stays"), "{output:?}");
+    assert!(output.code == 0 && output.stdout.contains("lasts longer than yours and stays"), "{output:?}");
     assert!(!lab.res("b").field("paused").contains("for another"), "{:?}", lab.res("b"));
     // The operator who began the pause may give it a time limit.
     assert_eq!(lab.ctl("w", &["pause", "--for", "1h", "res"]).code, 0);
