@@ -305,8 +305,8 @@ impl LegacyDaemonHarness {
         let input = DaemonInput::Message { conn, client, message, unix_now_s: self.unix_now_s, random: input.array() };
         let actions = self.daemon.handle(self.now, input);
         if !is_known {
-            assert!(actions.iter().all(|action| is_refusal(action, conn)), "to a stranger: {actions:?}");
-            assert!(!self.daemon_changed(&before), "a stranger changed something");
+            assert!(actions.iter().all(|action| is_refusal(action, conn)), "to an unknown client: {actions:?}");
+            assert!(!self.daemon_changed(&before), "an unknown client changed something");
         }
         let may = |harness: &Self, name: &str, old: Role, new: Role| match &request {
             Some(Request::SetRole { role, .. }) => has_key && *role == new && harness.is_friend(name, ip),
@@ -516,7 +516,7 @@ impl LegacyDaemonHarness {
                 | Action::StartProbe(_)
                 | Action::StopProbe(_)
                 | Action::AdoptWorker(..)
-                | Action::CancelStatus(_) => panic!("{action:?} among originals"),
+                | Action::CancelStatus(_) => panic!("{action:?} in legacy mode"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),
                 Action::StartWorker { id, setup } => self.start(id, *setup),
                 Action::SendToWorker(id, request) => self.on_worker_request(id, &request),

@@ -332,7 +332,7 @@ impl LegacyWorkerHarness {
                 | Action::Release(_)
                 | Action::NoHandOver(_)
                 | Action::FenceMyself
-                | Action::Reboot => panic!("{action:?} among originals"),
+                | Action::Reboot => panic!("{action:?} in legacy mode"),
                 Action::TerminateHook(id) => {
                     assert!(self.processes.contains_key(&id), "TERM for a hook that has ended")
                 }

@@ -31,7 +31,7 @@ impl Workers {
     pub(super) fn execute(&mut self, now: Instant, action: &Action) {
         match action {
             Action::StartWorker { id, setup } => {
-                assert!(setup.resource.key.is_none(), "a guardian knows a key");
+                assert!(setup.resource.key.is_none(), "a worker has a key");
                 let (worker, actions) = Worker::new(now, (**setup).clone(), None, false);
                 let (hook_runs, outbox) = (VecDeque::new(), [Input::WorkerStarted(*id, 4711)].into());
                 let mut new = FuzzWorker {

@@ -58,7 +58,7 @@ pub enum NoTakeover {
     NotReady,
     /// Its script cannot be started, or its `status` hangs.
     BrokenScript,
-    /// It holds off because its own starts failed. The detail is the last failure.
+    /// The node holds off because its own starts failed. The detail is the last failure.
     StartsFailed,
     /// Its worker does not respond.
     WorkerSilent,
@@ -107,7 +107,7 @@ pub struct Readiness {
     pub parts: Option<String>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<String>,
-    /// It reaches another node on the network of the resource's address. Reported only where nodes have several
+    /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,
     /// The probes that run on the node.

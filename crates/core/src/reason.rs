@@ -10,7 +10,7 @@ use core::fmt;
 pub struct Reason<K> {
     /// The only part that a decision may depend on.
     pub kind: K,
-    /// What the sentence of that kind adds: a node's name, an error, or the whole text.
+    /// The variable part of the message: a node's name, an error, or the whole text.
     pub detail: String,
 }
 

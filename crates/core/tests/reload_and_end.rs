@@ -98,7 +98,7 @@ fn reload_requested_during_a_reload_reads_the_file_again() {
     let second = harness.handle(Input::ReloadFailed { why: why.clone(), report: why.clone(), is_faulty: false });
     assert_eq!(reload_replies(&second), [2, 3, 4].map(|conn| (conn, ReloadReply::Refused(why.clone()))));
     assert_eq!(loads(&second), 0);
-    assert_eq!(loads(&harness.handle(Input::Hangup)), 1, "and then all begins anew");
+    assert_eq!(loads(&harness.handle(Input::Hangup)), 1, "a later signal starts another reload");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn stuck_worker_is_killed_and_a_new_one_stops_the_resource() {
     assert_eq!(
         (setup.role, setup.first_request.commands.len()),
         (Role::Secondary, 0),
-        "it starts nothing, and it tells the script of nothing"
+        "nothing is started, and the script is not notified"
     );
     assert!(is_asked_to_close(&actions, last));
     let ended = harness.handle(Input::WorkerExited(last, WorkerExit::Orderly(ExitReason::Requested)));

@@ -13,7 +13,7 @@ use crate::names::{file_name, resource_directory, run_directory};
 /// no free space.
 const ENTRY_BYTES: usize = 16;
 
-/// What earlier calls found out about a part.
+/// The condition of a part, as earlier calls recorded it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     /// Stopped successfully, or found stopped while nothing else was expected.

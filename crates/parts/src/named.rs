@@ -18,20 +18,20 @@ pub struct Named {
     pub name: String,
     /// The part itself.
     pub part: Box<dyn Part>,
-    /// What earlier calls found out about it.
+    /// The part's condition, as earlier calls recorded it.
     pub journal: Journal,
 }
 
 /// What must happen before a part is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Preparation {
-    /// It works and needs no start.
+    /// The part works and needs no start.
     Skip,
-    /// It can be started.
+    /// The part can be started.
     Nothing,
     /// The parts after it still use its previous instance and must be stopped.
     StopDependents,
-    /// It failed: it must be stopped, after the parts that follow it.
+    /// The part failed and must be stopped, after the parts that follow it.
     Recover,
 }
 

@@ -44,7 +44,7 @@ fn a_stale_copy_that_waits_for_failback_does_not_start_when_the_primary_dies() {
     net.kill(B);
     net.wait(s(120));
     assert_eq!(net.calls(A, Hook::Start), 0);
-    // It is the last node now, and an operator may decide to go on with it.
+    // This is the last node now, and an operator may decide to use it.
     net.set_role(A, Role::Primary);
     net.until(s(10), |net| net.runs(A, RESOURCE));
 }

@@ -223,9 +223,9 @@ mod tests {
         assert_eq!(
             due_messages(&mut limit, start + INTERVAL * 2),
             ["refused 192.0.2.1: not listed in `friends` or `remote`"],
-            "one that was held back alone is told as it is"
+            "a single suppressed event is logged unchanged"
         );
-        assert_eq!(limit.next_deadline(), None, "the flood is over, and nothing of it is left to tell");
+        assert_eq!(limit.next_deadline(), None, "the flood is over, and nothing is left to log");
         assert_eq!(limit.admit(start + INTERVAL * 100, None, refused(7)), Some(refused(7)));
     }
 

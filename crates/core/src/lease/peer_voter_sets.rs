@@ -92,7 +92,7 @@ mod tests {
         [THREE, TWO].into_iter().for_each(|announced| counts.announce(announced));
         counts.on_renewal("b", TWO, TWO);
         assert_eq!(counts.agrees("b", TWO), Some(false));
-        assert_eq!(answers(&mut counts, None, (TWO, TWO)), Some(false), "it is to a beat of before");
+        assert_eq!(answers(&mut counts, None, (TWO, TWO)), Some(false), "the reply is to an earlier heartbeat");
         assert_eq!(answers(&mut counts, Some(TWO), (TWO, TWO)), Some(true));
     }
 

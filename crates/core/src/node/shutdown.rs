@@ -11,7 +11,7 @@ use crate::types::Role;
 /// The reason given for refusing a request, such as a reload, during shutdown.
 pub(super) const STOPPING: &str = "hastmon is stopping";
 /// The reason given to resources when the daemon shuts down.
-const SHUTDOWN_REASON: &str = "hastmon is told to stop";
+const SHUTDOWN_REASON: &str = "hastmon is shutting down";
 /// Maximum number of resources that stop at once during shutdown. Each one that finishes frees a slot. A thousand at
 /// once would compete for the CPU, and their leases would expire before they have stopped.
 const MAX_CONCURRENT_STOPS: usize = 32;

@@ -38,7 +38,7 @@ pub(crate) struct Primary {
     believed_running: bool,
     /// An earlier role machine held the lease, and `status` has not answered since.
     resumed_lease: bool,
-    /// It has run or started the resource, or was forced to: the eligibility test no longer applies.
+    /// This node has run or started the resource, or was forced to: the eligibility test no longer applies.
     is_incumbent: bool,
     /// The times at which the resource exited unexpectedly.
     exits: Complaints,

@@ -141,7 +141,7 @@ fn lateness(lab: &Lab, watch: Duration) -> f64 {
         let span = left.min(LATENESS_POLL_INTERVAL);
         pause(span);
         left -= span;
-        worst = worst.max(current_lateness(lab).expect("it was told before"));
+        worst = worst.max(current_lateness(lab).expect("lateness was reported before"));
     }
     worst
 }

@@ -135,7 +135,7 @@ mod tests {
         use Net::{Answers, IsMissing, Refuses, Swallows};
         assert_eq!(call(&[Swallows, Answers]), (Some(Ok(1)), 2));
         assert_eq!(call(&[Swallows, Swallows, Refuses, IsMissing, Answers]), (Some(Ok(4)), 5));
-        assert_eq!(call(&[Answers, Answers]), (Some(Ok(0)), 1), "the second is not called in vain");
+        assert_eq!(call(&[Answers, Answers]), (Some(Ok(0)), 1), "the second address is not tried");
     }
 
     #[test]

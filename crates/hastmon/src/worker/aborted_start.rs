@@ -401,7 +401,7 @@ mod tests {
             assert_eq!(aborted.check(Hook::Stop, Exit::Code(1), free).await, Exit::Code(1));
             assert!(child.try_wait().unwrap().is_none(), "it runs, says the script: nobody looks");
             // The timeout comes before any scan result.
-            assert!(aborted.permit_start().is_ok(), "what runs may be told to start again");
+            assert!(aborted.permit_start().is_ok(), "a running resource may be started again");
             for (hook, exit) in [(Hook::Stop, 0), (Hook::Status, 1)] {
                 assert_eq!(aborted.check(hook, Exit::Code(exit), || Some(Signal::TERM)).await, NO_ANSWER);
                 assert_eq!(marks(&aborted), [mark.as_str()], "what is not known to be gone is looked for again");

@@ -27,8 +27,8 @@ pub(crate) const FAULTS: [Fault; 20] = [
     ("a stop that fails, at a change of role", |cluster| bad_stop(cluster, "exit 1")),
     ("a role set on the other node", move_role),
     ("a role taken away", take_role_away),
-    ("a daemon told to end and started again", restart_daemon),
-    ("a daemon told to end twice and started again", terminate_daemon_twice),
+    ("a daemon terminated and started again", restart_daemon),
+    ("a daemon terminated twice and started again", terminate_daemon_twice),
     ("reloads, good and faulty", reloads),
 ];
 
@@ -145,7 +145,7 @@ fn bad_stop(cluster: &mut Cluster, shell: &str) {
 
 fn move_role(cluster: &mut Cluster) {
     let node = cluster.secondary();
-    cluster.log(&format!("{node} is told to be primary"));
+    cluster.log(&format!("{node} is set to primary"));
     cluster.lab().role(node, "primary");
     pause(cluster.random.ms(0, 3000));
 }
@@ -153,7 +153,7 @@ fn move_role(cluster: &mut Cluster) {
 fn take_role_away(cluster: &mut Cluster) {
     let node = cluster.random.pick(&["a", "b"]);
     let role = cluster.random.pick(&["init", "secondary", "watchdog"]);
-    cluster.log(&format!("{node} is told to be {role}"));
+    cluster.log(&format!("{node} is set to {role}"));
     cluster.lab().role(node, role);
     pause(cluster.random.ms(0, 7000));
     cluster.lab().role(node, "secondary");
@@ -164,7 +164,7 @@ fn restart_daemon(cluster: &mut Cluster) {
     if cluster.random.below(2) == 0 {
         cluster.once(node, "stop", "sleep 2");
     }
-    cluster.log(&format!("the daemon of {node} is told to end"));
+    cluster.log(&format!("the daemon of {node} gets SIGTERM"));
     cluster.stop(node, false);
     pause(cluster.random.ms(0, 7000));
 }
@@ -172,7 +172,7 @@ fn restart_daemon(cluster: &mut Cluster) {
 fn terminate_daemon_twice(cluster: &mut Cluster) {
     let node = cluster.any_victim();
     cluster.once(node, "stop", "sleep 2");
-    cluster.log(&format!("the daemon of {node} is told to end, twice"));
+    cluster.log(&format!("the daemon of {node} gets SIGTERM, twice"));
     cluster.stop(node, true);
     pause(cluster.random.ms(0, 3000));
 }

@@ -63,7 +63,7 @@ impl Value {
                 assert_eq!(*nul, 0, "a string ends with NUL: {bytes:?}");
                 Value::Text(String::from_utf8(text.to_vec()).unwrap())
             }
-            other => panic!("no original sends type {other}"),
+            other => panic!("no legacy node sends type {other}"),
         }
     }
 }

@@ -96,7 +96,7 @@ impl Terminal {
                 predicate(&last).then(|| last.clone())
             })
         }));
-        found.unwrap_or_else(|_| panic!("waited in vain until {what}; the screen:\n{last}"))
+        found.unwrap_or_else(|_| panic!("timed out waiting until {what}; the screen:\n{last}"))
     }
 
     /// Waits until the screen shows a text.

@@ -45,7 +45,7 @@ pub(crate) fn wait_some_within<T>(span: Duration, what: &str, mut found: impl Fn
         if let Some(found) = found() {
             return found;
         }
-        assert!(!late, "waited {span:?} in vain until {what}");
+        assert!(!late, "timed out after {span:?} waiting until {what}");
         pause(POLL_INTERVAL);
     }
 }

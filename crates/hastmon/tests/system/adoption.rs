@@ -154,7 +154,7 @@ fn worker_that_replies_too_late_is_dismissed() {
     lab.kill("a");
     wait_some("it waits", || adoption_socket(&lab.node_dir("a")));
     // The exit of its parent would wake the frozen worker.
-    wait_for("the forker is gone", || {
+    wait_for("the fork server is gone", || {
         lab.all_processes("a").into_iter().filter_map(process::title).all(|title| title != FORK_SERVER_TITLE)
     });
     process::freeze(old);
@@ -275,7 +275,7 @@ fn daemon_restart_is_delayed_only_after_repeated_deaths() {
     let (mut daemon, worker) = (daemon_after(&lab, None), worker(&lab));
     for death in 1..=6 {
         let is_fork_server = |pid: &i32| process::title(*pid).as_deref() == Some(FORK_SERVER_TITLE);
-        wait_some("it has a forker", || process::children(daemon).into_iter().find(is_fork_server));
+        wait_some("the daemon has a fork server", || process::children(daemon).into_iter().find(is_fork_server));
         let killed_at = now_ns();
         process::signal(daemon, Signal::KILL);
         daemon = daemon_after(&lab, Some(daemon));

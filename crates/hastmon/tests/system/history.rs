@@ -39,12 +39,12 @@ fn takeover_is_recorded_on_all_nodes_with_reason_votes_hooks_and_commands() {
     // The daemon of `a` is dead, so the history is read from its files.
     let recorded = events(&lab, "a");
     let commands = of_kind(&recorded, "commanded");
-    let role = commands.iter().find(|asked| asked["command"] == "role primary").expect("the command is told");
+    let role = commands.iter().find(|asked| asked["command"] == "role primary").expect("the command is recorded");
     let uid = rustix::process::getuid().as_raw();
     assert!(role["who"].as_str().unwrap().starts_with(&format!("hastmonctl (uid {uid}, pid ")), "{role}");
     assert!(of_kind(&recorded, "role_changed").iter().any(|change| change["new"] == "primary"));
     let start =
-        of_kind(&recorded, "hook_ended").into_iter().find(|ended| ended["hook"] == "start").expect("start is told");
+        of_kind(&recorded, "hook_ended").into_iter().find(|ended| ended["hook"] == "start").expect("start is recorded");
     assert_eq!((&start["outcome"]["ended"]["code"], start["took_ms"].is_number()), (&Value::from(0), true));
     assert_eq!(start["output"].as_array().unwrap().iter().filter(|line| *line == "no such device").count(), 1);
     assert!(!of_kind(&recorded, "vote_given").is_empty() && !of_kind(&recorded, "lease_won").is_empty());
@@ -152,7 +152,7 @@ fn full_disk_is_logged_once_and_the_history_resumes_when_there_is_space() {
     let disk = Path::new(&format!("/proc/{}/root", lab.pid("a"))).join(lab.state_dir("a").strip_prefix("/").unwrap());
     let _ = fs::write(disk.join("filler"), vec![0; 1 << 20]);
     let mut rounds = 0;
-    wait_for("the trouble is told", || {
+    wait_for("the trouble is reported", || {
         rounds += 1;
         lab.ctl("a", &["reload"]);
         lab.log_text("a").contains("cannot write the history (nothing else is affected): cannot write it to")

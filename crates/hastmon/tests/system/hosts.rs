@@ -24,7 +24,7 @@ fn node_name_is_the_first_label_of_the_host_name() {
         let environment = std::fs::read(format!("/proc/{}/environ", lab.pid(node))).unwrap();
         assert!(String::from_utf8_lossy(&environment).contains(process::MARK));
         assert_eq!(lab.res(node).role, role);
-        assert!(!process::title(lab.pid(node)).unwrap().contains(" -n "), "it was not told its name");
+        assert!(!process::title(lab.pid(node)).unwrap().contains(" -n "), "the daemon was started without -n");
     }
 }
 

@@ -94,7 +94,7 @@ fn daemon_without_descriptors_keeps_its_service_and_accepts_again_later() {
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, &service);
     let logged = times_logged(&lab, "a", "cannot accept connections on the network");
-    assert!(logged < 5, "it is tried five times a second, and told {logged} times");
+    assert!(logged < 5, "it is tried five times a second, and logged {logged} times");
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn full_log_disk_stops_nothing_and_lost_lines_are_counted() {
     }
     lab.wait_status("a", "primary", "run");
     fs::remove_file(disk(&lab).join("filler")).unwrap();
-    wait_for("the loss is told", || {
+    wait_for("the loss is reported", || {
         lab.role("a", "secondary");
         lab.role("a", "primary");
         log().contains("log lines were lost: stderr did not take them.")

@@ -156,7 +156,7 @@ fn reload_opens_and_closes_the_endpoint_and_a_busy_address_stops_nothing() {
     let _taken = std::net::TcpListener::bind(address).unwrap();
     reload(&format!("metrics {address}"));
     let expected = format!("[ERROR] no metrics: cannot listen on {address}: Address already in use");
-    wait_for("it is told", || lab.log_text("a").contains(&expected));
+    wait_for("the event is reported", || lab.log_text("a").contains(&expected));
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
 }
 

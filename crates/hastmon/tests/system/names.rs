@@ -91,7 +91,7 @@ fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
     let name_service = HangingDns::start(&lab);
     name_service.serve(&lab);
     lab.start("a");
-    wait_for("it is told", || lab.log_text("a").contains("the name b.test cannot be looked up: "));
+    wait_for("the event is reported", || lab.log_text("a").contains("the name b.test cannot be looked up: "));
     assert!(!lab.log_text("a").contains("firewall"), "{}", lab.log_text("a"));
     // A damaged name cache is not an error, and a DNS result is used as soon as there is one.
     assert_eq!(lab.stop("a"), 0);

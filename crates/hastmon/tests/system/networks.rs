@@ -86,7 +86,7 @@ fn lease_seconds_left(lease: &str) -> f64 {
 fn check_network_loss(heartbeat: &str) {
     let Some(lab) = cluster(heartbeat) else { return };
     let before = NODES.map(|node| disruptions(&lab, node));
-    assert!(before.iter().all(|reported| !reported.is_empty()), "the history tells what it is asked for: {before:?}");
+    assert!(before.iter().all(|reported| !reported.is_empty()), "the history has the events: {before:?}");
     for network in [1, 0, 1] {
         let lost = if network == 0 { lab.ip("b").to_string() } else { second(&lab, "b") };
         for one_way in [false, true] {
@@ -105,7 +105,7 @@ fn check_network_loss(heartbeat: &str) {
                 lab.running("a") == 1 && lease.contains("3 of 3 votes")
             });
             println!(
-                "heartbeat {heartbeat}: {lost} told after {reported_after:.1} s, {least:.1} s of the lease left at least"
+                "heartbeat {heartbeat}: {lost} reported after {reported_after:.1} s, {least:.1} s of the lease left at least"
             );
             lab.hosts().heal();
             wait_healthy(&lab);

@@ -60,7 +60,9 @@ fn node_that_takes_over_notifies_of_the_failover_and_its_reason() {
     lab.run_standard();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    wait_for("it is told", || notifications(&lab, "b").iter().any(|event| event["detail"]["new"] == "primary"));
+    wait_for("the event is reported", || {
+        notifications(&lab, "b").iter().any(|event| event["detail"]["new"] == "primary")
+    });
     let events = notifications(&lab, "b");
     let takeover = events.iter().find(|event| event["detail"]["new"] == "primary").unwrap();
     assert_eq!(
@@ -79,10 +81,10 @@ fn failed_stop_and_lost_quorum_are_notified() {
     lab.before_hook("a", "stop", "exit 1");
     lab.power_off("b");
     lab.power_off("w");
-    wait_for("the lost majority is told", || {
+    wait_for("the lost majority is reported", || {
         notifications(&lab, "a").iter().any(|event| event["kind"] == "lease_lost")
     });
-    wait_for("the failed stop is told", || {
+    wait_for("the failed stop is reported", || {
         notifications(&lab, "a").iter().any(|event| event["kind"] == "may_still_run")
     });
     lab.clear_before("a", "stop");
@@ -102,7 +104,7 @@ fn hanging_or_failing_notify_script_blocks_nothing() {
     // Replace the script, so that it fails for the next event.
     fs::write(&path, "#!/bin/sh\necho no mail server >&2\nexit 3\n").unwrap();
     let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
-    wait_for("the failure is told, and so is that it was ended", || {
+    wait_for("the failure and the kill are logged", || {
         let log = lab.log_text("b");
         log.contains(&failed) && log.contains("terminated because it ran longer than its limit of 30s")
     });
@@ -120,7 +122,9 @@ fn notify_script_added_by_a_reload_is_used_without_a_worker_restart() {
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
     assert_eq!(lab.worker("a", "hastmon: res (primary)"), worker);
     lab.role("a", "secondary");
-    wait_for("it is told", || notifications(&lab, "a").iter().any(|event| event["detail"]["new"] == "secondary"));
+    wait_for("the event is reported", || {
+        notifications(&lab, "a").iter().any(|event| event["detail"]["new"] == "secondary")
+    });
     assert!(notifications(&lab, "a").iter().all(|event| event["detail"]["new"] != "primary"));
 }
 
@@ -136,7 +140,9 @@ fn resource_can_have_its_own_notify_script() {
     lab.start("a");
     lab.role("a", "primary");
     let own = || fs::read_to_string(lab.dir().join("own")).unwrap_or_default();
-    wait_for("both are told", || own().contains("\"resource\":\"db\"") && !notifications(&lab, "a").is_empty());
+    wait_for("both scripts are notified", || {
+        own().contains("\"resource\":\"db\"") && !notifications(&lab, "a").is_empty()
+    });
     assert!(notifications(&lab, "a").iter().all(|event| event["resource"] == "web"));
     assert!(!own().contains("\"resource\":\"web\""));
 }

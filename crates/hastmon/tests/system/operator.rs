@@ -247,7 +247,7 @@ fn configuration_mismatch_names_the_node_and_setting_but_no_secret() {
     );
     assert!(!output.stdout.contains("secret for tests"), "{output:?}");
     assert_eq!(lab.ctl("b", &["reload"]).code, 0);
-    wait_for("a knows that it is mended", || !lab.ctl("a", &["status"]).stdout.contains("configuration:"));
+    wait_for("a knows that the configurations match", || !lab.ctl("a", &["status"]).stdout.contains("configuration:"));
 }
 
 #[test]

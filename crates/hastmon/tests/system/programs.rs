@@ -406,8 +406,8 @@ fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
         let problems = status["resources"][0]["troubles"].as_array().unwrap();
         problems.iter().any(|problem| problem["text"].as_str().unwrap().starts_with(text))
     };
-    wait_for("it is told", || is_reported(first, &message));
-    wait_for("the other node tells of it", || is_reported(other, &format!("on {first}: {message}")));
+    wait_for("the event is reported", || is_reported(first, &message));
+    wait_for("the other node reports the problem", || is_reported(other, &format!("on {first}: {message}")));
     let checked = run(Command::new(hastmonctl()).args(["check", "-n", first, "-c"]).arg(lab.config())).stdout;
     assert!(checked.contains(&format!("warning: {name}: {message}")), "{checked}");
     assert!(lab.log_text(first).contains(&message));

@@ -52,7 +52,7 @@ fn daemon_and_worker_are_realtime_but_hooks_are_not() {
     let config = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&config.replace("realtime on", "realtime off"));
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is told that a change waits", || {
+    wait_for("the pending change is logged", || {
         lab.log_text("a").contains("realtime off takes effect at the next start")
     });
     lab.role("a", "init");

@@ -189,7 +189,7 @@ fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
         lab.signal("a", Signal::HUP);
         let expected =
             || lab.log_text("a").matches("reload failed, the previous configuration stays in effect: ").count();
-        wait_for(&format!("the log tells of {why}"), || expected() == times);
+        wait_for(&format!("the log mentions {why}"), || expected() == times);
         assert!(lab.log_text("a").lines().rev().take(3).any(|line| line.contains(why)), "{why}: {}", lab.log_text("a"));
     };
     for (at, (text, why)) in faults.iter().enumerate() {

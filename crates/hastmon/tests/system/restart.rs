@@ -160,7 +160,7 @@ fn background_daemon_that_dies_is_restarted_automatically() {
     wait_for("another daemon is there", || pid().is_some_and(|pid| pid != first && process::alive(pid)));
     lab.wait_status("a", "primary", "run");
     assert_undisturbed(&lab, before);
-    wait_for("the history tells of it", || lab.ctl_history("a", &[]).contains("hastmon has died"));
+    wait_for("the history records the crash", || lab.ctl_history("a", &[]).contains("hastmon has died"));
     // A daemon that is stopped on purpose is not restarted.
     let second = pid().unwrap();
     process::signal(second, Signal::TERM);
@@ -466,7 +466,7 @@ fn restarted_during_failing_stop(trigger_stop: impl FnOnce(&Lab)) -> Lab {
     // Once it answers, the new daemon has searched for leftover resources.
     wait_for("it answers", || lab.ctl("a", &["status"]).code == 0);
     fs::remove_file(slow).unwrap();
-    wait_for("it is told", || lab.ctl("a", &["check"]).stdout.contains("res: stop has failed"));
+    wait_for("the event is reported", || lab.ctl("a", &["check"]).stdout.contains("res: stop has failed"));
     lab
 }
 
@@ -522,7 +522,7 @@ fn other_nodes_report_a_failed_stop() {
     lab.role("a", "init");
     for node in ["b", "w"] {
         let report = || lab.ctl(node, &["status", "--probe"]);
-        wait_for("it is told", || report().stdout.contains("on a: stop has failed, it may still run there"));
+        wait_for("the event is reported", || report().stdout.contains("on a: stop has failed, it may still run there"));
     }
     lab.clear_before("a", "stop");
     wait_for("it is over", || !lab.ctl("b", &["check"]).stdout.contains("stop has failed"));

@@ -133,7 +133,7 @@ fn script_that_vanishes_does_not_affect_the_running_service() {
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("primary", "secondary"));
     assert_eq!((lab.res("a").state.as_deref(), lab.res("a").attempts), (Some("unknown"), Some(0)));
     let times_logged = lab.log_text("a").matches("could not be started").count();
-    assert_eq!(times_logged, 1, "the same trouble is told once");
+    assert_eq!(times_logged, 1, "the same problem is logged once");
 
     replace(&lab.script("a"), &script, 0o755);
     lab.wait_status("a", "primary", "run");
@@ -270,7 +270,7 @@ fn leftovers_of_an_aborted_start_that_stop_misses_are_killed() {
     lab.clear_before("a", "start");
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
-    assert!(!process::alive(service), "the stop was told to be over before nothing ran");
+    assert!(!process::alive(service), "the stop was reported as done while the service ran");
     wait_logged(
         &lab,
         "a",

@@ -258,7 +258,7 @@ fn failed_stop_is_retried_in_the_role_init_until_it_works() {
     lab.run_standard();
     lab.before_hook("a", "stop", "exit 1");
     lab.role("a", "init");
-    wait_for("it was tried in vain, and tried again", || lab.count("a", "stop res") > 6);
+    wait_for("the failed stop is retried", || lab.count("a", "stop res") > 6);
     assert_eq!(lab.log_text("a").matches("MAY STILL RUN").count(), 1, "`notify` hears of it, too");
     assert_eq!((lab.running("a"), lab.res("a").role.as_str()), (1, "init"));
     lab.clear_before("a", "stop");

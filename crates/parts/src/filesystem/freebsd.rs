@@ -93,7 +93,7 @@ pub(super) fn users(mounts: &[Mount]) -> Vec<(Pid, String)> {
         |command: &mut Command| run(command.env("PATH", PATH), None).map(|result| result.output).unwrap_or_default();
     // fuser(1) selects by file system, so for nullfs it could name users of the original directory.
     let own = mounts.iter().filter(|mount| mount.kind != "nullfs");
-    // It prints the process ids to standard output, and everything else to standard error.
+    // fuser prints the process ids to standard output, and everything else to standard error.
     let lists: Vec<String> =
         own.map(|mount| output(Command::new("fuser").args(["-c", "-m"]).arg(&mount.directory))).collect();
     let numbers = lists.iter().flat_map(|list| list.split_whitespace()).filter_map(|number| number.parse::<i32>().ok());

@@ -313,7 +313,7 @@ impl Part for Systemd {
 }
 
 impl Systemd {
-    /// That the unit can be started and stopped, and is not enabled.
+    /// Checks that the unit can be started and stopped, and is not enabled.
     fn check_unit(&self) -> Result<UnitFamily, String> {
         if !self.run.join("systemd/system").is_dir() {
             let name = &self.name;
@@ -350,7 +350,7 @@ impl Systemd {
         Ok(family)
     }
 
-    /// That no boot starts the family through other units.
+    /// Checks that no boot starts the family through other units.
     fn check_boot_chain(&self, family: &UnitFamily) -> Result<(), String> {
         let (unit, id) = (&family.unit, family.unit.id());
         let chain = dependencies::boot_chain(&family.all().collect::<Vec<_>>(), &|names| self.show(names, None))?;

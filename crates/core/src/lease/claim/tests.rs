@@ -437,7 +437,7 @@ fn lease_expires_normally_without_a_quorum_of_pins() {
 fn after_a_pause_the_lease_counts_from_the_first_request_without_the_pin() {
     let mut claim = pinned_holder();
     claim.set_pinning(false, None);
-    assert_eq!(claim.until(), Some(FOREVER), "nobody has been told yet");
+    assert_eq!(claim.until(), Some(FOREVER), "no node has been notified yet");
     let request = claim.renew(at(100_000)).unwrap();
     assert!(!request.pinned);
     assert_eq!((claim.pinned(), claim.until()), (0, Some(at(103_000))));

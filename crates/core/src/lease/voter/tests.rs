@@ -350,7 +350,7 @@ fn voter_without_a_record_waits_a_full_hold_unless_the_cluster_is_new() {
     assert_eq!(
         (voter.next_deadline(), voter.unrecorded(at(1000))),
         (Some(at(4040)), None),
-        "after a restart it waits anew"
+        "the wait begins again after a restart"
     );
     assert_eq!(request_vote(&mut voter.clone(), at(1001), &bootstrap("a", 2, s(4))), Ok(Some(record("a", 2, s(4)))));
     voter.on_timer(at(4040));
@@ -602,7 +602,7 @@ fn pinned_vote_is_freed_by_a_release_or_by_fencing() {
     let mut voter = voter();
     request_vote(&mut voter, at(0), &pinned(vote("a", 3, s(4)))).unwrap();
     assert_eq!(voter.on_release(at(9000), &release("b", 1)), None);
-    assert_eq!(voter.on_release(at(9000), &release("a", 2)), None, "a lease of before");
+    assert_eq!(voter.on_release(at(9000), &release("a", 2)), None, "an earlier lease");
     assert_eq!(voter.on_release(at(9000), &release("a", 3)), Some(record("a", 3, s(0))));
     request_vote(&mut voter, at(9001), &pinned(vote("b", 4, s(4)))).unwrap();
     assert!(voter.on_fenced(at(90_000), "b", 4).is_some());

@@ -298,7 +298,7 @@ impl Fuzz {
                     assert!(self.workers.is_empty() && self.stopping);
                     self.exited = true;
                 }
-                _ => panic!("{action:?} among originals"),
+                _ => panic!("{action:?} in legacy mode"),
             }
         }
         if self.exited {

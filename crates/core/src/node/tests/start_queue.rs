@@ -271,7 +271,10 @@ fn reload_changes_slot_count_and_order_without_restarting_workers() {
     let after = [before[0], before[1], "role_on_start secondary weight 1", before[3]];
     bench.reload(config_of(&text(2, &after)));
     assert_eq!(bench.started().len(), 0);
-    assert!(!bench.events().iter().any(|event| matches!(event, Event::StartWaits { .. })), "they have been told");
+    assert!(
+        !bench.events().iter().any(|event| matches!(event, Event::StartWaits { .. })),
+        "the waits were already logged"
+    );
     assert_eq!(campaigning(&mut bench), "r2");
     bench.reload(config_of(&text(4, &after)));
     assert_eq!(campaigning(&mut bench), "r1 r3");

@@ -223,7 +223,7 @@ fn shortened_permit_reaches_the_worker_before_the_request_is_sent() {
             before.any(|action| matches!(action, Action::SendToWorker(_, request) if is_short(request))),
             "{span:?}"
         );
-        assert!(net.permit_ends("r") <= net.now + s(3), "{span:?}: and no deadline of before counts");
+        assert!(net.permit_ends("r") <= net.now + s(3), "{span:?}: an earlier deadline does not count");
     }
 }
 

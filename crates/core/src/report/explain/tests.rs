@@ -505,7 +505,7 @@ fn peer_with_a_different_setting_is_named_until_it_matches() {
     send_settings(&mut bench, Some(crate::config::SharedSettings::from_peer(other)));
     assert_eq!(bench.line("configuration").as_deref(), Some("lease is 3s here and 9s on b"));
     send_settings(&mut bench, None);
-    assert!(bench.line("configuration").is_some(), "what was told stays true until something else is told");
+    assert!(bench.line("configuration").is_some(), "a report is valid until the next one");
     send_settings(&mut bench, Some(ours));
     assert_eq!(bench.line("configuration"), None);
 }

@@ -108,7 +108,7 @@ impl Supervisor {
         self.check_start_slot(cx.now);
     }
 
-    /// It was given the role primary and is not eligible: it stands by, and takes the role up again when it is.
+    /// Makes a node that was given the role primary a standby until it is eligible.
     pub(in crate::resource) fn defer_primary(&mut self, now: Instant, reason: RoleReason) {
         let not_before = Some(now + self.settings.heartbeat_interval * DEFER_BEATS);
         self.start_slot.primary = Some(PendingPrimary { reason, before: Role::Secondary, not_before });
@@ -137,7 +137,7 @@ impl Supervisor {
         }
     }
 
-    /// It was given the role primary, and needs only its turn.
+    /// Whether this node was given the role primary, and only waits for a start slot.
     fn is_primary_due(&self, now: Instant) -> bool {
         self.start_slot.primary.is_some() && self.why_primary_deferred(now).is_none()
     }

@@ -122,7 +122,7 @@ fn voter_mismatch_is_logged_once_per_node() {
     assert_eq!(logged(&bench), 1);
     bench.hello("b", DaemonBench::hello_of("b", Role::Secondary, 1));
     bench.hello("b", hello);
-    assert_eq!(logged(&bench), 2, "it was mended meanwhile");
+    assert_eq!(logged(&bench), 2, "the fault was fixed in between");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn vote_that_cannot_be_recorded_is_refused_and_logged_once() {
     ask(&mut bench, b, 10, "b", VoteKind::Vote, 10);
     let id = record(&mut bench);
     bench.recorded(id, Err("disk full"));
-    assert_eq!(logged(&bench), 2, "it was mended meanwhile");
+    assert_eq!(logged(&bench), 2, "the fault was fixed in between");
 }
 
 /// Begins a shutdown while a worker runs that is slow to exit.
@@ -608,7 +608,7 @@ fn bound_vote_uses_the_voter_set_of_the_holder() {
     assert!(reload(&mut bench, &["b", "c", "d"]).is_empty());
     bench.take();
     ask(&mut bench, b, 4, "b", VoteKind::Renew, 1);
-    assert_eq!(vote_reply(&bench, b), Some(None), "by the voters of before");
+    assert_eq!(vote_reply(&bench, b), Some(None), "with the previous voters");
     bench.take();
     let new = Voters::new(["a", "b", "c", "d"].map(String::from)).digest();
     let ask = VoteRequest { voters: new, ..DaemonBench::vote_request_from("b", VoteKind::Renew, 1) };
@@ -616,7 +616,10 @@ fn bound_vote_uses_the_voter_set_of_the_holder() {
     assert_eq!(vote_reply(&bench, b), Some(None), "by the new ones");
     bench.take();
     self::ask(&mut bench, b, 6, "b", VoteKind::Renew, 1);
-    assert!(matches!(vote_reply(&bench, b), Some(Some(Refusal::OtherVoters { .. }))), "those of before are over");
+    assert!(
+        matches!(vote_reply(&bench, b), Some(Some(Refusal::OtherVoters { .. }))),
+        "the previous voters no longer count"
+    );
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn failed_worker_spawn_is_retried_after_a_second_with_the_role_change() {
         bench.worker_exits(WorkerExit::NotStarted(why.to_string()));
         let events = bench.events();
         assert!(events.iter().all(|event| matches!(event, Event::WorkerNotStarted { .. })));
-        assert_eq!(events.len(), logged, "the same reason is told once: {events:?}");
+        assert_eq!(events.len(), logged, "the same reason is logged once: {events:?}");
         bench.take();
         bench.wait(s(1));
         assert_eq!(bench.started()[0].1.changed_from(), Some(Role::Init));

@@ -252,7 +252,7 @@ fn primary_shutdown_releases_the_lease_to_its_successor() {
     assert_eq!((release.successor.as_deref(), release.was_held, release.reserve), (Some("b"), true, s(2)));
     let sent =
         cluster.count(|action| matches!(action, Action::Send(_, PeerMessage::Release(message)) if *message == release));
-    assert_eq!(sent, 2, "every node is told");
+    assert_eq!(sent, 2, "every node is notified");
     assert_eq!(cluster.bench.exit_reason, Some(ExitReason::Requested));
 }
 
@@ -458,7 +458,7 @@ fn witness_sleeps_while_it_hears_a_primary() {
         longest = longest.max(wakes(&cluster).unwrap());
         cluster.wait(ms(100));
     }
-    assert_eq!(longest, s(2), "then its guardian is asked for a sign of life");
+    assert_eq!(longest, s(2), "then the worker's liveness is checked");
     cluster.order(RoleCall::Complain { released: false });
     assert!(wakes(&cluster).unwrap() <= s(1));
 }
@@ -643,7 +643,7 @@ fn new_key_keeps_the_old_sessions_until_the_peers_have_it_too() {
         (3, 0)
     );
     assert_eq!(cluster.count(|action| matches!(action, Action::Connect(..))), 2);
-    assert_eq!(cluster.count(|action| matches!(action, Action::Disconnect(_))), 2, "those of before");
+    assert_eq!(cluster.count(|action| matches!(action, Action::Disconnect(_))), 2, "the previous peers");
     assert_eq!(cluster.bench.exit_reason, None);
 }
 

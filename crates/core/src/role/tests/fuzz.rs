@@ -254,7 +254,7 @@ impl Fuzz {
                 | Action::Release(_)
                 | Action::NoHandOver(_)
                 | Action::FenceMyself
-                | Action::Reboot => panic!("{action:?} among originals"),
+                | Action::Reboot => panic!("{action:?} in legacy mode"),
             }
         }
         if !self.ended {

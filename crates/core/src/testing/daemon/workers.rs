@@ -43,11 +43,11 @@ impl Host {
     }
 
     fn find(&self, id: WorkerId) -> usize {
-        self.workers.iter().position(|worker| worker.id == Some(id)).expect("no such guardian")
+        self.workers.iter().position(|worker| worker.id == Some(id)).expect("no such worker")
     }
 
     fn named(&self, name: &str) -> usize {
-        self.workers.iter().position(|worker| worker.setup.resource.name == name).expect("no guardian")
+        self.workers.iter().position(|worker| worker.setup.resource.name == name).expect("no worker")
     }
 
     fn worker_mut(&mut self, id: WorkerId) -> &mut BenchWorker {

@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn libraries_log_only_warnings_and_errors() {
         let record = |level, module| Record::builder().level(level).module_path(Some(module)).build();
-        assert!(is_wanted(&record(Level::Trace, "hastmon_core::tenure::primary")));
+        assert!(is_wanted(&record(Level::Trace, "hastmon_core::role::primary")));
         assert!(is_wanted(&record(Level::Warn, "mio::poll")));
         assert!(!is_wanted(&record(Level::Info, "mio::poll")));
     }

@@ -54,17 +54,14 @@ fn unknown_address_is_disconnected_before_any_read() {
     let before = history(&lab);
     for _ in 0..3 {
         // A daemon that waited for data would not have closed the connection yet.
-        assert!(
-            closes_within(&connect_from(lab.ip("x"), lab.listen_address("a")), AT_ONCE),
-            "a stranger who says nothing"
-        );
+        assert!(closes_within(&connect_from(lab.ip("x"), lab.listen_address("a")), AT_ONCE), "a silent unknown client");
     }
     let answers = peer::ask(lab.ip("x"), lab.listen_address("a"), &encode(&poll_of("res")));
-    assert_eq!(answers, Vec::<Vec<u8>>::new(), "a stranger who asks as a friend does");
+    assert_eq!(answers, Vec::<Vec<u8>>::new(), "a valid request from an unknown client");
     let logged = format!("refused {}: not listed in `friends` or `remote`", lab.ip("x"));
     wait_line(&lab, "a", &logged);
     assert_undisturbed(&lab, &before);
-    assert_eq!(log_lines(&lab, "a", &logged).len(), 1, "the same four times is told once, and counted");
+    assert_eq!(log_lines(&lab, "a", &logged).len(), 1, "four identical refusals are logged once, and counted");
 }
 
 #[test]

@@ -40,11 +40,11 @@ fn setting_a_role_over_the_network_needs_a_signature_and_refusals_are_logged() {
             assert_eq!(get(&answer, "error0"), Some(&Value::I16(5)), "{from} with {key:?}");
         }
     }
-    assert_eq!(peer::set_role(lab.ip("x"), a, SECONDARY, Some(&right)), None, "a stranger who has stolen the key");
+    assert_eq!(peer::set_role(lab.ip("x"), a, SECONDARY, Some(&right)), None, "an unknown client with the right key");
     let refusal = |from: std::net::Ipv4Addr| {
         format!("refused {from}: set role secondary for res: not signed with a configured key")
     };
-    wait_for("the refusal of each peer is told once, and counted from there", || {
+    wait_for("the refusal of each peer is logged once, and counted from there", || {
         [b, w].iter().all(|from| log_lines(&lab, "a", &refusal(*from)).len() == 1)
     });
     wait_line(&lab, "a", &format!("refused {}: not listed in `friends` or `remote`", lab.ip("x")));

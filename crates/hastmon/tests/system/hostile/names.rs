@@ -50,7 +50,7 @@ fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     let before = history(&lab);
     wait_line(&lab, "a", "cannot find the address of watcher.test");
     // The name is resolved every 5 s.
-    assert_stays(Duration::from_secs(6), "it is told once and not known", || {
+    assert_stays(Duration::from_secs(6), "the name stays unresolved and is logged once", || {
         log_lines(&lab, "a", "cannot find the address of watcher.test").len() == 1 && !is_known(&lab, "v")
     });
 
@@ -64,7 +64,7 @@ fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     // The last known address is kept when resolution fails. A reload resolves the name at once.
     lab.write_names("", "");
     assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("it is told that the name is lost", || {
+    wait_for("the failed lookup is logged", || {
         log_lines(&lab, "a", "using the previous addresses meanwhile").len() == 1
     });
     assert!(is_known(&lab, "d"));

@@ -226,7 +226,7 @@ fn frozen_secondary_is_detected_by_timeout_although_its_kernel_responds() {
             *address == lab.address("b") && state.as_deref().is_some_and(|state| state.ends_with("/unknown"))
         })
     });
-    assert!(!closes_within(&kept, Duration::from_millis(1)), "nothing but time has told");
+    assert!(!closes_within(&kept, Duration::from_millis(1)), "the connection is still open");
     for pid in lab.tree("b") {
         process::signal(pid, Signal::CONT);
     }

@@ -66,7 +66,7 @@ fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
     assert_eq!((lab.count("b", "start res"), lab.count("b", "stop res")), (1, 0));
     lab.write_config(&good);
     assert_eq!(lab.ctl("w", &["reload"]).code, 0);
-    wait_for("it is mended", || {
+    wait_for("the fault is fixed", || {
         ["b", "w"].iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("different secret"))
     });
     assert_eq!(lab.count("b", "stop res"), 0);
@@ -117,7 +117,7 @@ fn protocol_0_is_refused_with_a_hint_to_legacy_peers() {
     for node in ["a", "b"] {
         wait_line(&lab, node, &["refused", "protocol 0", "--legacy-peers"]);
     }
-    assert!(answer.is_none_or(|bytes| bytes.len() < 200), "it told nothing of the resource");
+    assert!(answer.is_none_or(|bytes| bytes.len() < 200), "the reply reveals nothing about the resource");
     assert_eq!((lab.count("b", "complain res"), lab.res("a").role.as_str()), (0, "primary"));
 }
 

@@ -142,11 +142,11 @@ fn new_name_is_resolved_at_once() {
         answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")).then_some(())
     });
     let logged = || lab.log_text("a").matches("no-such-host.invalid").count();
-    wait_for("what is no name is told", || logged() == 1);
+    wait_for("the invalid name is logged", || logged() == 1);
     lab.write_config(&config_text(&lab, &[]));
     reload_ok(&lab, "a");
     assert!(!answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")));
     lab.write_config(&config_text(&lab, &[(Top, "friends no-such-host.invalid")]));
     reload_ok(&lab, "a");
-    wait_for("a name that comes back is told again", || logged() == 2);
+    wait_for("a name that comes back is logged again", || logged() == 2);
 }

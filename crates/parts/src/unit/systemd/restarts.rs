@@ -37,7 +37,7 @@ impl Systemd {
         let mut is_current = true;
         for unit in family.all_mut().filter(|unit| has_just_left_active(unit)) {
             let is_restart = if unit.get("Job").is_empty() {
-                // It has exited cleanly, and systemd runs its ExecStop= before it starts it again.
+                // The service has exited cleanly, and systemd runs ExecStop= before restarting it.
                 unit.get("ActiveState") == "deactivating" && unit.may_exit() && unit.get("Result") == "success"
             } else {
                 let jobs = self.systemctl(&["list-jobs", "--no-legend", "--full"], &[], None)?.text;

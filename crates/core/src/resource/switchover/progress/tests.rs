@@ -111,7 +111,7 @@ fn daemon_shutdown_aborts_a_switchover() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     bench.give(Input::Stop);
-    assert_eq!(refused(&bench, conn), "hastmon is told to stop");
+    assert_eq!(refused(&bench, conn), "hastmon is shutting down");
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn primary_hands_over_on_request_or_says_why_not() {
     assert_eq!(refused(&bench, conn), "another switchover is under way");
     bench.on("b", |b| (b.is_mute, b.reply.state) = (false, State::Failed));
     assert_eq!(handover_refusal(&mut bench, b, 2).as_deref(), Some("the resource is failed on b"));
-    assert_eq!(handover_refusal(&mut bench, b, 3), None, "it is told once");
+    assert_eq!(handover_refusal(&mut bench, b, 3), None, "the refusal is sent once");
     bench.on("b", |b| b.reply.state = State::Stopped);
     bench.peer_sends(b, &PeerMessage::RequestHandover);
     handed_over(&mut bench);
