@@ -106,10 +106,10 @@ fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>>
 #[test]
 fn no_import_cycles_between_files() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    for name in ["core", "hastmon", "parts", "simulator"] {
+    for name in ["core", "hastmon", "parts", "probes", "replica", "simulator"] {
         let (root, mut all) = (crates.join(name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
-        assert!(all.len() > 20, "{name}: {} files", all.len());
+        assert!(all.contains_key(""), "{name}: the root module was not found");
         let graph = all.iter().map(|(module, file)| (module.clone(), imports(module, file, &all))).collect();
         assert_eq!(find_cycle(&graph), None, "{name}");
     }

@@ -1,5 +1,6 @@
 //! Finds passwords inside a word of a part: in a list of mount options, a connection string or a URL.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -14,6 +15,29 @@ const MIN_BARE_LEN: usize = 4;
 pub(super) fn is_like_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     ["pass", "secret", "token", "key", "credential"].iter().any(|part| name.contains(part))
+}
+
+/// Whether the argument after this one is a secret, as in `--password VALUE`.
+pub(super) fn announces_secret(argument: &str) -> bool {
+    argument.starts_with('-') && !argument.contains('=') && is_like_secret(argument)
+}
+
+/// A program and its arguments, with the mask in place of each secret.
+pub(super) fn masked_arguments(words: &[String]) -> Vec<String> {
+    let mut is_secret = false;
+    let shown = |word: &String| {
+        let hidden = without_secret(word, is_secret);
+        is_secret = announces_secret(word);
+        hidden.unwrap_or_else(|| masked(word))
+    };
+    words.iter().map(shown).collect()
+}
+
+/// The masked form of a program argument, or `None` if it is not a named secret.
+pub(super) fn without_secret(text: &str, is_secret: bool) -> Option<String> {
+    let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
+    let name = name.filter(|name| !is_secret && secrets(name).is_empty());
+    name.map(|name| format!("{name}={MASK}")).or_else(|| is_secret.then(|| String::from(MASK)))
 }
 
 /// The word with each password replaced by the mask.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{format_duration, in_quotes, quote};
 use super::limits::{DEFAULT_PROBE_FALL, DEFAULT_PROBE_INTERVAL, DEFAULT_PROBE_RISE, DEFAULT_PROBE_TIMEOUT};
-use super::program::masked_arguments;
+use super::mask::masked_arguments;
 use super::url::Url;
 use crate::time::Duration;
 

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::format::quote;
 use super::limits::{MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN};
-use super::mask;
 pub(super) use super::mask::is_like_secret;
+use super::mask::{self, announces_secret, without_secret};
 use super::params::Name;
 use super::problem::Problem;
 use super::secret::MASK;
@@ -248,29 +248,6 @@ impl Part {
         }
         message
     }
-}
-
-/// Whether the argument after this one is a secret, as in `--password VALUE`.
-fn announces_secret(argument: &str) -> bool {
-    argument.starts_with('-') && !argument.contains('=') && is_like_secret(argument)
-}
-
-/// A program and its arguments, with the mask in place of each secret.
-pub(super) fn masked_arguments(words: &[String]) -> Vec<String> {
-    let mut is_secret = false;
-    let masked = |word: &String| {
-        let hidden = without_secret(word, is_secret);
-        is_secret = announces_secret(word);
-        hidden.unwrap_or_else(|| mask::masked(word))
-    };
-    words.iter().map(masked).collect()
-}
-
-/// The masked form of a program argument, or `None` if it is not a named secret.
-fn without_secret(text: &str, is_secret: bool) -> Option<String> {
-    let name = text.split_once('=').map(|(name, _)| name).filter(|name| is_like_secret(name));
-    let name = name.filter(|name| !is_secret && mask::secrets(name).is_empty());
-    name.map(|name| format!("{name}={MASK}")).or_else(|| is_secret.then(|| MASK.to_owned()))
 }
 
 /// Parses the tokens after a part's keyword. An error includes the index of the offending token; an index past the last
