@@ -3,6 +3,7 @@
 //! The attempts are made by a helper process. Which probes run, and what follows from a failure, is decided in
 //! `resource/health.rs`.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -115,6 +116,21 @@ pub struct ProbeRun {
     pub probe: Probe,
     /// The time from the start of a failed attempt to the next one.
     pub retry: Duration,
+}
+
+/// A primary's record of failed checks. Its worker keeps a copy for the next daemon, so that a restart of the daemon
+/// neither moves the resource nor shortens the pause before the next restart in place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CheckHistory {
+    /// The other nodes that have reported a failed check, and until when it counts even if their daemon forgets it.
+    pub(crate) failed_peers: BTreeMap<String, Instant>,
+    /// The number of moves away from this node since the checks last passed for a long time.
+    pub(crate) moves: u32,
+    /// The number of restarts in place in the same period.
+    pub(crate) restarts: u32,
+    /// The earliest time for the next restart in place.
+    pub(crate) next_restart: Instant,
 }
 
 /// Counts the outcomes of one probe.

@@ -156,6 +156,7 @@ impl RoleMachine {
             not_ready: None,
             host: HostFacts::default(),
             awaits_checks: false,
+            check_history: None,
             has_passed_test: false,
             monitor: Monitor::default(),
             awaits_monitor: false,

@@ -107,8 +107,10 @@ impl Supervisor {
         self.leave_steady(cx, None);
         self.check_network(cx);
         let (host, awaits_checks) = (self.host_facts(cx.now), self.start_awaits_checks());
+        let check_history = self.check_history();
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
+        machine.base.check_history = check_history;
         let actions = machine.finish_step();
         self.save_lease_state(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));

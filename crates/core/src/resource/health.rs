@@ -23,7 +23,7 @@ pub(super) struct Health {
     checks: Vec<ProbeTracker>,
     requirements: Vec<ProbeTracker>,
     /// The adopted worker's resource was still starting, so its checks get `start_timeout` again.
-    pub(super) resumes_start: bool,
+    resumes_start: bool,
     /// A check has been reported as failing and not as passing since. This outlives a restart in place.
     owes_recovery_event: bool,
     reaction: Reaction,
@@ -66,7 +66,12 @@ impl Supervisor {
     /// Starts and stops the probes that the role and the state of the resource call for, then reacts to their states.
     pub(super) fn check_health(&mut self, cx: &mut Context<'_>) {
         self.update_probes(cx);
+        let before = self.check_history();
         self.react_to_probes(cx);
+        if self.check_history() != before {
+            // The role machine passes the new record to the worker at its next step.
+            self.update_active_role(cx, |_| {});
+        }
     }
 
     fn update_probes(&mut self, cx: &mut Context<'_>) {

@@ -94,7 +94,7 @@ impl Supervisor {
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
-        self.health.resumes_start = state == State::Starting;
+        self.resume_checks(state, snapshot.checks);
         if state == State::Run {
             self.defer(cx, RESTART_GRACE);
         }

@@ -5,7 +5,7 @@ use super::quorum::Quorum;
 use super::{RoleMachine, RoleState};
 use crate::hooks::Hook;
 use crate::types::State;
-use crate::worker::protocol::OrphanPolicy;
+use crate::worker::protocol::{LeaseSnapshot, OrphanPolicy};
 
 impl RoleMachine {
     pub(super) fn orphan_policy(&self) -> OrphanPolicy {
@@ -22,7 +22,8 @@ impl RoleMachine {
                 // the vote of the other of two nodes is assumed, because the assumption is not on disk.
                 let leaves_running =
                     leaves_running || (is_paused && pinned.is_some_and(|quorum| quorum.assumed_peer().is_none()));
-                let await_daemon = quorum.filter(|_| !leaves_running).map(Quorum::snapshot);
+                let snapshot = quorum.filter(|_| !leaves_running).map(Quorum::snapshot);
+                let await_daemon = snapshot.map(|lease| LeaseSnapshot { checks: base.check_history.clone(), ..lease });
                 OrphanPolicy {
                     await_daemon,
                     should_stop: !leaves_running,

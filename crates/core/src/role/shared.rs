@@ -12,6 +12,7 @@ use crate::complaints::Complaints;
 use crate::config::Resource;
 use crate::eligibility::{self, Eligibility, HostFacts, ScriptFacts};
 use crate::event::Event;
+use crate::health::CheckHistory;
 use crate::hooks::failures::Failures;
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, KILL_GRACE, Reason, TERM_GRACE};
 use crate::io::session::SessionId;
@@ -45,6 +46,8 @@ pub(crate) struct RoleShared {
     pub(crate) host: HostFacts,
     /// A start does not count as done yet, because a `check` has not passed. Set by the supervisor at each step.
     pub(crate) awaits_checks: bool,
+    /// The supervisor's record of failed checks, which the worker keeps for the next daemon.
+    pub(crate) check_history: Option<Box<CheckHistory>>,
     /// This node was eligible when it won the lease or asked the holder for it. The old primary is gone or stopping
     /// by now, which alone may make a script print `not ready: `.
     pub(crate) has_passed_test: bool,

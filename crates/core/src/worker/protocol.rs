@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Resource;
+use crate::health::CheckHistory;
 use crate::hooks::started_by::StartedBy;
 use crate::hooks::{FinishedHook, Hook, Reason};
 use crate::lease::{AssumedVote, LeaseTerms, StopBudget};
@@ -98,6 +99,9 @@ pub struct LeaseSnapshot {
     /// With two nodes: the peer whose vote is assumed and need not be requested.
     #[serde(rename = "unasked")]
     pub assumed_vote: Option<AssumedVote>,
+    /// The record of failed health checks, if any have failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checks: Option<Box<CheckHistory>>,
 }
 
 /// A worker that is waiting for a daemon, as the next daemon finds it. Its epoch has not been released, because a

@@ -4,18 +4,18 @@
 //! whether its check has failed recently, and gets the resource back for a failed check only after that time. It remains
 //! a standby for every other failure.
 
-use alloc::collections::BTreeMap;
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::CheckFailure;
 use crate::eligibility::is_eligible_peer;
 use crate::event::{Event, GiveUpReason, RoleReason};
-use crate::health::{ProbeReport, ProbeState, ProbeTracker};
+use crate::health::{CheckHistory, ProbeReport, ProbeState, ProbeTracker};
 use crate::resource::{Context, Supervisor};
 use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::wire::peer::HeartbeatReply;
 
 /// A failed check counts as recent for this long. The time doubles with each further move away from this node, until
@@ -41,13 +41,7 @@ const BEATS_AFTER_PAUSE: u32 = 3;
 pub(super) struct Reaction {
     /// Until when this node reports that its check has failed recently.
     failed_until: Option<Instant>,
-    /// The other nodes that have reported that, and until when it counts even if their daemon restarts and forgets it.
-    failed_peers: BTreeMap<String, Instant>,
-    /// The number of moves away from this node, and of restarts in place, since the checks last passed for `RECENT`.
-    moves: u32,
-    restarts: u32,
-    /// The earliest time for the next restart in place.
-    next_restart: Instant,
+    history: CheckHistory,
     /// Whether the resource was paused at the last decision.
     was_paused: bool,
     /// Since when all checks have been passing.
@@ -66,7 +60,7 @@ impl Reaction {
     }
 
     fn has_failed_on(&self, now: Instant, node: &str, reply: &HeartbeatReply) -> bool {
-        reply.readiness.check_failed || self.failed_peers.get(node).is_some_and(|until| now < *until)
+        reply.readiness.check_failed || self.history.failed_peers.get(node).is_some_and(|until| now < *until)
     }
 }
 
@@ -96,7 +90,19 @@ impl Supervisor {
     pub(crate) fn next_restart_in(&self, now: Instant) -> Option<Duration> {
         let is_failing = first_failing(&self.health.checks).is_some();
         let reacts = self.settings.on_check_failure != CheckFailure::Log && !self.is_paused();
-        (is_failing && reacts).then(|| self.health.reaction.next_restart.since(now))
+        (is_failing && reacts).then(|| self.health.reaction.history.next_restart.since(now))
+    }
+
+    /// The record of failed checks that the worker keeps for the next daemon, unless it is empty.
+    pub(crate) fn check_history(&self) -> Option<Box<CheckHistory>> {
+        let history = &self.health.reaction.history;
+        (*history != CheckHistory::default()).then(|| Box::new(history.clone()))
+    }
+
+    /// Continues the checks of an adopted worker, whose resource is in `state`.
+    pub(crate) fn resume_checks(&mut self, state: State, history: Option<Box<CheckHistory>>) {
+        self.health.resumes_start = state == State::Starting;
+        self.health.reaction.history = *history.unwrap_or_default();
     }
 
     pub(super) fn react_to_probes(&mut self, cx: &mut Context<'_>) {
@@ -113,7 +119,7 @@ impl Supervisor {
             return;
         }
         let restarts_first =
-            self.settings.on_check_failure == CheckFailure::Restart && self.health.reaction.restarts == 0;
+            self.settings.on_check_failure == CheckFailure::Restart && self.health.reaction.history.restarts == 0;
         let successor = match (&requirement, &check) {
             (None, Some(_)) if restarts_first => Successor::None,
             _ => self.find_successor(cx, requirement.is_none()),
@@ -143,21 +149,21 @@ impl Supervisor {
             replies.filter(|(_, reply)| reply.readiness.check_failed).map(|(node, _)| node.to_string()).collect();
         let (passes, is_paused) = (self.health.checks_pass(), self.is_paused());
         let reaction = &mut self.health.reaction;
-        reaction.failed_peers.retain(|node, until| now < *until || failed.contains(node));
+        reaction.history.failed_peers.retain(|node, until| now < *until || failed.contains(node));
         for node in failed {
-            reaction.failed_peers.entry(node).or_insert(now + RECENT);
+            reaction.history.failed_peers.entry(node).or_insert(now + RECENT);
         }
         if core::mem::replace(&mut reaction.was_paused, is_paused) && !is_paused {
             let settled = now + self.settings.heartbeat_interval * BEATS_AFTER_PAUSE;
-            reaction.next_restart = reaction.next_restart.max(settled);
+            reaction.history.next_restart = reaction.history.next_restart.max(settled);
         }
         // A check that fails during maintenance says nothing about this node.
         if is_failing && !is_paused {
-            reaction.failed_until = Some(now + doubled(RECENT, reaction.moves, MAX_RECENT));
+            reaction.failed_until = Some(now + doubled(RECENT, reaction.history.moves, MAX_RECENT));
         }
         reaction.passing_since = passes.then(|| reaction.passing_since.unwrap_or(now));
         if reaction.passing_since.is_some_and(|since| now.since(since) >= RECENT) {
-            (reaction.moves, reaction.restarts) = (0, 0);
+            (reaction.history.moves, reaction.history.restarts) = (0, 0);
         }
     }
 
@@ -202,7 +208,8 @@ impl Supervisor {
 
     fn leave_for_check(&mut self, cx: &mut Context<'_>, failed: &ProbeReport, to: String) {
         let reaction = &mut self.health.reaction;
-        (reaction.moves, reaction.kill_at) = (reaction.moves.saturating_add(1), Some(cx.now + STOP_GRACE));
+        (reaction.history.moves, reaction.kill_at) =
+            (reaction.history.moves.saturating_add(1), Some(cx.now + STOP_GRACE));
         let why = GiveUpReason::CheckFailed { why: failed.to_string(), to };
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
     }
@@ -220,13 +227,15 @@ impl Supervisor {
 
     fn restart_in_place(&mut self, cx: &mut Context<'_>, failed: &ProbeReport) {
         let (now, reaction) = (cx.now, &mut self.health.reaction);
-        if now < reaction.next_restart {
-            reaction.check_at = reaction.check_at.into_iter().chain([reaction.next_restart]).min();
+        if now < reaction.history.next_restart {
+            reaction.check_at = reaction.check_at.into_iter().chain([reaction.history.next_restart]).min();
             return;
         }
-        reaction.next_restart = now + doubled(FIRST_RESTART_PAUSE, reaction.restarts, MAX_RESTART_PAUSE);
-        (reaction.restarts, reaction.kill_at) = (reaction.restarts.saturating_add(1), Some(now + STOP_GRACE));
-        let restarts = reaction.restarts;
+        reaction.history.next_restart =
+            now + doubled(FIRST_RESTART_PAUSE, reaction.history.restarts, MAX_RESTART_PAUSE);
+        (reaction.history.restarts, reaction.kill_at) =
+            (reaction.history.restarts.saturating_add(1), Some(now + STOP_GRACE));
+        let restarts = reaction.history.restarts;
         self.event(cx, Event::CheckRestart { why: failed.to_string(), restarts });
         self.restart_resource(cx, &failed.to_string());
     }

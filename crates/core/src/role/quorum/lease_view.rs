@@ -104,6 +104,7 @@ impl Quorum {
             is_forced: self.is_forced(),
             voters: self.claim.voters().iter().map(ToString::to_string).collect(),
             assumed_vote,
+            checks: None,
         }
     }
 }
