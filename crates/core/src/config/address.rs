@@ -159,6 +159,11 @@ impl Address {
         }
     }
 
+    /// Whether a text is a port, or ends with one.
+    pub(super) fn has_port(text: &str) -> bool {
+        text.rsplit(':').next().is_some_and(|port| port.parse::<u32>().is_ok())
+    }
+
     /// Whether any address of this node has the same host and port as an address of `other`, however they are written.
     pub fn shares_endpoint(&self, other: &Self) -> bool {
         self.paths().any(|path| other.paths().any(|other| path.is_same_host(other) && path.port == other.port))

@@ -102,7 +102,7 @@ pub(super) fn priority_of(rank: usize) -> i32 {
 }
 
 /// The nodes that may run a resource, most preferred first: those in its `nodes`, or else every `node` of the file.
-fn eligible_nodes<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
+pub(super) fn eligible_nodes<'a>(lines: &'a [NodeLine], resource: &Section) -> Vec<&'a NodeLine> {
     let nodes = || lines.iter().filter(|line| !line.is_witness);
     match resource.setting(Name::Nodes).and_then(|setting| setting.value.as_ref()) {
         Some(Value::Names(names)) => {

@@ -12,6 +12,7 @@ use super::format::{format_duration, format_size, quote};
 use super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::probe::Probe;
 use super::program::Program;
+use super::replication::ReplicationMode;
 use super::secret::MASK;
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
 
@@ -45,6 +46,10 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
             write_parameters(text, "\t\t", inner, |name| value(resource, name));
         } else {
             *text += "\t\tremote none\n";
+            if let Some(replication) = &resource.replication {
+                let role = if replication.data_nodes.contains(node) { "secondary" } else { "watchdog" };
+                *text += &format!("\t\trole_on_start {role}\n");
+            }
         }
         *text += "\t}\n";
     }
@@ -104,6 +109,10 @@ pub(super) fn top_value(config: &Config, name: Name) -> Option<String> {
         Name::Statedir => Some(quote(&config.statedir).into_owned()),
         Name::History => Some(format_size(config.history_bytes)),
         Name::Metrics => Some(quote(&config.metrics.as_ref()?.text).into_owned()),
+        Name::Http => Some(quote(&config.http.as_ref()?.text).into_owned()),
+        // Left out when off, so that the digest of a file equals that of earlier releases.
+        Name::RemoteApply => config.remote_apply.then(|| "on".to_owned()),
+        Name::ControlGroup => Some(quote(config.control_group.as_deref()?).into_owned()),
         Name::Notify => Some(quote(config.notify.as_deref()?).into_owned()),
         Name::Realtime => Some(if config.realtime { "on" } else { "off" }.to_owned()),
         Name::HardwareWatchdog => Some(match config.hardware_watchdog.as_deref() {
@@ -124,7 +133,11 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             Program::Parts(_) => return None,
         },
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
-        Name::Check | Name::Require => return None,
+        Name::Postgresql | Name::Redis | Name::Check | Name::Require => return None,
+        Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
+        Name::MaxLag => {
+            format_size(resource.replication.as_ref().filter(|it| it.mode == ReplicationMode::Async)?.max_lag)
+        }
         Name::OnCheckFailure if resource.checks.is_empty() => return None,
         Name::OnCheckFailure => resource.on_check_failure.as_str().to_owned(),
         Name::Pidfile => quote(resource.pidfile.as_deref()?).into_owned(),
@@ -157,6 +170,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         // These are daemon-wide, inside a key, or written as sections.
         Name::Control | Name::Listen | Name::Statedir | Name::Realtime => return None,
         Name::HardwareWatchdog | Name::MaxHooks | Name::History | Name::Metrics => return None,
+        Name::Http | Name::RemoteApply | Name::ControlGroup => return None,
         Name::Algorithm | Name::Secret | Name::On | Name::Resource => return None,
         Name::Include | Name::Node | Name::Witness | Name::Nodes | Name::Failback => return None,
     })

@@ -61,6 +61,10 @@ pub const DEFAULT_STATEDIR: &str = if cfg!(target_os = "freebsd") { "/var/db/has
 /// Disk space limit of the event history. An event takes 300 to 400 bytes and a failover a few dozen events. This holds
 /// about 45,000 events: months of a healthy cluster, or hours of a flapping one.
 pub const DEFAULT_HISTORY_BYTES: u64 = 16 << 20;
+/// How far an asynchronous standby may lag and still be promoted, in bytes. Patroni has the same default.
+pub const DEFAULT_MAX_LAG: u64 = 1 << 20;
+/// The time limit of a planned `stop` of a built-in database, which first writes all changed data to disk.
+pub(super) const DATABASE_STOP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The smallest useful history: a few failovers.
 pub const MIN_HISTORY_BYTES: u64 = 64 << 10;

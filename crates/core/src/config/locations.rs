@@ -34,10 +34,10 @@ impl SourceLocations {
             let mut add = |key: String, at: usize| {
                 locations.0.entry((section.name.clone(), key)).or_insert_with(|| location(at));
             };
-            for line in &section.parts {
+            let own = find_own_section(section, Scope::ResourceNode, node, &mut problems);
+            for line in own.into_iter().chain([section]).flat_map(|section| &section.parts) {
                 add(line.part.to_string(), line.keyword.start);
             }
-            let own = find_own_section(section, Scope::ResourceNode, node, &mut problems);
             for line in [section].into_iter().chain(own).flat_map(|section| &section.probes) {
                 add(Self::probe_key(&line.probe), line.keyword.start);
             }

@@ -52,6 +52,9 @@ mod probe_tests;
 mod problem;
 mod program;
 pub mod reachability;
+mod replication;
+#[cfg(test)]
+mod replication_tests;
 mod resolve;
 mod secret;
 mod shared;
@@ -83,12 +86,14 @@ pub use locations::SourceLocations;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
 pub use program::{Part, Program};
+pub use replication::{Replication, ReplicationMode};
 pub(crate) use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, SharedSettings};
 pub use short::{ShortConfig, ShortenError, short};
 pub(crate) use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
 pub use text::decode;
+pub use value::parse_size;
 
 use crate::time::Duration;
 use crate::types::Role;
@@ -110,6 +115,15 @@ pub struct Config {
     pub history_bytes: u64,
     /// The address on which metrics are served, if any.
     pub metrics: Option<Address>,
+    /// The address on which the web page and the health endpoints are served, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<Address>,
+    /// Whether other nodes may replace this node's configuration.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub remote_apply: bool,
+    /// The Unix group whose members may run the read-only commands, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_group: Option<String>,
     /// The path of the script that is notified of events, if any.
     pub notify: Option<String>,
     /// Whether the daemon and its workers request a higher scheduling priority and lock their memory.
@@ -131,6 +145,9 @@ pub struct Resource {
     pub name: String,
     /// The script or parts that start, stop and check the resource.
     pub exec: Program,
+    /// How the resource replicates its data, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Replication>,
     /// The addresses of the other nodes; empty (`none`) if they are not yet known.
     pub remotes: Vec<Address>,
     /// Addresses besides the remotes that may send complaints or status requests. Defaults to the top-level `friends`.
@@ -244,6 +261,12 @@ impl Config {
     /// The resource with this name.
     pub fn resource(&self, name: &str) -> Option<&Resource> {
         self.resources.iter().find(|resource| resource.name == name)
+    }
+
+    /// Why a daemon that was started with `--legacy-peers` cannot use this configuration.
+    pub fn why_not_legacy(&self) -> Option<String> {
+        let name = &self.resources.iter().find(|resource| resource.replication.is_some())?.name;
+        Some(alloc::format!("resource {name}: replication needs the lease: start hastmon without --legacy-peers"))
     }
 
     /// The resolved configuration as text that loads as the same [`Config`] on the same node. Exceptions: secrets are

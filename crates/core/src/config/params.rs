@@ -59,6 +59,12 @@ pub(super) enum ValueKind {
     MetricsAddress,
     /// A number of bytes, or 0.
     Size { min: u64, max: u64 },
+    /// A replication lag in bytes.
+    Lag,
+    /// A replication mode.
+    Replication,
+    /// The name or number of a Unix group.
+    Group,
     /// A duration with a lower limit.
     Duration { min: Duration },
     /// A whole number in a range.
@@ -122,6 +128,11 @@ pub(super) struct Parameter {
 }
 
 impl Parameter {
+    /// Whether the keyword is a plausible host name in files of releases that did not know it.
+    pub(super) const fn is_likely_host(&self) -> bool {
+        matches!(self.name, Name::Http | Name::Postgresql | Name::Redis | Name::Replication)
+    }
+
     pub(super) fn is_allowed(&self, scope: Scope) -> bool {
         self.scopes.contains(&scope)
     }
@@ -163,6 +174,9 @@ parameters![
     (Statedir, "statedir", ValueKind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR, RESERVED),
     (History, "history", HISTORY, &[Top, TopNode], "16M", RESERVED),
     (Metrics, "metrics", ValueKind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458", RESERVED),
+    (Http, "http", ValueKind::MetricsAddress, &[Top, TopNode], "127.0.0.1:8459", CONTEXTUAL),
+    (RemoteApply, "remote_apply", ValueKind::Switch, &[Top, TopNode], "on", CONTEXTUAL),
+    (ControlGroup, "control_group", ValueKind::Group, &[Top, TopNode], "adm", CONTEXTUAL),
     (Realtime, "realtime", ValueKind::Switch, &[Top, TopNode], "off", RESERVED),
     (HardwareWatchdog, "hardware_watchdog", ValueKind::Device, &[Top, TopNode], "on", RESERVED),
     (MaxHooks, "max_hooks", HOOKS, &[Top, TopNode], "16", RESERVED),
@@ -173,6 +187,10 @@ parameters![
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
+    (Postgresql, "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),
+    (Redis, "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
+    (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
+    (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),
     (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),

@@ -152,6 +152,9 @@ pub(super) enum Problem<'a> {
         message = "write an IP address with :PORT, or only a port to listen on loopback; without a port it is 9458"
     )]
     MetricsAddress { word: &'a str, error: AddressError },
+    #[error("`{}` is not a port, or an IP address with a port", clip(.0))]
+    #[strum(message = "write 8459 to listen on loopback, or 0.0.0.0:8459 to listen on all addresses")]
+    HttpAddress(&'a str),
     #[error("`{}` is not a whole number", clip(.0))]
     NotANumber(&'a str),
     #[error("`{word}` must be from {min} to {max}")]
@@ -250,6 +253,31 @@ pub(super) enum Problem<'a> {
     #[error("resource `{}` has parts, so `exec` is not allowed in its `on` sections", clip(.resource))]
     #[strum(message = "write `exec` in the resource itself, at its position among the parts")]
     ExecBesideParts { resource: &'a str },
+
+    // Replication.
+    #[error("`{}` is not a replication mode", clip(.0))]
+    #[strum(message = "one of sync, strict, async")]
+    NotAReplicationMode(&'a str),
+    #[error("`{}` is not an absolute path", clip(.0))]
+    NotAbsolute(&'a str),
+    #[error("`{}` is not a valid option", clip(.0))]
+    #[strum(message = "write NAME=VALUE; a value with spaces must be in quotes")]
+    NotAnOption(&'a str),
+    #[error("the resource already has a part that replicates")]
+    #[strum(message = "give each database a resource of its own")]
+    TwoReplicatingParts,
+    #[error("no part of this resource can replicate")]
+    #[strum(message = "add `postgresql`, `redis` or an `exec` script that replicates, or remove this line")]
+    NothingReplicates,
+    #[error("Redis replicates only asynchronously")]
+    #[strum(message = "remove this line; a failover of Redis can lose the last writes")]
+    RedisIsAsync,
+    #[error("`postgresql` needs a secret, from which the replication password is derived")]
+    #[strum(message = "add `secret` with a long random text at the top of the file, the same on all nodes")]
+    PostgresqlNeedsSecret,
+    #[error("this part is missing for node `{}`", clip(.node))]
+    #[strum(message = "write it in the resource itself, and repeat it in `on NODE` only where it differs")]
+    NoDatabaseOn { node: &'a str },
 
     // Probes. A URL may hold credentials, so no message quotes one.
     #[error("this line has options but no probe")]

@@ -62,20 +62,37 @@ pub enum Part {
     Process(Vec<String>),
     /// A script among other parts.
     Exec(String),
+    /// A PostgreSQL server with streaming replication.
+    Postgresql {
+        /// The data directory.
+        directory: String,
+        /// Names and values, in the order of the file.
+        options: Vec<(String, String)>,
+    },
+    /// A Redis or Valkey server with replication.
+    Redis {
+        /// The path of the server's configuration file.
+        config: String,
+        /// Names and values, in the order of the file.
+        options: Vec<(String, String)>,
+    },
+    /// The script of a resource that has a `replication` line and no built-in database.
+    ReplicatedExec(String),
 }
 
 impl Program {
     /// Whether the resource can be killed at once, without its cooperation. A busy file system cannot, and for a script
     /// or an agent it is unknown.
     pub(super) fn can_kill_at_once(&self) -> bool {
-        let is_killable = |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_));
+        let is_killable =
+            |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_)) || part.is_database();
         matches!(self, Self::Parts(parts) if parts.iter().all(is_killable))
     }
 
     /// Whether a role change requires any action: scripts are notified, and hastmon takes or returns control of units
     /// and file systems.
     pub(crate) fn reacts_to_role_change(&self) -> bool {
-        let reacts = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. });
+        let reacts = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. }) || part.is_database();
         self.wants_notifications() || matches!(self, Self::Parts(parts) if parts.iter().any(reacts))
     }
 
@@ -87,18 +104,47 @@ impl Program {
     /// The equivalent configuration lines, with secrets unmasked, for hastmon's own state files. `None` if a value
     /// contains a newline.
     pub(crate) fn lines(&self) -> Option<String> {
-        let lines: Vec<String> = match self {
+        let mut lines: Vec<String> = match self {
             Self::Script(path) => [format!("exec {}", quote(path))].into(),
             Self::Parts(parts) => parts.iter().map(|part| part.line(false)).collect(),
         };
+        if matches!(self.replicated_part(), Some(Part::ReplicatedExec(_))) {
+            // Any mode marks the script as replicating.
+            lines.push("replication sync".to_owned());
+        }
         lines.iter().all(|line| !line.contains('\n')).then(|| lines.join("\n"))
     }
 
     /// Parses the output of [`lines`](Self::lines).
     pub(crate) fn from_lines(lines: &str) -> Option<Self> {
-        let text = format!("node a 192.0.2.1\nresource x {{\n{lines}\n}}");
+        if lines.is_empty() {
+            return Some(Self::Parts(Vec::new()));
+        }
+        let text = format!("secret unused\nnode a 192.0.2.1\nresource x {{\n{lines}\n}}");
         let config = super::load(&text, &super::NodeName::new("a").ok()?).config?;
         config.resources.into_iter().next().map(|resource| resource.exec)
+    }
+
+    /// The part that replicates, if there is one.
+    pub fn replicated_part(&self) -> Option<&Part> {
+        let Self::Parts(parts) = self else { return None };
+        parts.iter().find(|part| part.is_replicated())
+    }
+
+    /// The same program without the paths of its replicating part, which may differ between nodes.
+    pub(super) fn without_local_paths(&self) -> Self {
+        let Self::Parts(mut parts) = self.clone() else { return self.clone() };
+        for part in &mut parts {
+            match part {
+                Part::Postgresql { directory: path, options } | Part::Redis { config: path, options } => {
+                    "PATH".clone_into(path);
+                    options.retain(|(_, value)| !value.starts_with('/'));
+                }
+                Part::ReplicatedExec(path) => "PATH".clone_into(path),
+                _ => {}
+            }
+        }
+        Self::Parts(parts)
     }
 
     /// Whether any part has a value that is masked when displayed.
@@ -128,7 +174,7 @@ impl Program {
             Self::Parts(parts) => (None, Some(parts)),
         };
         let among_parts = parts.into_iter().flatten().filter_map(|part| match part {
-            Part::Exec(path) => Some(path),
+            Part::Exec(path) | Part::ReplicatedExec(path) => Some(path),
             _ => None,
         });
         script.into_iter().chain(among_parts).map(String::as_str)
@@ -177,6 +223,21 @@ enum Masking {
 }
 
 impl Part {
+    /// Whether the part keeps a copy of its data on each node that is not a witness.
+    pub const fn is_replicated(&self) -> bool {
+        self.is_database() || matches!(self, Self::ReplicatedExec(_))
+    }
+
+    /// Whether the part is a built-in database.
+    pub(super) const fn is_database(&self) -> bool {
+        matches!(self, Self::Postgresql { .. } | Self::Redis { .. })
+    }
+
+    /// Whether this part, written in an `on` section, takes the place of `common` on that node.
+    pub(super) fn replaces(&self, common: &Self) -> bool {
+        self.is_database() && core::mem::discriminant(self) == core::mem::discriminant(common)
+    }
+
     /// The part as a configuration line. With `masked`, possible secrets are hidden.
     pub(super) fn line(&self, masked: bool) -> String {
         self.line_with(if masked { Masking::All } else { Masking::Nothing })
@@ -186,6 +247,10 @@ impl Part {
         let masked = masking != Masking::Nothing;
         let word = |text: &String| quote(text).into_owned();
         let value = |text: &String| if masking == Masking::All { word(&mask::masked(text)) } else { word(text) };
+        let pair = |(name, text): &(String, String)| {
+            let shown = if masked && is_like_secret(name) { quote(MASK).into_owned() } else { value(text) };
+            format!("{name}={shown}")
+        };
         let (head, rest): (String, Vec<String>) = match self {
             Self::Address { address, prefix, interface } => {
                 (format!("address {address}/{prefix}"), interface.iter().map(word).collect())
@@ -196,14 +261,12 @@ impl Part {
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
             Self::Unit(name) => return format!("unit {}", word(name)),
-            Self::Exec(path) => return format!("exec {}", word(path)),
-            Self::Ocf { agent, parameters } => {
-                let shown = |(name, text): &(String, String)| {
-                    let shown = if masked && is_like_secret(name) { quote(MASK).into_owned() } else { value(text) };
-                    format!("{name}={shown}")
-                };
-                (format!("ocf {}", word(agent)), parameters.iter().map(shown).collect())
+            Self::Postgresql { directory, options } => {
+                (format!("postgresql {}", word(directory)), options.iter().map(pair).collect())
             }
+            Self::Redis { config, options } => (format!("redis {}", word(config)), options.iter().map(pair).collect()),
+            Self::Exec(path) | Self::ReplicatedExec(path) => return format!("exec {}", word(path)),
+            Self::Ocf { agent, parameters } => (format!("ocf {}", word(agent)), parameters.iter().map(pair).collect()),
             Self::Process(words) => {
                 let mut is_secret = false;
                 let shown = |text: &String| {
@@ -231,7 +294,9 @@ impl Part {
                     message = mask::remove_from(&message, word);
                 }
             }
-            Self::Ocf { parameters, .. } => {
+            Self::Ocf { parameters, .. }
+            | Self::Postgresql { options: parameters, .. }
+            | Self::Redis { options: parameters, .. } => {
                 for (name, value) in parameters {
                     let remove = if is_like_secret(name) { mask::remove_value } else { mask::remove_from };
                     message = remove(&message, value);
@@ -244,7 +309,7 @@ impl Part {
                     message = remove(&message, word);
                 }
             }
-            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) => {}
+            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
         message
     }
@@ -257,6 +322,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
     let (part, max_words) = match name {
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
+        Name::Postgresql | Name::Redis => return database(name, words),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => (address(word)?, 2),
@@ -268,6 +334,8 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
 pub(super) const fn usage(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
+        Name::Postgresql => "postgresql DIRECTORY [NAME=VALUE ...]",
+        Name::Redis => "redis CONFIG_FILE [NAME=VALUE ...]",
         Name::Unit => "unit NAME",
         Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...]",
         Name::Process => "process PROGRAM [ARGUMENT ...]",
@@ -334,18 +402,44 @@ fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
     if !name.split_once(':').is_some_and(|(provider, agent)| is_name(provider) && is_name(agent)) {
         return Err((0, Problem::NotAnAgent(agent)));
     }
+    Ok(Part::Ocf { agent: name.to_owned(), parameters: pairs(parameters, 1, Problem::NotAParameter)? })
+}
+
+fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let (path, options) = words.split_first().ok_or((0, Problem::IncompletePart { form: usage(name) }))?;
+    let trimmed = path.trim_end_matches('/');
+    if !trimmed.starts_with('/') {
+        return Err((0, Problem::NotAbsolute(path)));
+    }
+    if path.len() > MAX_PATH_LEN {
+        return Err((0, Problem::LongPath(MAX_PATH_LEN)));
+    }
+    let (path, options) = (trimmed.to_owned(), pairs(options, 1, Problem::NotAnOption)?);
+    Ok(if name == Name::Redis {
+        Part::Redis { config: path, options }
+    } else {
+        Part::Postgresql { directory: path, options }
+    })
+}
+
+/// Parses words of the form `NAME=VALUE`. `first` is the index of the first one in its line.
+pub(super) fn pairs<'t>(
+    parameters: &'t [Cow<'t, str>],
+    first: usize,
+    invalid: fn(&'t str) -> Problem<'t>,
+) -> Result<Vec<(String, String)>, (usize, Problem<'t>)> {
     let mut found: Vec<(String, String)> = Vec::with_capacity(parameters.len());
-    for (at, word) in (1..).zip(parameters) {
+    for (at, word) in (first..).zip(parameters) {
         let is_name =
             |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
         let pair = word.split_once('=').filter(|(name, _)| is_name(name));
-        let (name, value) = pair.ok_or((at, Problem::NotAParameter(word)))?;
+        let (name, value) = pair.ok_or_else(|| (at, invalid(word)))?;
         if found.iter().any(|(known, _)| known == name) {
             return Err((at, Problem::ParameterTwice { name }));
         }
         found.push((name.to_owned(), value.to_owned()));
     }
-    Ok(Part::Ocf { agent: name.to_owned(), parameters: found })
+    Ok(found)
 }
 
 fn process<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {

@@ -14,7 +14,6 @@ use super::limits::*;
 use super::params::{Name, Scope};
 use super::probe::{CheckFailure, Probe};
 use super::problem::{Hold, Problem};
-use super::program::{Part, Program};
 use super::stop_times;
 use super::syntax::{Section, Setting};
 use super::value::Value;
@@ -23,6 +22,8 @@ use crate::config::reachability::{self, NodeAddresses};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
+
+mod parts;
 
 /// The configuration of one node. It is complete only if no error has been reported.
 pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) -> Config {
@@ -43,6 +44,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
                     check_remotes(section, own, problems);
                 }
                 check_resource(section, &layers, node, problems);
+                parts::check(file, section, problems);
                 let resource = resource(section, &layers, file, cluster);
                 let own_addresses = match (cluster, own) {
                     (Some(cluster), _) => Vec::from([cluster.address().clone()]),
@@ -66,6 +68,9 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         statedir: layers.path(Name::Statedir).unwrap_or_else(|| DEFAULT_STATEDIR.to_owned()),
         history_bytes: layers.get(Name::History, Value::try_as_size).unwrap_or(DEFAULT_HISTORY_BYTES),
         metrics: layers.get(Name::Metrics, Value::try_as_address),
+        http: layers.get(Name::Http, Value::try_as_address),
+        remote_apply: layers.switch(Name::RemoteApply, false),
+        control_group: layers.get(Name::ControlGroup, Value::try_as_group),
         notify: layers.path(Name::Notify),
         realtime: layers.switch(Name::Realtime, false),
         hardware_watchdog: layers.get(Name::HardwareWatchdog, Value::try_as_device).flatten(),
@@ -105,6 +110,13 @@ fn report_missing_sections(without_section: &[&Section], all: bool, node: &NodeN
     for section in without_section {
         let problem = Problem::NoSection { resource: &section.name, node, nodes: node_names(section).collect() };
         problems.report(section.name_span.clone(), &problem);
+    }
+}
+
+fn all_nodes(section: &Section, cluster: Option<Cluster<'_>>) -> Vec<String> {
+    match cluster {
+        Some(cluster) => cluster.names().map(str::to_owned).collect(),
+        None => node_names(section).map(str::to_owned).collect(),
     }
 }
 
@@ -212,7 +224,7 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
         if let Some(exec) = own {
             problems.report(exec.span.clone(), &Problem::ExecBesideParts { resource: &section.name });
         }
-    } else if layers.find(Name::Exec).is_none() && !layers.damaged() {
+    } else if layers.find(Name::Exec).is_none() && !layers.damaged() && !parts::has_only_requirements(section) {
         let problem = Problem::NoExec { resource: &section.name, node: node.as_str() };
         problems.report(section.name_span.clone(), &problem);
     }
@@ -304,21 +316,6 @@ fn count_witnesses(section: &Section, file: &Section) -> u32 {
     u32::try_from(not_called.min(by_role + without).max(by_role)).unwrap_or(u32::MAX)
 }
 
-/// The resource's parts, including its own `exec` script. Without parts, the innermost `exec` script.
-fn program(section: &Section, layers: &Layers<'_>) -> Program {
-    if !section.has_parts {
-        return Program::Script(layers.path(Name::Exec).unwrap_or_default());
-    }
-    let own = section.setting(Name::Exec).and_then(|setting| match &setting.value {
-        Some(Value::Path(path)) => Some((setting.span.start, Part::Exec(path.clone()))),
-        _ => None,
-    });
-    let parts = section.parts.iter().map(|line| (line.keyword.start, line.part.clone()));
-    let mut parts: Vec<(usize, Part)> = parts.chain(own).collect();
-    parts.sort_by_key(|(start, _)| *start);
-    Program::Parts(parts.into_iter().map(|(_, part)| part).collect())
-}
-
 fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
     // Files with `node` lines use the current defaults; other files use those of 0.3.
     let default = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
@@ -326,7 +323,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     // Two heartbeats, which is never longer than the lease.
     let timeout = if file.has_lines { DEFAULT_TIMEOUT.min(heartbeat_interval * 2) } else { DEFAULT_TIMEOUT };
     let complaint_count = layers.count(Name::ComplaintCount, DEFAULT_COMPLAINT_COUNT);
-    let exec = program(section, layers);
+    let exec = parts::program(section, layers);
     let written = [Name::StopTimeout, Name::KillTimeout].map(|name| layers.get(name, Value::try_as_duration));
     let (stop_timeout, kill_timeout, stop_defaults) = stop_times::resolve(&exec, written.into(), heartbeat_interval);
     let (checks, on_check_failure) = layers.checks();
@@ -341,14 +338,14 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     // A long stop budget extends the default lease instead of causing an error.
     let lease = if file.has_lines { lease.max(stop_budget) } else { lease };
     let derived = cluster.map(|cluster| cluster.derive(section));
-    let remotes = derived.as_ref().map(|derived| derived.remotes.clone());
+    let remotes =
+        derived.as_ref().map(|derived| derived.remotes.clone()).filter(|_| layers.find(Name::Remote).is_none());
     let by_rank = derived.as_ref().map_or(DEFAULT_PRIORITY, |derived| derived.priority);
     Resource {
         name: section.name.clone(),
         exec,
-        remotes: remotes
-            .filter(|_| layers.find(Name::Remote).is_none())
-            .unwrap_or_else(|| layers.addresses(Name::Remote)),
+        replication: parts::replication(file, section),
+        remotes: remotes.unwrap_or_else(|| layers.addresses(Name::Remote)),
         friends: layers.friends(derived.as_ref()),
         priority: layers.get(Name::Priority, Value::try_as_priority).unwrap_or(by_rank),
         weight: layers.get(Name::Weight, Value::try_as_weight).unwrap_or(DEFAULT_WEIGHT),
@@ -381,10 +378,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
         notify: layers.path(Name::Notify),
         key: layers.key(),
-        nodes: match cluster {
-            Some(cluster) => cluster.names().map(str::to_owned).collect(),
-            None => node_names(section).map(str::to_owned).collect(),
-        },
+        nodes: all_nodes(section, cluster),
         shared: SharedSettings::default(),
         own_addresses: Vec::new(),
         peer_names: Vec::new(),
@@ -483,8 +477,7 @@ impl<'a> Layers<'a> {
     }
 
     fn key(&self) -> Option<Key> {
-        let section =
-            self.present().find(|section| !section.keys.is_empty() || section.setting(Name::Secret).is_some())?;
+        let section = self.present().find(|section| section.has_secret())?;
         let key = Self([section.keys.last(), Some(section), None, None]);
         let algorithm = key.get(Name::Algorithm, Value::try_as_algorithm).unwrap_or(DEFAULT_ALGORITHM);
         Some(Key::new(algorithm, key.get(Name::Secret, Value::try_as_secret)?))

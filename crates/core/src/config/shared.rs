@@ -68,9 +68,10 @@ impl SharedSettings {
         pairs.push(("nodes".to_owned(), shorten(nodes.join(" "))));
         pairs.push((format!("lease{REVISED}"), format_duration(resource.lease)));
         if let Program::Parts(_) = &resource.exec {
-            let shown = resource.exec.to_string();
+            let exec = resource.exec.without_local_paths();
+            let shown = exec.to_string();
             // The other form would reveal a password.
-            if shown == resource.exec.beta_display() {
+            if shown == exec.beta_display() {
                 pairs.push((PARTS.to_owned(), shorten(shown.clone())));
             }
             pairs.push((format!("{PARTS}{REVISED}"), shorten(shown)));
@@ -81,6 +82,13 @@ impl SharedSettings {
                 let lines: Vec<String> = probes.iter().map(|probe| probe.line(true)).collect();
                 pairs.push((name.to_owned(), digest(&lines.join("\n"))));
             }
+        }
+        if let Some(replication) = &resource.replication {
+            let mut data_nodes = replication.data_nodes.clone();
+            data_nodes.sort_unstable();
+            pairs.push(("replication".to_owned(), replication.mode.as_str().to_owned()));
+            pairs.push(("data nodes".to_owned(), shorten(data_nodes.join(" "))));
+            pairs.extend(dump::value(resource, Name::MaxLag).map(|lag| ("max_lag".to_owned(), lag)));
         }
         Self::new(pairs)
     }
@@ -119,7 +127,7 @@ impl SharedSettings {
 pub(super) fn is_compared(parameter: &Parameter) -> bool {
     parameter.is_allowed(Scope::Resource)
         && parameter.is_allowed(Scope::ResourceNode)
-        && !matches!(parameter.kind, ValueKind::Path | ValueKind::Probe)
+        && !matches!(parameter.kind, ValueKind::Path | ValueKind::Probe | ValueKind::Part)
         && parameter.name != Name::InheritLocale
 }
 

@@ -18,7 +18,7 @@ use super::probe::Probe;
 use super::problem::Problem;
 use super::secret::{self, AfterSecret};
 use super::value::{self, NodeLine, Value, Word};
-use part::PartLine;
+pub(super) use part::PartLine;
 use probe::ProbeLine;
 
 mod alpha;
@@ -76,6 +76,16 @@ impl Section {
     /// The probes of the `check` lines or of the `require` lines, in file order.
     pub(super) fn probes(&self, name: Name) -> impl Iterator<Item = &Probe> {
         self.probes.iter().filter(move |line| line.name == name).map(|line| &line.probe)
+    }
+
+    /// This section and its `on` sections.
+    pub(super) fn with_nodes(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(&self.node_sections)
+    }
+
+    /// Whether the section sets a secret, valid or not.
+    pub(super) fn has_secret(&self) -> bool {
+        !self.keys.is_empty() || self.setting(Name::Secret).is_some()
     }
 
     /// The sections of one kind inside this one.
@@ -517,6 +527,7 @@ impl<'t> Parser<'t, '_> {
     /// Adds a finished section to its parent.
     fn attach(&mut self, section: Section) {
         let parent = self.current();
+        parent.has_parts |= section.scope == Scope::ResourceNode && section.has_parts;
         let list = match section.scope {
             Scope::Key => &mut parent.keys,
             Scope::Resource => &mut parent.resources,
@@ -593,6 +604,7 @@ impl<'t> Parser<'t, '_> {
         let scope = self.scope();
         if (self.later_keywords_are_hosts && self.next_is_alpha_host(parameter))
             || self.next_is_host_named_like_probe(parameter)
+            || self.next_is_host_named_like_service(parameter)
         {
             return self.next();
         }

@@ -301,7 +301,10 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::CheckFailure => CheckFailure::ALL[index % 3].as_str().to_owned(),
         ValueKind::Secret => format!("\"secret number {index}\""),
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
-        ValueKind::Include | ValueKind::Part | ValueKind::Probe => unreachable!(),
+        ValueKind::Group => format!("group{index}"),
+        ValueKind::Lag | ValueKind::Replication | ValueKind::Include | ValueKind::Part | ValueKind::Probe => {
+            unreachable!()
+        }
     }
 }
 
@@ -330,7 +333,8 @@ fn innermost_section_wins_regardless_of_file_order() {
                 let outcome = load(&text, &node("a"));
                 let config = outcome.config.unwrap_or_else(|| panic!("{text}\n{}", rendered(&text, "a")));
                 let found = dump::value(&config.resources[0], parameter.name)
-                    .or_else(|| dump::top_value(&config, parameter.name));
+                    .or_else(|| dump::top_value(&config, parameter.name))
+                    .or_else(|| (parameter.name == Name::RemoteApply).then(|| "off".to_owned()));
                 assert_eq!(found.as_ref(), Some(expected), "{text}");
             }
         }
@@ -514,6 +518,10 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         }
         ValueKind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
         ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
+        ValueKind::Group => "g[a-z]{3}".boxed(),
+        ValueKind::Lag => "[1-9]MB".boxed(),
+        ValueKind::Replication => "sync|strict|async".boxed(),
+        ValueKind::MetricsAddress if parameter.name == Name::Http => "[1-9][0-9]{0,3}".boxed(),
         ValueKind::MetricsAddress => prop_oneof![
             "(tcp4://)?127\\.0\\.0\\.[1-9](:[1-9][0-9]{0,3})?",
             ":?[1-9][0-9]{0,3}",
@@ -541,10 +549,14 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
     }
 }
 
-/// Whether a parameter has no simple value, or is only valid with `node` lines.
+/// Whether a parameter has no simple value, changes the parts, or is only valid with `node` lines.
 fn is_structural(parameter: &Parameter) -> bool {
     let is_of_lines = matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback);
-    is_of_lines || matches!(parameter.kind, ValueKind::Section { .. } | ValueKind::Include | ValueKind::Part)
+    is_of_lines
+        || matches!(
+            parameter.kind,
+            ValueKind::Section { .. } | ValueKind::Include | ValueKind::Part | ValueKind::Replication
+        )
 }
 
 /// A random subset of the parameters allowed in a scope, always including `needed`.

@@ -19,6 +19,7 @@ use super::limits::{
 use super::params::{self, Name, Parameter, ValueKind};
 use super::probe::CheckFailure;
 use super::problem::Problem;
+use super::replication::ReplicationMode;
 use crate::time::Duration;
 use crate::types::Role;
 
@@ -49,6 +50,8 @@ pub(super) enum Value {
     Addresses(Vec<Address>),
     Duration(Duration),
     Size(u64),
+    Replication(ReplicationMode),
+    Group(String),
     Count(u32),
     Priority(i32),
     Weight(i32),
@@ -78,6 +81,13 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::Path => path(text_ref, MAX_PATH_LEN).map(Value::Path),
         ValueKind::Control => control(text_ref).map(Value::Path),
         ValueKind::Address => single_address(text_ref).map(Value::Address),
+        ValueKind::MetricsAddress if parameter.name == Name::Http => http_address(text_ref).map(Value::Address),
+        ValueKind::Lag => parse_size(text_ref).map(Value::Size).ok_or(Problem::NotASize(text_ref)),
+        ValueKind::Replication => {
+            text_ref.parse().map(Value::Replication).map_err(|_| Problem::NotAReplicationMode(text_ref))
+        }
+        ValueKind::Group if text.is_empty() => Err(Problem::EmptyName),
+        ValueKind::Group => Ok(Value::Group(text_ref.to_owned())),
         ValueKind::MetricsAddress => Address::parse_metrics(text_ref)
             .map(Value::Address)
             .map_err(|error| Problem::MetricsAddress { word: text_ref, error }),
@@ -133,8 +143,10 @@ pub(super) fn node_line(
         return None;
     }
     let rest: Vec<Word<'_>> = words.collect();
-    // Released versions accept `check` and `require` as host names.
-    let is_keyword = |word: &&Word<'_>| params::find(&word.text).is_some_and(|found| found.kind != ValueKind::Probe);
+    // Released versions accept words such as `check` and `redis` as host names.
+    let is_keyword = |word: &&Word<'_>| {
+        params::find(&word.text).is_some_and(|found| found.kind != ValueKind::Probe && !found.is_likely_host())
+    };
     if let Some(stray) = rest.iter().skip(1).find(is_keyword) {
         problems.report(stray.span.clone(), &Problem::TextAfterNodeLine { name: &name.text });
         return None;
@@ -220,6 +232,11 @@ fn single_address(text: &str) -> Result<Address, Problem<'_>> {
     Address::parse_single(text).map_err(|error| Problem::Address { word: text, error })
 }
 
+/// Parses the address of the web server, which has no default port.
+fn http_address(text: &str) -> Result<Address, Problem<'_>> {
+    Address::parse_metrics(text).ok().filter(|_| Address::has_port(text)).ok_or(Problem::HttpAddress(text))
+}
+
 pub(super) fn switch(text: &str) -> Result<bool, Problem<'_>> {
     match text {
         "on" => Ok(true),
@@ -295,6 +312,13 @@ fn size<'t>(word: &'static str, text: &'t str, min: u64, max: u64) -> Result<u64
     let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
     let bytes = bytes.filter(|bytes| *bytes == 0 || (min..=max).contains(bytes));
     bytes.ok_or_else(|| out_of_range(word, format_size(min), format_size(max)))
+}
+
+/// Parses a number of bytes such as `4096`, `512k`, `1MB` or `2GiB`, in either case. All units are powers of 1024.
+pub fn parse_size(text: &str) -> Option<u64> {
+    let text = text.to_ascii_lowercase();
+    let binary = text.strip_suffix("ib").filter(|rest| rest.ends_with(['k', 'm', 'g']));
+    size("", binary.or_else(|| text.strip_suffix('b')).unwrap_or(&text), 0, u64::MAX).ok()
 }
 
 pub(super) fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {

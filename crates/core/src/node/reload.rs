@@ -74,6 +74,8 @@ impl Daemon {
             self.on_reload_failed(step, STOPPING.to_string(), None);
         } else if config.resources.is_empty() && !self.resources.is_empty() {
             self.on_reload_failed(step, NO_RESOURCE.to_string(), None);
+        } else if let Some(why) = config.why_not_legacy().filter(|_| self.protocol == PeerProtocol::Legacy) {
+            self.on_reload_failed(step, why, None);
         } else if let Some(why) = self.why_not_change_nodes(&config).or_else(|| self.why_not_rename(step.now, &config))
         {
             self.on_reload_failed(step, why, None);

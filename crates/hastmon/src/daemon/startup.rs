@@ -55,6 +55,8 @@ enum StartError {
     Socket(#[from] SocketError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error("Cannot start: {0}")]
+    NeedsLease(String),
     #[error("Cannot go to the background: {0}")]
     Background(io::Error),
     #[error("Cannot start: {0}")]
@@ -74,6 +76,7 @@ impl StartError {
             Self::Socket(error) => error.exit_code(),
             Self::Store(error) => error.exit_code(),
             Self::Background(_) | Self::System(_) => sysexits::OSERR,
+            Self::NeedsLease(_) => sysexits::CONFIG,
             Self::MayStillRun(_) => sysexits::REFUSED,
         }
     }
@@ -147,12 +150,17 @@ fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLoca
     })
 }
 
+fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<Config, StartError> {
+    let config = source.load()?;
+    config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(config), |why| Err(StartError::NeedsLease(why)))
+}
+
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
     raise_priority();
     title::set_short_name();
     let again = fork_server::restart_args(args.foreground)?;
     let source = ConfigSource::new(&args.common)?;
-    let mut config = source.load()?;
+    let mut config = load(&source, args)?;
     let limit = process::raise_descriptor_limit()?;
 
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, previous_exit_timeout(&config))?));

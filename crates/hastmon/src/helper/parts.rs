@@ -169,6 +169,9 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let owner = Owner { resource: &resource, node, number: programs };
                 Box::new(process::Process::new(program, owner, launcher))
             }
+            Part::Postgresql { .. } | Part::Redis { .. } | Part::ReplicatedExec(_) => {
+                return Err(format!("{part}: this version cannot run a replicating part"));
+            }
             Part::Exec(path) => {
                 let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);
                 Box::new(script.with_kill_support(options.defaults.kill.is_none()))

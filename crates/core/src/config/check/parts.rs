@@ -37,6 +37,9 @@ fn exclusive_key(part: &Part) -> Option<(&'static str, String)> {
         Part::Address { address, .. } => Some(("this address", address.to_string())),
         Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
         Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
-        Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => None,
+        Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {
+            Some(("this database", path.clone()))
+        }
+        Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,
     }
 }

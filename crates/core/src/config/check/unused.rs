@@ -30,11 +30,6 @@ fn no_effect(setting: &Setting, why: &'static str, problems: &mut Problems) {
     problems.report(setting.span.clone(), &Problem::NoEffect { word: setting.parameter.keyword, why });
 }
 
-/// A section and its `on` sections.
-fn with_nodes(section: &Section) -> impl Iterator<Item = &Section> {
-    [section].into_iter().chain(&section.node_sections)
-}
-
 /// `on` sections that apply to no node, or that miss this host by its domain.
 fn check_names(file: &Section, node: &str, problems: &mut Problems) {
     let in_resources = || file.resources.iter().flat_map(|resource| &resource.node_sections);
@@ -76,7 +71,7 @@ fn check_scripts(file: &Section, problems: &mut Problems) {
     for resource in
         file.resources.iter().filter(|resource| resource.has_parts && resource.setting(Name::Exec).is_none())
     {
-        for pidfile in with_nodes(resource).filter_map(|section| section.setting(Name::Pidfile)) {
+        for pidfile in resource.with_nodes().filter_map(|section| section.setting(Name::Pidfile)) {
             no_effect(
                 pidfile,
                 "it applies to the process that an `exec` script starts, and the resource has no script",
@@ -87,7 +82,7 @@ fn check_scripts(file: &Section, problems: &mut Problems) {
 }
 
 fn check_fencing(file: &Section, problems: &mut Problems) {
-    let has_fence = |section: &Section| with_nodes(section).any(|section| section.setting(Name::Fence).is_some());
+    let has_fence = |section: &Section| section.with_nodes().any(|section| section.setting(Name::Fence).is_some());
     if has_fence(file) {
         return;
     }
@@ -100,17 +95,18 @@ fn check_fencing(file: &Section, problems: &mut Problems) {
     };
     let top = (!file.resources.iter().any(has_fence)).then_some(file);
     let unfenced = file.resources.iter().filter(|resource| !has_fence(resource)).chain(top);
-    for setting in unfenced.flat_map(with_nodes).flat_map(|section| &section.settings).filter(needs_fence) {
+    for setting in unfenced.flat_map(Section::with_nodes).flat_map(|section| &section.settings).filter(needs_fence) {
         no_effect(setting, "no `fence` script is set", problems);
     }
 }
 
 /// `on_check_failure` where no `check` line could trigger it.
 fn check_reaction(file: &Section, problems: &mut Problems) {
-    let has_check = |section: &Section| with_nodes(section).any(|section| section.probes(Name::Check).next().is_some());
+    let has_check =
+        |section: &Section| section.with_nodes().any(|section| section.probes(Name::Check).next().is_some());
     let top = (!file.resources.iter().any(has_check)).then_some(file);
     let unchecked = file.resources.iter().filter(|resource| !has_check(resource)).chain(top);
-    for setting in unchecked.flat_map(with_nodes).filter_map(|section| section.setting(Name::OnCheckFailure)) {
+    for setting in unchecked.flat_map(Section::with_nodes).filter_map(|section| section.setting(Name::OnCheckFailure)) {
         no_effect(setting, "there is no `check` line that it applies to", problems);
     }
 }

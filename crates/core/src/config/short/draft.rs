@@ -67,6 +67,8 @@ struct DraftResource {
     probes: Probes,
     /// The probes of each node's `on` section.
     node_probes: Vec<Probes>,
+    /// The parts that each node's `on` section replaces.
+    node_parts: Vec<Vec<Part>>,
 }
 
 /// The shortened configuration written so far.
@@ -92,14 +94,21 @@ impl Draft {
                 let names: Vec<_> = eligible.iter().map(|line| quote(&line.name)).collect();
                 settings.set(Name::Nodes, names.join(" "));
             }
-            let parts = match &resource.exec {
+            let mut parts = match &resource.exec {
                 Program::Parts(parts) => parts.clone(),
                 Program::Script(_) => Vec::new(),
             };
             let probes = Probes::of(resource, &Probes::default());
             let of_node = |node: &String| wanted.on(node, at).map(|own| Probes::of(own, &probes)).unwrap_or_default();
             let node_probes = nodes.iter().map(of_node).collect();
-            DraftResource { name: resource.name.clone(), parts, settings, on: on(), probes, node_probes }
+            let own_parts = |node: &String| match wanted.on(node, at).map(|own| &own.exec) {
+                Some(Program::Parts(own)) => own.iter().filter(|part| !parts.contains(part)).cloned().collect(),
+                _ => Vec::new(),
+            };
+            let node_parts = nodes.iter().map(own_parts).collect();
+            // A replicating script may be set only in `on` sections.
+            parts.retain(|part| !matches!(part, Part::ReplicatedExec(path) if path.is_empty()));
+            DraftResource { name: resource.name.clone(), parts, settings, on: on(), probes, node_probes, node_parts }
         });
         let resources = resources.collect();
         let mut top = Settings::default();
@@ -274,10 +283,11 @@ impl Draft {
             });
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
             resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
-            for ((node, settings), probes) in self.nodes.iter().zip(&resource.on).zip(&resource.node_probes) {
-                let probes = probes.lines(masked);
-                if !settings.0.is_empty() || !probes.is_empty() || !self.has_lines() {
-                    write_section(&mut write, "\t", node, settings, probes);
+            let own = resource.node_parts.iter().zip(&resource.node_probes);
+            for ((node, settings), (parts, probes)) in self.nodes.iter().zip(&resource.on).zip(own) {
+                let lines: Vec<_> = parts.iter().map(|part| part.line(masked)).chain(probes.lines(masked)).collect();
+                if !settings.0.is_empty() || !lines.is_empty() || !self.has_lines() {
+                    write_section(&mut write, "\t", node, settings, lines);
                 }
             }
             write("}\n".into());
@@ -360,9 +370,9 @@ fn line(indent: &str, name: Name, value: &str) -> String {
 }
 
 /// Writes an `on NODE` section, on one line if it has a single setting or probe.
-fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, settings: &Settings, probes: Vec<String>) {
+fn write_section(write: &mut impl FnMut(String), indent: &str, node: &str, settings: &Settings, more: Vec<String>) {
     let node = quote(node);
-    let lines: Vec<String> = settings.sorted().map(|(name, value)| line("", name, value)).chain(probes).collect();
+    let lines: Vec<String> = settings.sorted().map(|(name, value)| line("", name, value)).chain(more).collect();
     if let [only] = lines.as_slice() {
         return write(format!("{indent}on {node} {{ {} }}\n", only.trim_end()));
     }

@@ -53,16 +53,19 @@ struct ResolvedCluster {
 /// are written before them.
 const DEPENDENT: [&[Name]; 2] = [
     &[Name::RoleOnStart, Name::Priority, Name::Remote, Name::Friends, Name::Notify, Name::StopTimeout],
-    &[Name::Lease, Name::Timeout, Name::FenceShared],
+    &[Name::Lease, Name::Timeout, Name::FenceShared, Name::MaxLag],
 ];
 
 /// Daemon-wide settings.
-const DAEMON_SETTINGS: [Name; 10] = [
+const DAEMON_SETTINGS: [Name; 13] = [
     Name::Control,
     Name::Listen,
     Name::Statedir,
     Name::History,
     Name::Metrics,
+    Name::Http,
+    Name::RemoteApply,
+    Name::ControlGroup,
     Name::Realtime,
     Name::HardwareWatchdog,
     Name::MaxHooks,

@@ -4,9 +4,11 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::super::address::Address;
 use super::super::lexer::{Lexeme, Token};
 use super::super::params::{self, Name, Parameter, ValueKind};
 use super::super::problem::Problem;
+use super::super::replication::ReplicationMode;
 use super::super::value::Word;
 use super::{Parser, looks_like_keyword, raw};
 
@@ -16,6 +18,22 @@ impl<'t> Parser<'t, '_> {
         self.hide_in_key(marker);
         self.problems.report(marker.span.clone(), &Problem::NoParameter);
         while self.next_if(|next, _| !next.first_on_line).is_some() {}
+    }
+
+    /// Whether the next token continues a list of hosts, although it is a keyword such as `redis`. Released versions
+    /// read it as a host, so it remains one unless the keyword's kind of value follows.
+    pub(super) fn next_is_host_named_like_service(&mut self, list: &Parameter) -> bool {
+        let takes_hosts = matches!(list.kind, ValueKind::Address | ValueKind::Addresses { .. });
+        let Some(keyword) = self.next_keyword().filter(|next| takes_hosts && next.is_likely_host()) else {
+            return false;
+        };
+        let value = self.tokens.clone().nth(1).filter(|token| !token.first_on_line);
+        let value = value.map_or("", |token| raw(self.text, &token)).trim_matches('"');
+        match keyword.name {
+            Name::Http => !Address::has_port(value),
+            Name::Replication => value.parse::<ReplicationMode>().is_err(),
+            _ => !value.starts_with('/'),
+        }
     }
 
     /// Warns if a `#` touches the end of a value.
@@ -109,13 +127,14 @@ impl<'t> Parser<'t, '_> {
             return exact;
         }
         next.filter(|next| next.span.start < self.problems.line_end(word.span.start))?;
+        let begins_line = self.text.get(..word.span.start)?.trim_end_matches([' ', '\t']).ends_with('\n');
         if exact.is_some() {
             // `witness` and `node` are common names of hosts.
             return exact.filter(|parameter| {
                 !matches!(parameter.kind, ValueKind::Node | ValueKind::Names | ValueKind::Include)
+                    && (begins_line || !parameter.is_likely_host())
             });
         }
-        let begins_line = self.text.get(..word.span.start)?.trim_end_matches([' ', '\t']).ends_with('\n');
         let near = (begins_line && looks_like_keyword(text)).then(|| params::suggest_first(text, self.scope()));
         near.flatten()
             .filter(|parameter| parameter.is_contextual && !matches!(parameter.name, Name::Node | Name::Nodes))

@@ -100,13 +100,17 @@ fn location_prefix(locations: &SourceLocations, resource: &str, part: &Part) -> 
 fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocations, found: &mut Findings) {
     for part in parts {
         match part {
-            Part::Exec(_) | Part::Ocf { .. } => return,
+            Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. } => return,
             Part::Process(words) => {
                 let program = words.first().filter(|path| Path::new(path).exists() || !parts::is_on_any(parts, path));
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
-            Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => {}
+            Part::Address { .. }
+            | Part::Filesystem { .. }
+            | Part::Unit(_)
+            | Part::Postgresql { .. }
+            | Part::Redis { .. } => {}
         }
     }
 }

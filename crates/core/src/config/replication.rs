@@ -1,0 +1,40 @@
+//! The replication settings of a resource whose nodes each keep a copy of its data.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+/// How a resource replicates. All its nodes have the same value, witnesses included.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// When a write is acknowledged.
+    pub mode: ReplicationMode,
+    /// [`ReplicationMode::Async`] only: a standby that lags by more bytes than this is not promoted automatically.
+    pub max_lag: u64,
+    /// The nodes that are not witnesses, in the order of the file.
+    pub data_nodes: Vec<String>,
+}
+
+/// When the primary acknowledges a write.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString,
+)]
+#[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
+pub enum ReplicationMode {
+    /// Once the in-sync standbys have it. Without a standby, the primary continues alone.
+    #[default]
+    Sync,
+    /// Once the in-sync standbys have it. Without a standby, writes wait.
+    Strict,
+    /// At once. A failover can lose the last writes.
+    Async,
+}
+
+impl ReplicationMode {
+    /// The keyword in the configuration.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+}

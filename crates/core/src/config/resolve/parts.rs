@@ -1,0 +1,126 @@
+//! Resolves what runs a resource on one node: its script or parts, and how they replicate.
+
+use alloc::borrow::ToOwned as _;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::super::diagnostic::Problems;
+use super::super::limits::DEFAULT_MAX_LAG;
+use super::super::params::Name;
+use super::super::problem::Problem;
+use super::super::program::{Part, Program};
+use super::super::replication::{Replication, ReplicationMode};
+use super::super::syntax::{PartLine, Section};
+use super::super::value::Value;
+use super::super::{cluster, short_name};
+use super::{Layers, node_names};
+use crate::types::Role;
+
+/// The resource's parts, including its own `exec` script. Without parts, the innermost `exec` script.
+pub(super) fn program(section: &Section, layers: &Layers<'_>) -> Program {
+    let database = databases(section).next();
+    let script_replicates = database.is_none() && section.setting(Name::Replication).is_some();
+    if !section.has_parts {
+        return match layers.path(Name::Exec) {
+            path if script_replicates => Program::Parts([Part::ReplicatedExec(path.unwrap_or_default())].into()),
+            None if has_only_requirements(section) => Program::Parts(Vec::new()),
+            path => Program::Script(path.unwrap_or_default()),
+        };
+    }
+    let script = section.setting(Name::Exec).and_then(|setting| {
+        let path = setting.value.clone()?.try_as_path()?;
+        Some((setting.span.start, if script_replicates { Part::ReplicatedExec(path) } else { Part::Exec(path) }))
+    });
+    let [own, ..] = layers.0;
+    let on_this_node = |line: &PartLine| {
+        let replacement = own.into_iter().flat_map(|own| &own.parts).find(|own| own.part.replaces(&line.part));
+        (line.keyword.start, replacement.unwrap_or(line).part.clone())
+    };
+    let lines = section.parts.iter().filter(|line| !line.part.is_replicated()).chain(database);
+    let mut parts: Vec<(usize, Part)> = lines.map(on_this_node).chain(script).collect();
+    parts.sort_by_key(|(start, _)| *start);
+    Program::Parts(parts.into_iter().map(|(_, part)| part).collect())
+}
+
+/// Whether the resource has `require` lines and no script of its own.
+pub(super) fn has_only_requirements(section: &Section) -> bool {
+    section.with_nodes().any(|section| section.probes(Name::Require).next().is_some())
+        && section.with_nodes().all(|section| section.setting(Name::Exec).is_none())
+        && section.setting(Name::Replication).is_none()
+}
+
+/// The `postgresql` and `redis` lines of a section, then those of its `on` sections.
+fn databases(section: &Section) -> impl Iterator<Item = &PartLine> {
+    section.with_nodes().flat_map(|section| &section.parts).filter(|line| line.part.is_replicated())
+}
+
+/// The replication settings, which do not depend on the node.
+pub(super) fn replication(file: &Section, section: &Section) -> Option<Replication> {
+    let layers = Layers([None, Some(section), None, None]);
+    let written = layers.get(Name::Replication, Value::try_as_replication);
+    let mode = match databases(section).next().map(|line| &line.part) {
+        Some(Part::Redis { .. }) => ReplicationMode::Async,
+        Some(_) => written.unwrap_or_default(),
+        None => written?,
+    };
+    let max_lag = layers.get(Name::MaxLag, Value::try_as_size).filter(|_| mode == ReplicationMode::Async);
+    Some(Replication { mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes: data_nodes(file, section) })
+}
+
+/// The `on` section of a node. Either side may use the full name while the other uses the short one.
+fn section_of<'a>(parent: &'a Section, node: &str) -> Option<&'a Section> {
+    let is_similar = |own: &&Section| own.name == short_name(node) || short_name(&own.name) == node;
+    parent.node_sections.iter().find(|own| own.name == node).or_else(|| parent.node_sections.iter().find(is_similar))
+}
+
+fn data_nodes(file: &Section, section: &Section) -> Vec<String> {
+    let eligible = cluster::eligible_nodes(&file.node_lines, section);
+    let has_data = |node: &&str| {
+        let layers = Layers([section_of(section, node), Some(section), section_of(file, node), Some(file)]);
+        if file.has_lines && !eligible.iter().any(|line| line.name == *node) {
+            return layers.on_node().role().is_some_and(|role| matches!(role, Role::Primary | Role::Secondary));
+        }
+        layers.role() != Some(Role::Witness)
+    };
+    let nodes = if file.has_lines { cluster::names_of(file) } else { node_names(section).collect() };
+    nodes.into_iter().filter(has_data).map(str::to_owned).collect()
+}
+
+/// Reports replication settings that contradict each other or the parts.
+pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) {
+    if section.with_nodes().any(|section| section.damaged) {
+        return;
+    }
+    let written = section.setting(Name::Replication);
+    let mode = replication(file, section).map(|replication| replication.mode);
+    if let Some(lag) = section.setting(Name::MaxLag).filter(|_| mode != Some(ReplicationMode::Async)) {
+        let why = "it applies only to `replication async`";
+        problems.report(lag.span.clone(), &Problem::NoEffect { word: "max_lag", why });
+    }
+    let Some(first) = databases(section).next() else {
+        if let Some(setting) = written.filter(|_| section.has_parts && section.setting(Name::Exec).is_none()) {
+            problems.report(setting.span.clone(), &Problem::NothingReplicates);
+        }
+        return;
+    };
+    for any in section.with_nodes() {
+        let lines = any.parts.iter().filter(|line| line.part.is_replicated()).enumerate();
+        for (_, line) in lines.filter(|(at, line)| *at > 0 || !line.part.replaces(&first.part)) {
+            problems.report(line.keyword.clone(), &Problem::TwoReplicatingParts);
+        }
+    }
+    if let Some(setting) = written
+        && matches!(setting.value, Some(Value::Replication(written)) if Some(written) != mode)
+    {
+        problems.report(setting.span.clone(), &Problem::RedisIsAsync);
+    }
+    if matches!(first.part, Part::Postgresql { .. }) && !file.has_secret() && !section.has_secret() {
+        problems.report(first.keyword.clone(), &Problem::PostgresqlNeedsSecret);
+    }
+    let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());
+    for node in data_nodes(file, section).iter().filter(|_| !has_database(section)) {
+        if !section_of(section, node).is_some_and(has_database) {
+            problems.report(first.keyword.clone(), &Problem::NoDatabaseOn { node });
+        }
+    }
+}
