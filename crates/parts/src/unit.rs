@@ -5,10 +5,13 @@
 //! - `drop_in`: prevents others from starting the unit
 //! - `containers`: the containers of a unit; `environment`: how their engine is called
 //! - `dependencies`: other units that start it or that it starts
+//! - `keep_off`: prevents a unit from starting the server of a replicating part
 //! - `rc`: the operations on an rc.d service
 //! - `command`: runs the programs of both service managers
 
 use crate::Part;
+pub use keep_off::keep_off;
+pub(crate) use keep_off::units_with_argument;
 
 mod command;
 #[cfg(target_os = "linux")]
@@ -21,6 +24,7 @@ mod drop_in;
 mod environment;
 #[cfg(target_os = "linux")]
 mod family;
+mod keep_off;
 // Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(test)]
 mod mock_programs;

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use rustix::process::setsid;
 
+use super::account::{Account, USER_VARIABLE};
 use super::mark::{self, MARK_VARIABLE};
 use super::record::RecordFile;
 use super::unrecorded::RECORD_VARIABLE;
@@ -22,10 +23,16 @@ pub fn launch(mut args: impl Iterator<Item = String>) -> String {
         Ok((record, _open)) => {
             let main = record.main_entry();
             mark::set(&main);
+            if let Ok(user) = std::env::var(USER_VARIABLE)
+                && let Err(why) = Account::named(&user).and_then(|user| user.assume().map_err(|why| why.to_string()))
+            {
+                return format!("cannot run {program} as {user}: {why}");
+            }
             let error = Command::new(&program)
                 .args(args)
                 .env(MARK_VARIABLE, mark::variable(&main))
                 .env(RECORD_VARIABLE, &record_file.record)
+                .env_remove(USER_VARIABLE)
                 .exec();
             format!("{program}: {error}")
         }

@@ -7,6 +7,7 @@
 //! - `mark`: the marks that all its descendants inherit
 //! - `lost`: finding the program when the state file is missing
 //! - `output`: its log file
+//! - `server`, `account`: the same for the server of a replicating part, which runs as its own user
 //! - `table`, `ps`: the host's process table
 
 use std::io;
@@ -19,16 +20,20 @@ use crate::program::{now, sleep};
 #[cfg(target_os = "linux")]
 use crate::watch::{Trigger, Watch};
 use crate::{Part, PartState, container};
+pub use account::Account;
 pub use launch::launch;
 use output::LogFile;
 use record::{ProcessRecord, RecordFile};
+pub use server::Server;
 
+mod account;
 pub mod launch;
 mod mark;
 mod output;
 #[cfg(any(test, not(target_os = "linux")))]
 mod ps;
 mod record;
+mod server;
 #[cfg(target_os = "linux")]
 mod table;
 mod unrecorded;
@@ -104,19 +109,20 @@ impl Process {
 
     /// The program's path, for messages.
     fn program(&self) -> &str {
-        self.argv.first().map_or("", String::as_str)
+        self.argv.first().map_or("the server", String::as_str)
     }
 
-    fn spawn(&self) -> io::Result<Child> {
+    fn command(&self) -> io::Result<Command> {
         let output = self.output.open()?;
-        (self.launcher)()?
+        let mut command = (self.launcher)()?;
+        command
             .args(self.record_file.to_args())
             .args(&self.argv)
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
-            .stderr(output)
-            .spawn()
+            .stderr(output);
+        Ok(command)
     }
 
     /// Waits until the program is recorded and its startup grace period is over. Returns its exit status if it has
@@ -218,7 +224,7 @@ impl Part for Process {
             self.kill_all(&record, now() + CLEANUP_TIMEOUT)?;
         }
         let not_started = |error: io::Error| format!("{} cannot be started: {error}", self.program());
-        let mut child = self.spawn().map_err(not_started)?;
+        let mut child = self.command().and_then(|mut command| command.spawn()).map_err(not_started)?;
         let Some(status) = self.wait_for_startup(&mut child).map_err(not_started)? else { return Ok(()) };
         let record = self.record_file.read()?.filter(|record| record.is_of(child.id()));
         let left = record.as_ref().map_or(Ok(Vec::new()), ProcessRecord::live_processes)?;

@@ -1,0 +1,54 @@
+//! Keeps a distribution's systemd unit from starting a server that a replicating part runs itself. The drop-in survives
+//! a reboot, because the unit would start the server writable before hastmon runs.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use super::command::{now, run, search_path};
+
+/// The time limit of a call of systemctl. A reload takes about a second on a busy host.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+fn systemctl(args: &[&str]) -> Result<String, String> {
+    let output = run(&search_path(), "systemctl", args, Some(now() + TIMEOUT))?;
+    if output.status.success() { Ok(output.text) } else { Err(format!("systemctl: {}", output.first_line())) }
+}
+
+/// Prevents future starts of `unit`, given by its full name. Does nothing on a host without systemd.
+///
+/// # Errors
+/// If the drop-in cannot be written or loaded.
+pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
+    let directory = Path::new("/etc/systemd/system").join(format!("{unit}.d"));
+    let path = directory.join("zz-hastmon-replica.conf");
+    let text = format!(
+        "# hastmon runs this server for the resource {resource}. The unit would start a second writable copy.\n\
+         # To use the unit again, remove the resource and this file, then run: systemctl daemon-reload\n\
+         [Unit]\nConditionPathExists=!{}\n",
+        path.display().to_string().replace('%', "%%")
+    );
+    if !super::needs_upkeep() || fs::read_to_string(&path).is_ok_and(|found| found == text) {
+        return Ok(());
+    }
+    let written = fs::create_dir_all(&directory).and_then(|()| fs::write(&path, text));
+    written
+        .and_then(|()| fs::File::open(&path)?.sync_all())
+        .map_err(|error| format!("cannot keep {unit} from starting: {}: {error}", path.display()))?;
+    systemctl(&["daemon-reload"]).map(drop)
+}
+
+/// The units among `candidates` whose start command has `argument`, each with whether it is running.
+pub(crate) fn units_with_argument(candidates: &[String], argument: &str) -> Result<Vec<(String, bool)>, String> {
+    if !super::needs_upkeep() {
+        return Ok(Vec::new());
+    }
+    let mut args = vec!["show", "--property=Id,ExecStart,MainPID", "--"];
+    args.extend(candidates.iter().map(String::as_str));
+    let matching = |unit: &str| {
+        let property = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name));
+        property("ExecStart=")?.split(' ').find(|word| *word == argument)?;
+        Some((property("Id=")?.to_owned(), property("MainPID=")? != "0"))
+    };
+    Ok(systemctl(&args)?.split("\n\n").filter_map(matching).collect())
+}
