@@ -23,6 +23,8 @@ pub struct Script {
     args: Vec<String>,
     explain: Explain,
     supports_kill: bool,
+    start_event: &'static str,
+    stop_event: &'static str,
     /// Whether a signal ended the last call, or a program in it.
     was_killed: Cell<bool>,
 }
@@ -31,7 +33,15 @@ impl Script {
     /// `args`: the arguments after the event, starting with the resource name.
     #[must_use]
     pub const fn new(path: String, args: Vec<String>, explain: Explain) -> Self {
-        Self { path, args, explain, supports_kill: true, was_killed: Cell::new(false) }
+        Self {
+            path,
+            args,
+            explain,
+            supports_kill: true,
+            start_event: "start",
+            stop_event: "stop",
+            was_killed: Cell::new(false),
+        }
     }
 
     /// Sets whether the script supports `kill`. If not, `stop` is run instead, because a script reports success for an
@@ -39,6 +49,13 @@ impl Script {
     #[must_use]
     pub const fn with_kill_support(mut self, supports_kill: bool) -> Self {
         self.supports_kill = supports_kill;
+        self
+    }
+
+    /// Makes the script get `promote` and `demote` in place of `start` and `stop`, because its server keeps running.
+    #[must_use]
+    pub const fn replicating(mut self) -> Self {
+        (self.start_event, self.stop_event) = ("promote", "demote");
         self
     }
 
@@ -74,15 +91,15 @@ impl Part for Script {
     }
 
     fn start(&self) -> Result<(), String> {
-        self.run_checked("start")
+        self.run_checked(self.start_event)
     }
 
     fn stop(&self, _: Duration) -> Result<(), String> {
-        self.run_checked("stop")
+        self.run_checked(self.stop_event)
     }
 
     fn kill(&self, _: Duration) -> Result<(), String> {
-        self.run_checked(if self.supports_kill { "kill" } else { "stop" })
+        self.run_checked(if self.supports_kill { "kill" } else { self.stop_event })
     }
 
     fn status(&self) -> PartState {

@@ -1,0 +1,161 @@
+//! The hooks of the `redis` part. They switch a running server between primary and replica, so its memory is kept.
+
+use std::time::Duration;
+
+use super::client::{Client, Error};
+use super::instance::{BLOCKED, Instance, PROMOTED};
+use super::settings::{RedisLine, Settings};
+use crate::process::Launcher;
+use crate::program::{now, sleep};
+use crate::watch::Watch;
+use crate::{Part, PartState};
+
+/// A server that does not answer for this time hangs. The server itself reports a script as busy after the same time.
+pub(super) const HUNG_AFTER: Duration = Duration::from_secs(5);
+/// How long `status` waits for a server that was not promoted. Only a promotion by hand would change the result.
+const STANDBY_TIMEOUT: Duration = Duration::from_millis(200);
+/// The pause after a promotion. The replica helper or a demotion ends it long before.
+const UNTIL_RESUMED: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The longest wait for replicas in a `stop`. They acknowledge once a second.
+const MAX_DRAIN: Duration = Duration::from_secs(5);
+/// A `stop` does not wait for a replica that has been silent for more seconds than this.
+const MAX_SILENT_SECONDS: u64 = 2;
+/// The interval for polling the replicas' acknowledgements, during which writes wait.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// The server's setting for the seconds between two pings to its replicas.
+const PING_PERIOD: &str = "repl-ping-replica-period";
+
+/// A Redis or Valkey server as a part. It counts as running while it is writable.
+pub struct Redis(Instance);
+
+impl Redis {
+    /// Creates the part without touching the server.
+    #[must_use]
+    pub fn new(line: RedisLine, resource: &str, node: &str, launcher: Launcher) -> Self {
+        Self(Instance::new(line, resource, node, launcher))
+    }
+
+    /// Demotes the server, or kills it if that fails. Replicas get `drain` to receive everything.
+    fn end_writes(&self, within: Duration, drain: Duration) -> Result<(), String> {
+        let end = now() + within;
+        self.0.remove(BLOCKED);
+        if self.0.server.main()?.is_some() {
+            let limit = if self.0.may_be_writable() { drain + HUNG_AFTER } else { STANDBY_TIMEOUT };
+            if let Err(error) = self.demote(limit.min(drain + within / 3), drain)
+                && self.0.may_be_writable()
+            {
+                eprintln!("the server cannot be made read-only and is KILLED: {error}");
+                self.0.server.kill(end.saturating_sub(now()))?;
+            }
+        }
+        self.0.remove(PROMOTED);
+        Ok(())
+    }
+
+    fn demote(&self, within: Duration, drain: Duration) -> Result<(), Error> {
+        let mut client = self.0.connect(within)?;
+        if client.info()?.is_writable() && !self.0.has(PROMOTED) {
+            // Somebody promoted the server by hand. The mark gets it killed if it does not obey.
+            let _ = self.0.write(PROMOTED, "");
+            client.detach()?;
+        }
+        if !self.0.has(PROMOTED) {
+            return Ok(());
+        }
+        if !drain.is_zero() {
+            wait_for_replicas(&mut client, now() + drain, within)?;
+        }
+        client.detach()?;
+        // Clients must look for the new primary. This also drops the request of an interrupted promotion, and the
+        // second detach undoes one that ran just before.
+        client.call(&["CLIENT", "KILL", "TYPE", "normal"])?;
+        client.call(&["CLIENT", "KILL", "TYPE", "pubsub"])?;
+        client.detach()?;
+        client.resume_writes()
+    }
+}
+
+/// Pauses writes, and waits until the connected replicas have all of them.
+fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> Result<(), Error> {
+    // A ping would put this server ahead of its replicas again.
+    client.call_if_allowed(&["CONFIG", "SET", PING_PERIOD, "1000000"])?;
+    loop {
+        // Pause each time: the replica helper may just have ended the pause of the promotion.
+        client.pause_writes(pause)?;
+        let info = client.info()?;
+        if info.replica_offsets(MAX_SILENT_SECONDS).all(|offset| offset >= info.offset()) || now() >= until {
+            return Ok(());
+        }
+        sleep(DRAIN_POLL);
+    }
+}
+
+impl Part for Redis {
+    fn check(&self) -> Result<(), String> {
+        let line = &self.0.line;
+        line.account(&Settings::read(&line.config)?)?;
+        line.program()?;
+        line.stopped_units().map(drop)
+    }
+
+    /// A running replica can be promoted whatever has happened to its files, and the replica helper reports on it.
+    fn check_can_start(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn warning(&self) -> Option<String> {
+        let config = &self.0.line.config;
+        Some(format!("{} in {config}", Settings::read(config).ok()?.why_unreachable()?))
+    }
+
+    fn start(&self) -> Result<(), String> {
+        self.0.server.main()?.ok_or("the server is not running, so there is nothing to promote")?;
+        let _lock = self.0.lock()?;
+        let mut client = self.0.connect(HUNG_AFTER)?;
+        let is_writable = client.info()?.is_writable();
+        self.0.write(PROMOTED, "")?;
+        client.call_if_allowed(&["CONFIG", "SET", PING_PERIOD, "1"])?;
+        if !is_writable {
+            self.0.write(BLOCKED, "")?;
+            client.pause_writes(UNTIL_RESUMED)?;
+            client.call(&["REPLICAOF", "NO", "ONE"])?;
+        }
+        Ok(())
+    }
+
+    fn stop(&self, within: Duration) -> Result<(), String> {
+        self.end_writes(within, MAX_DRAIN.min(within / 2))
+    }
+
+    fn kill(&self, within: Duration) -> Result<(), String> {
+        self.end_writes(within, Duration::ZERO)
+    }
+
+    fn status(&self) -> PartState {
+        match self.0.server.main() {
+            Ok(Some(_)) => {}
+            Ok(None) => return PartState::Stopped,
+            Err(why) => return PartState::Unclear(why),
+        }
+        let may_be_writable = self.0.may_be_writable();
+        let limit = if may_be_writable { HUNG_AFTER } else { STANDBY_TIMEOUT };
+        match self.0.connect(limit).and_then(|mut client| client.info()) {
+            Ok(info) if info.is_writable() => PartState::Running,
+            _ if !may_be_writable => PartState::Stopped,
+            Ok(_) => PartState::Unclear("the server was promoted, but is a replica".to_owned()),
+            // A failover would only move the clients to another server with the same limit.
+            Err(error) if error.is_full() => PartState::Degraded(format!("{error}; raise maxclients")),
+            Err(error) => PartState::Unclear(error.into()),
+        }
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        let has_died = self.0.has(PROMOTED) && self.0.server.main() == Ok(None);
+        has_died.then(|| format!("the server has exited; last message: {}", self.0.last_messages()))
+    }
+
+    fn watch(&self, runs: bool) -> Watch {
+        // A hang or a promotion by hand causes no event, so every check is still needed.
+        Watch { triggers: self.0.server.exit_trigger().filter(|_| runs).into_iter().collect(), ..Watch::default() }
+    }
+}

@@ -1,0 +1,346 @@
+//! Reads the user's configuration of the server, and writes the configuration that the server is launched with. The
+//! user's files are never changed.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::process::Account;
+use crate::program::PATH;
+use crate::unit;
+
+/// The server's user for hastmon's own commands.
+const CONTROL_USER: &str = "hastmon";
+/// The server's user for replication. A server that hastmon did not launch lacks it, so no replica synchronizes from one.
+pub(super) const REPLICATION_USER: &str = "hastmon-replica";
+/// The deepest nesting of `include`. It ends a file that includes itself.
+const MAX_INCLUDE_DEPTH: usize = 8;
+/// The longest path of a Unix socket on all supported systems.
+const MAX_SOCKET_PATH: usize = 103;
+/// The commands that must keep their names.
+const NEEDED_COMMANDS: [&str; 4] = ["AUTH", "CLIENT", "INFO", "REPLICAOF"];
+
+/// A `redis` line of hastmon's configuration.
+#[derive(Clone, Debug)]
+pub struct RedisLine {
+    pub(super) config: String,
+    server: Option<String>,
+    user: Option<String>,
+}
+
+impl RedisLine {
+    /// `config` is the path of the server's configuration file.
+    ///
+    /// # Errors
+    /// If an option is unknown.
+    pub fn new(config: String, options: Vec<(String, String)>) -> Result<Self, String> {
+        let mut line = Self { config, server: None, user: None };
+        for (name, value) in options {
+            match name.as_str() {
+                "server" => line.server = Some(value),
+                "user" => line.user = Some(value),
+                _ => {
+                    return Err(format!(
+                        "redis has no option {name}, only server=PATH and user=NAME; the server's settings belong in {}",
+                        line.config
+                    ));
+                }
+            }
+        }
+        Ok(line)
+    }
+
+    /// The path of the server's program.
+    pub(super) fn program(&self) -> Result<String, String> {
+        if let Some(server) = &self.server {
+            let exists = server.starts_with('/') && Path::new(server).is_file();
+            return exists.then(|| server.clone()).ok_or_else(|| format!("{server} is not the full path of a program"));
+        }
+        let mut names = ["redis-server", "valkey-server"];
+        if self.config.contains("valkey") {
+            names.reverse();
+        }
+        let mut paths = names.iter().flat_map(|name| PATH.split(':').map(move |place| format!("{place}/{name}")));
+        let found = paths.find(|path| Path::new(path).is_file());
+        found.ok_or_else(|| {
+            "neither redis-server nor valkey-server is installed: install one, or add server=PATH".into()
+        })
+    }
+
+    /// The user that runs the server. Root is never the default, because the server's user can often edit its files.
+    pub(super) fn account(&self, settings: &Settings) -> Result<Account, String> {
+        if let Some(user) = &self.user {
+            return Account::named(user);
+        }
+        for path in [&self.config, settings.directory()] {
+            let owner = Account::owner_of(Path::new(path))?;
+            if owner.uid != 0 {
+                return Ok(owner);
+            }
+        }
+        Err(format!("{} belongs to root: give it to the server's user, or add user=NAME", settings.directory()))
+    }
+
+    /// The distribution's units for this configuration file. Fails if one is running: stopping it could lose data.
+    pub(super) fn stopped_units(&self) -> Result<Vec<String>, String> {
+        let stem = Path::new(&self.config).file_stem().unwrap_or_default().to_string_lossy();
+        let instance = crate::names::file_name(stem.split_once('-').map_or(&*stem, |(_, name)| name)).replace('=', "_");
+        let names = ["redis", "redis-server", "valkey", "valkey-server"];
+        let units = names.map(|name| [format!("{name}.service"), format!("{name}@{instance}.service")]);
+        let stopped = |(unit, runs)| match runs {
+            true => Err(format!("{unit} runs this server, but hastmon must run it: systemctl disable --now {unit}")),
+            false => Ok(unit),
+        };
+        unit::units_with_argument(units.as_flattened(), &self.config)?.into_iter().map(stopped).collect()
+    }
+}
+
+/// The directives of a configuration file and its includes, in order, each with its arguments.
+#[derive(Default)]
+pub(super) struct Settings(Vec<(String, Vec<String>)>);
+
+impl Settings {
+    /// Reads the file, and checks that hastmon can run a server with it.
+    pub(super) fn read(path: &str) -> Result<Self, String> {
+        let mut settings = Self::default();
+        settings.include(Path::new(path), MAX_INCLUDE_DEPTH)?;
+        settings.fault().map_or(Ok(settings), |fault| Err(format!("{path}: {fault}")))
+    }
+
+    fn include(&mut self, path: &Path, depth: usize) -> Result<(), String> {
+        let depth = depth.checked_sub(1).ok_or_else(|| format!("{} includes itself", path.display()))?;
+        let bytes = fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = String::from_utf8_lossy(&bytes);
+        if text.starts_with('\u{feff}') {
+            return Err(format!(
+                "{} begins with a byte order mark, which the server rejects: remove it",
+                path.display()
+            ));
+        }
+        for line in text.lines().filter(|line| !line.trim_start().starts_with('#')) {
+            let mut words = split(line).into_iter();
+            let Some(name) = words.next() else { continue };
+            // Valkey has second names, such as primaryauth.
+            let name = name.to_ascii_lowercase().replace("primary", "master");
+            if name == "include" {
+                let pattern = Path::new(self.directory()).join(words.next().unwrap_or_default());
+                expand(&pattern).iter().try_for_each(|file| self.include(file, depth))?;
+            } else {
+                self.0.push((name, words.collect()));
+            }
+        }
+        Ok(())
+    }
+
+    fn all(&self, name: &'static str) -> impl Iterator<Item = &Vec<String>> {
+        self.0.iter().filter(move |(known, _)| known == name).map(|(_, values)| values)
+    }
+
+    /// The value in force, unless it is empty.
+    pub(super) fn get(&self, name: &'static str) -> Option<&str> {
+        self.all(name).last()?.first().map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn is(&self, name: &'static str, value: &str) -> bool {
+        self.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    }
+
+    fn directory(&self) -> &str {
+        self.get("dir").unwrap_or_default()
+    }
+
+    /// The full path of a file that a directive names.
+    pub(super) fn path(&self, name: &'static str) -> Option<PathBuf> {
+        self.get(name).map(|file| Path::new(self.directory()).join(file))
+    }
+
+    pub(super) fn snapshot(&self) -> PathBuf {
+        self.path("dbfilename").unwrap_or_else(|| Path::new(self.directory()).join("dump.rdb"))
+    }
+
+    pub(super) fn socket(&self) -> String {
+        let own = || Path::new(self.directory()).join(format!("hastmon-{}.sock", self.port()));
+        self.path("unixsocket").unwrap_or_else(own).display().to_string()
+    }
+
+    /// The port to which replicas connect, or 0.
+    pub(super) fn port(&self) -> u16 {
+        let port =
+            if self.is("tls-replication", "yes") { self.get("tls-port") } else { self.get("port").or(Some("6379")) };
+        port.and_then(|port| port.parse().ok()).unwrap_or_default()
+    }
+
+    fn fault(&self) -> Option<String> {
+        let mut renamed = self.all("rename-command").filter_map(|words| Some(words.first()?.to_ascii_uppercase()));
+        Some(if self.is("cluster-enabled", "yes") {
+            "a server with cluster-enabled has its own failover and cannot be run by hastmon".into()
+        } else if !self.directory().starts_with('/') || !Path::new(self.directory()).is_dir() {
+            "set dir to the full path of an existing directory".into()
+        } else if self.port() == 0 {
+            "replicas have no port to connect to: set port, or tls-port and tls-replication yes".into()
+        } else if self.socket().len() > MAX_SOCKET_PATH {
+            format!("the path {} is too long for a socket: set unixsocket to a shorter one", self.socket())
+        } else {
+            let command = renamed.find(|command| NEEDED_COMMANDS.contains(&command.as_str()))?;
+            format!("hastmon needs the command {command}: replace its rename-command with an ACL rule")
+        })
+    }
+
+    /// Why other hosts cannot replicate from this server.
+    pub(super) fn why_unreachable(&self) -> Option<&'static str> {
+        let is_loopback = |host: &String| matches!(host.trim_start_matches('-'), "127.0.0.1" | "::1" | "localhost");
+        let has_password = ["requirepass", "aclfile", "user"].into_iter().any(|name| self.get(name).is_some());
+        if self.all("bind").last().is_some_and(|hosts| hosts.iter().all(is_loopback)) {
+            Some("the server listens only on loopback, so other hosts cannot replicate from it: change bind")
+        } else if !has_password && !self.is("protected-mode", "no") {
+            Some("protected mode keeps other hosts from replicating: set requirepass")
+        } else {
+            None
+        }
+    }
+
+    /// Whether hastmon can add its users. The server refuses `user` lines beside an ACL file.
+    pub(super) fn takes_users(&self) -> bool {
+        self.get("aclfile").is_none()
+    }
+
+    fn own_password(&self) -> Option<&str> {
+        self.get("masterauth").or_else(|| self.get("requirepass"))
+    }
+
+    /// The user and password for hastmon's commands.
+    pub(super) fn login<'a>(&'a self, control_password: &'a str) -> (&'a str, &'a str) {
+        if self.takes_users() {
+            return (CONTROL_USER, control_password);
+        }
+        (self.get("masteruser").unwrap_or("default"), self.own_password().unwrap_or_default())
+    }
+
+    /// The complete configuration of the server. Later lines override earlier ones.
+    pub(super) fn launch_text(&self, config: &str, control_password: &str, shared_password: Option<&str>) -> String {
+        // An idle primary must send something each second, or its replicas look disconnected. A backlog that expires
+        // takes the replication ID with it.
+        let mut text = format!(
+            "include {}\ndaemonize no\nsupervised no\nreplicaof 127.0.0.1 0\nreplica-read-only yes\n\
+             repl-ping-replica-period 1\nrepl-backlog-ttl 0\n",
+            quote(config)
+        );
+        if self.get("unixsocket").is_none() {
+            text += &format!("unixsocket {}\nunixsocketperm 600\n", quote(&self.socket()));
+        }
+        if self.takes_users() {
+            text += &format!("user {CONTROL_USER} on >{control_password} +@all\n");
+        }
+        if let Some(password) = shared_password.filter(|_| self.takes_users()) {
+            text += &format!("user {REPLICATION_USER} on >{password} +psync +sync +replconf +ping\n");
+            text += &format!("masteruser {REPLICATION_USER}\nmasterauth {password}\n");
+        } else if let Some(password) = self.own_password() {
+            text += &format!("masterauth {}\n", quote(password));
+        }
+        text
+    }
+}
+
+/// The files of an `include`. Its file name may have one `*`.
+fn expand(pattern: &Path) -> Vec<PathBuf> {
+    let ends = pattern.to_str().and_then(|pattern| pattern.split_once('*'));
+    let (Some((before, after)), Some(parent)) = (ends, pattern.parent()) else { return vec![pattern.to_owned()] };
+    let is_match =
+        |path: &PathBuf| path.to_str().and_then(|path| path.strip_prefix(before)?.strip_suffix(after)).is_some();
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_match).collect();
+    files.sort();
+    files
+}
+
+/// Writes any text as one word of the server's configuration.
+pub(super) fn quote(text: &str) -> String {
+    let mut word = String::from('"');
+    for byte in text.bytes() {
+        match byte {
+            b' '..=b'~' if !b"\"\\".contains(&byte) => word.push(char::from(byte)),
+            _ => _ = write!(word, "\\x{byte:02x}"),
+        }
+    }
+    word + "\""
+}
+
+/// Splits a line into words, with the server's rules for quotes.
+pub(super) fn split(line: &str) -> Vec<String> {
+    let (mut words, mut word, mut open) = (Vec::new(), None::<Vec<u8>>, None);
+    let mut bytes = line.bytes().peekable();
+    while let Some(byte) = bytes.next() {
+        if open.is_none() && byte.is_ascii_whitespace() {
+            words.extend(word.take());
+            continue;
+        }
+        let word = word.get_or_insert_default();
+        match (open, byte) {
+            (None, b'"' | b'\'') => open = Some(byte),
+            (Some(quote), _) if quote == byte => open = None,
+            (Some(b'\''), b'\\') => word.push(bytes.next_if_eq(&b'\'').unwrap_or(byte)),
+            (Some(_), b'\\') => word.extend(unescape(&mut bytes)),
+            _ => word.push(byte),
+        }
+    }
+    words.iter().chain(&word).map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+}
+
+/// Reads the rest of an escape sequence.
+fn unescape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
+    Some(match bytes.next()? {
+        b'x' => u8::from_str_radix(str::from_utf8(&[bytes.next()?, bytes.next()?]).ok()?, 16).ok()?,
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'a' => 0x07,
+        b'b' => 0x08,
+        other => other,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(lines: &str) -> Result<Settings, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("main");
+        fs::write(dir.path().join("1.conf"), "port 1\r\nrequirepass 'a b'\r\n").unwrap();
+        fs::write(dir.path().join("2.conf"), "PORT 2\n  # port 3\n").unwrap();
+        fs::write(&path, format!("dir {}\n{lines}", dir.path().display())).unwrap();
+        Settings::read(path.to_str().unwrap())
+    }
+
+    #[test]
+    fn any_text_stays_one_word() {
+        for text in ["", "a b", "\"\nloadmodule /x", "ü\\x41'#"] {
+            assert_eq!(split(&quote(text)), [text]);
+            assert!(!quote(text).contains('\n'));
+        }
+    }
+
+    #[test]
+    fn last_value_of_all_includes_counts() {
+        let settings = read("port 9\ninclude *.conf").unwrap();
+        assert_eq!((settings.port(), settings.get("requirepass")), (2, Some("a b")));
+        assert_eq!(read("tls-port 7\ntls-replication yes\nport 0").unwrap().port(), 7);
+    }
+
+    #[test]
+    fn unusable_configurations_are_explained() {
+        for (lines, expected) in [
+            ("include main", "includes itself"),
+            ("include none", "cannot read"),
+            ("cluster-enabled yes", "its own failover"),
+            ("dir ./", "full path"),
+            ("port 0", "no port"),
+            ("rename-command info \"\"", "the command INFO"),
+        ] {
+            assert!(read(lines).err().unwrap().contains(expected), "{lines}");
+        }
+        assert!(read("bind 127.0.0.1 -::1").unwrap().why_unreachable().unwrap().contains("loopback"));
+        assert!(read("bind *").unwrap().why_unreachable().unwrap().contains("requirepass"));
+        assert_eq!(read("requirepass x\nrename-command CONFIG \"\"").unwrap().why_unreachable(), None);
+    }
+}
