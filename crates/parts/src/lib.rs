@@ -19,6 +19,7 @@ mod names;
 pub mod ocf;
 #[cfg(target_os = "linux")]
 pub mod pidfile;
+pub mod postgresql;
 #[cfg(target_os = "linux")]
 pub mod proc;
 pub mod process;

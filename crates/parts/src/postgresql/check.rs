@@ -1,0 +1,173 @@
+//! Checks whether the server can be managed, and lists what hastmon will change. Changes nothing.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use super::cluster::ROLE;
+use super::connection::Connection;
+use super::control::{self, Control};
+use super::files;
+use super::instance::{Instance, OLDEST_MAJOR, output};
+use super::processes::{Phase, Postmaster};
+
+/// The programs that are needed beside `postgres`.
+const TOOLS: [&str; 4] = ["psql", "pg_basebackup", "pg_rewind", "pg_controldata"];
+/// The minor releases of May 2025. Earlier ones can skip the wait for standbys just after a start.
+const ADVISED_MINORS: [(u32, u32); 4] = [(14, 18), (15, 13), (16, 9), (17, 5)];
+/// Values with which replication cannot work.
+const UNUSABLE: [(&str, &str); 4] = [
+    ("wal_level", "minimal"),
+    ("max_wal_senders", "0"),
+    ("max_replication_slots", "0"),
+    ("unix_socket_directories", ""),
+];
+/// Values with which acknowledged commits can be lost.
+const UNSAFE: [(&str, &[&str]); 2] = [("fsync", &["off"]), ("synchronous_commit", &["off", "local", "remote_write"])];
+
+/// The roles and databases whose commits do not wait for the standbys' disks.
+const UNSAFE_OVERRIDES: &str =
+    "SELECT concat_ws(' in ', 'role ' || nullif(setrole, 0)::regrole, 'database ' || datname)
+    FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
+    WHERE setting ~* '^synchronous_commit=(?!on|true|yes|1|remote_apply)'";
+
+/// Fails if the directory holds anything but a database or the remains of a rebuild.
+pub(super) fn contents(instance: &Instance) -> Result<(), String> {
+    let (data, user) = (instance.data.display(), &instance.account.name);
+    if fs::metadata(&instance.data).is_ok_and(|directory| directory.uid() != instance.account.uid) {
+        return Err(format!("{data} does not belong to the user {user}: run chown {user}: {data}"));
+    }
+    if files::is_empty(&instance.data) || instance.rebuilding_mark().exists() || Control::read(instance).is_some() {
+        return Ok(());
+    }
+    Err(format!(
+        "{data} is not empty, and has no readable global/pg_control: name a data directory or an empty directory (on \
+         a mount point, use a subdirectory)"
+    ))
+}
+
+/// Fails if the data must not be started as a standby.
+pub(super) fn startable(instance: &Instance) -> Result<(), String> {
+    if let Some(major) = instance.major().filter(|major| *major < OLDEST_MAJOR) {
+        return Err(format!("the data is of PostgreSQL {major}: upgrade it to {OLDEST_MAJOR} or later"));
+    }
+    let (signal, config) = (instance.data.join("recovery.signal"), instance.config_file());
+    if signal.exists() {
+        return Err(format!("{} exists: finish the restore while this node has the role init", signal.display()));
+    }
+    fs::File::open(&config)
+        .map(drop)
+        .map_err(|error| files::cannot("read", &config)(error) + "; create it, or set config=FILE")
+}
+
+/// Fails if the programs are missing.
+pub(super) fn programs(instance: &Instance) -> Result<(), String> {
+    let bin = instance.bin(instance.major())?;
+    let missing = TOOLS.iter().map(|tool| bin.join(tool)).find(|path| !path.is_file());
+    missing.map_or(Ok(()), |path| Err(format!("{} is missing: install it", path.display())))
+}
+
+/// Fails if anything prevents the server from working under hastmon.
+pub(super) fn all(instance: &Instance) -> Result<(), String> {
+    programs(instance)?;
+    if let Some(parent) = instance.data.parent().filter(|parent| !parent.is_dir()) {
+        let user = &instance.account.name;
+        return Err(format!("the user {user} finds no directory {}: create it, or correct the path", parent.display()));
+    }
+    contents(instance)?;
+    if !has_data(instance) {
+        return Ok(());
+    }
+    startable(instance)?;
+    if let Some((data, (programs, _))) =
+        instance.major().zip(version(instance)).filter(|(data, found)| *data != found.0)
+    {
+        return Err(format!("the data is of PostgreSQL {data}, but the programs are of {programs}: set bin=DIRECTORY"));
+    }
+    for (setting, value) in UNUSABLE {
+        if instance.configured(setting)? == value {
+            return Err(format!(
+                "{setting} = '{value}' prevents replication: remove it from the server's configuration"
+            ));
+        }
+    }
+    unsafe_overrides(instance).map(drop)
+}
+
+/// Risks that do not prevent the server from working.
+pub(super) fn warnings(instance: &Instance) -> Vec<String> {
+    let mut found = Vec::new();
+    if let Some((major, minor)) = version(instance)
+        && let Some((_, advised)) = ADVISED_MINORS.iter().find(|advised| advised.0 == major && minor < advised.1)
+    {
+        found.push(format!("PostgreSQL {major}.{minor} may not wait for standbys just after a start: install {major}.{advised} or later"));
+    }
+    if !has_data(instance) {
+        return found;
+    }
+    let is =
+        |setting, values: &[&str]| instance.configured(setting).ok().filter(|value| values.contains(&value.as_str()));
+    for (setting, values) in UNSAFE {
+        found.extend(is(setting, values).map(|value| format!("with {setting} = {value}, a failover can lose commits")));
+    }
+    for owner in unsafe_overrides(instance).unwrap_or_default() {
+        found.push(format!("a failover can lose commits of {owner}, which lowers synchronous_commit"));
+    }
+    found.extend(is("full_page_writes", &["off"]).map(|_| "with full_page_writes = off, each rewind fails".to_owned()));
+    // PostgreSQL's default is localhost too, but hastmon replaces that.
+    let is_set =
+        files::text(&instance.config_file()).lines().any(|line| line.trim_start().starts_with("listen_addresses"));
+    let local = is("listen_addresses", &["", "localhost", "127.0.0.1"]).filter(|_| is_set);
+    found.extend(local.map(|value| format!("with listen_addresses = '{value}', other hosts cannot replicate")));
+    found
+}
+
+/// The changes that hastmon will make when it takes control.
+pub(super) fn changes(instance: &Instance) -> Vec<String> {
+    let mut changes = Vec::new();
+    if !has_data(instance) {
+        changes.push("clone the primary's database into this directory, which has none".to_owned());
+    } else if !control::copy_file(instance).exists() {
+        let hba_file = instance.configured("hba_file").unwrap_or_else(|_| "pg_hba.conf".to_owned());
+        changes.extend([
+            format!("create the role {ROLE}, and admit it from the other data nodes in {hba_file}"),
+            "create a replication slot for each other data node".to_owned(),
+            "listen on all addresses, unless listen_addresses is set".to_owned(),
+            format!(
+                "keep its replication settings in {}, and standby.signal in the data directory",
+                instance.side.display()
+            ),
+        ]);
+    }
+    changes.extend(automatic_start(instance).map(|path| format!("set {} to manual", path.display())));
+    if Postmaster::find(instance).is_some_and(|postmaster| postmaster.is_foreign) {
+        changes.push("RESTART the running server, which is then read-only until hastmon runs on all nodes".to_owned());
+    }
+    changes
+}
+
+/// Debian's start.conf, if it starts the server at boot.
+pub(super) fn automatic_start(instance: &Instance) -> Option<PathBuf> {
+    let is_off = |line: &str| matches!(line.split('#').next().map(str::trim), Some("manual" | "disabled"));
+    Some(instance.debian_directory()?.join("start.conf")).filter(|path| !files::text(path).lines().any(is_off))
+}
+
+fn has_data(instance: &Instance) -> bool {
+    Control::read(instance).is_some() && !instance.rebuilding_mark().exists()
+}
+
+/// The major and minor version of the programs, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.
+fn version(instance: &Instance) -> Option<(u32, u32)> {
+    let line = output(instance.tool("postgres").ok()?.arg("--version")).ok()?;
+    let (major, minor) = line.split_whitespace().nth(2)?.split_once('.')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
+/// Asks the server, if it runs. Fails if hastmon cannot log in.
+fn unsafe_overrides(instance: &Instance) -> Result<Vec<String>, String> {
+    let Some(postmaster) = Postmaster::find(instance).filter(|found| found.phase == Phase::Ready) else {
+        return Ok(Vec::new());
+    };
+    let mut connection = Connection::open(instance, &postmaster)?.with_timeout(super::session::HANG_TIMEOUT);
+    Ok(connection.query(UNSAFE_OVERRIDES)?.concat())
+}

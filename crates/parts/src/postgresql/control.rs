@@ -1,0 +1,131 @@
+//! Reads the server's control file, and keeps the ID of the copy.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use hastmon_replica::{CopyId, Position};
+
+use super::files;
+use super::instance::{Instance, output};
+use super::wal::parse_lsn;
+use crate::names::file_name;
+
+/// The values of `DBState` in PostgreSQL's `pg_control.h`.
+const SHUT_DOWN: u32 = 1;
+const SHUT_DOWN_IN_RECOVERY: u32 = 2;
+const IN_PRODUCTION: u32 = 6;
+
+/// The settings that must be at least as high on a standby as on its primary, with their labels in `pg_controldata`.
+const LIMITS: [(&str, &str); 5] = [
+    ("max_connections", "max_connections setting"),
+    ("max_worker_processes", "max_worker_processes setting"),
+    ("max_wal_senders", "max_wal_senders setting"),
+    ("max_prepared_transactions", "max_prepared_xacts setting"),
+    ("max_locks_per_transaction", "max_locks_per_xact setting"),
+];
+
+/// The first fields of `pg_control`. They are needed too often to run a program, and their layout is the same in all
+/// supported versions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Control {
+    /// The system identifier.
+    pub(super) database: u64,
+    state: u32,
+    checkpoint: Position,
+}
+
+impl Control {
+    pub(super) fn read(instance: &Instance) -> Option<Self> {
+        let bytes = fs::read(control_file(instance)).ok()?;
+        let long = |at: usize| Some(u64::from_ne_bytes(*bytes.get(at..)?.first_chunk()?));
+        let short = |at: usize| Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?));
+        let checkpoint = Position { generation: short(48)?.into(), offset: long(32)? };
+        Some(Self { database: long(0)?, state: short(16)?, checkpoint })
+    }
+
+    pub(super) const fn is_in_production(self) -> bool {
+        self.state == IN_PRODUCTION
+    }
+
+    pub(super) const fn is_clean(self) -> bool {
+        matches!(self.state, SHUT_DOWN | SHUT_DOWN_IN_RECOVERY)
+    }
+
+    /// A position in the last record of a primary that was shut down cleanly.
+    pub(super) fn final_position(self) -> Option<Position> {
+        let offset = self.checkpoint.offset.saturating_add(1);
+        (self.state == SHUT_DOWN).then_some(Position { offset, ..self.checkpoint })
+    }
+
+    /// The position that the data has reached at least, for a server that cannot be asked.
+    pub(super) fn least_position(self, instance: &Instance) -> Position {
+        let recovered = describe(instance).ok().and_then(|text| {
+            let generation = field(&text, "Min recovery ending loc's timeline")?.parse().ok()?;
+            Some(Position { generation, offset: parse_lsn(field(&text, "Minimum recovery ending location")?)? })
+        });
+        recovered.unwrap_or_default().max(self.final_position().unwrap_or(self.checkpoint))
+    }
+}
+
+fn control_file(instance: &Instance) -> PathBuf {
+    instance.data.join("global/pg_control")
+}
+
+fn describe(instance: &Instance) -> Result<String, String> {
+    output(instance.tool("pg_controldata")?.arg(&instance.data))
+}
+
+fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(':')).map(str::trim)
+}
+
+/// The settings whose `current` value is too low to replay the primary's log, with the values that they need.
+pub(super) fn limits_to_raise(
+    instance: &Instance,
+    mut current: impl FnMut(&str) -> Option<String>,
+) -> Vec<(&'static str, u32)> {
+    let text = describe(instance).unwrap_or_default();
+    let too_low = |(setting, label)| {
+        let needed: u32 = field(&text, label)?.parse().ok()?;
+        (current(setting)?.parse::<u32>().ok()? < needed).then_some((setting, needed))
+    };
+    LIMITS.into_iter().filter_map(too_low).collect()
+}
+
+/// The file with the copy's ID.
+pub(super) fn copy_file(instance: &Instance) -> PathBuf {
+    instance.data.join("hastmon.copy")
+}
+
+/// The ID of the copy. It is valid only for this node and this very control file, so data that was copied or restored
+/// file by file gets a new one, if `may_assign`.
+pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Result<Option<CopyId>, String> {
+    let (path, control) = (copy_file(instance), control_file(instance));
+    let inode = fs::metadata(&control).map_err(files::cannot("read", &control))?.ino();
+    let owner = format!(" {} {inode} {}\n", file_name(node), birth_time(&control).unwrap_or_default());
+    let text = match fs::read(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(files::cannot("read", &path)(error)),
+        read => String::from_utf8_lossy(&read.unwrap_or_default()).into_owned(),
+    };
+    let stored = text.strip_suffix(&owner).and_then(|id| u64::from_str_radix(id, 16).ok()).map(CopyId);
+    if stored.is_some() || !may_assign {
+        return Ok(stored);
+    }
+    let id = CopyId(getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?);
+    files::replace(&path, format!("{id}{owner}"))?;
+    Ok(Some(id))
+}
+
+/// When a file was created. `Metadata::created` would give different answers with glibc and musl.
+#[cfg(target_os = "linux")]
+fn birth_time(path: &Path) -> Option<i64> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok().map(|file| file.stx_btime.tv_sec)
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn birth_time(_: &Path) -> Option<i64> {
+    None
+}

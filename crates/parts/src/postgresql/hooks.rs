@@ -1,0 +1,137 @@
+//! The worker's side: promotes the standby, and ends all writes.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::connection::{Connection, QueryError};
+use super::control::Control;
+use super::files;
+use super::instance::Instance;
+use super::processes::{self, Phase, Postmaster};
+use super::rebuild::Mark;
+use super::session::HANG_TIMEOUT;
+use super::settings::BLOCKED;
+use crate::PartState;
+use crate::program::{now, sleep};
+
+/// The polling interval while clients wait for a promotion or a stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time that readers on the standby may delay a promotion.
+const READER_GRACE: Duration = Duration::from_millis(100);
+/// A server that does not accept a login in this time gets only [`HANDOVER_TIMEOUT`] to shut down.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for standbys and the archiver to take the last WAL after the shutdown checkpoint.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Ends the sessions of clients if replay is waiting for one of them.
+const END_READERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND application_name <> 'hastmon' AND EXISTS (
+        SELECT FROM pg_stat_activity WHERE backend_type = 'startup'
+        AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%'))";
+
+/// Promotes the standby. PostgreSQL first stops its WAL receiver and replays all that it has acknowledged.
+pub(super) fn promote(instance: &Instance) -> Result<(), String> {
+    let gone = || format!("the server is not running; see {}", instance.log_file().display());
+    let postmaster = Postmaster::find(instance).ok_or_else(gone)?;
+    if postmaster.is_foreign {
+        return Err("the server was not started by hastmon, and needs a restart".to_owned());
+    }
+    let open = || Connection::open(instance, &postmaster).map(|connection| connection.with_timeout(HANG_TIMEOUT));
+    let mut connection = open()?;
+    let [is_standby, names] =
+        connection.row("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names')")?;
+    if is_standby == "t" && names != BLOCKED {
+        return Err("synchronous_standby_names was overridden: do not set it with ALTER SYSTEM".to_owned());
+    }
+    Mark::prove(instance)?;
+    files::open(&instance.promoted_mark())?;
+    connection.query("SELECT pg_promote(false) WHERE pg_is_in_recovery()")?;
+    let mut readers_until = now() + READER_GRACE;
+    // The hook's timeout limits this loop.
+    loop {
+        match connection.row("SELECT pg_is_in_recovery()") {
+            Ok([is_standby]) if is_standby == "f" => return files::create(&instance.standby_signal()),
+            Ok(_) if now() > readers_until => {
+                // A failure shows in the next query.
+                let _ = connection.query(END_READERS);
+                readers_until = now() + READER_GRACE;
+            }
+            Ok(_) => {}
+            Err(_) if Postmaster::find(instance).is_none_or(|found| found.pid != postmaster.pid) => return Err(gone()),
+            // A conflict with replay can end this session too.
+            Err(_) => connection = open()?,
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// Shuts a writable server down, and kills it if that takes too long.
+pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> {
+    let began = now();
+    if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
+        let hangs = matches!(checkpoint(instance, &postmaster, within / 4), Err(QueryError::Timeout));
+        postmaster.shut_down();
+        let mut until = began + within * 3 / 4;
+        while Postmaster::find(instance).is_some_and(|found| found.pid == postmaster.pid) {
+            if hangs || Control::read(instance).is_some_and(Control::is_clean) {
+                until = until.min(now() + HANDOVER_TIMEOUT);
+            }
+            if now() > until {
+                // Print to stderr like a script, so that the message reaches the log.
+                eprintln!("PostgreSQL did not finish its shutdown in time and is KILLED");
+                break;
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+    kill(instance, within.saturating_sub(now() - began))?;
+    // `kill` leaves this to the next start, because the disk may be slow.
+    if Control::read(instance).is_some() && !instance.rebuilding_mark().exists() {
+        let _ = files::create(&instance.standby_signal());
+    }
+    Ok(())
+}
+
+/// Writes the changed buffers while clients can still work, which shortens the shutdown. Fails if the login does.
+fn checkpoint(instance: &Instance, postmaster: &Postmaster, within: Duration) -> Result<(), QueryError> {
+    let mut connection = Connection::open(instance, postmaster)?.with_timeout(within);
+    connection.finish(LOGIN_TIMEOUT.min(within))?;
+    let _ = connection.query("CHECKPOINT");
+    Ok(())
+}
+
+/// Kills every process of a writable server. That loses no committed data.
+pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> {
+    let until = now() + within;
+    let mut was_signalled = false;
+    loop {
+        let left = processes::writers(instance)?;
+        let Some(pid) = left.first() else { return Ok(()) };
+        processes::signal(&left, Signal::KILL);
+        if was_signalled && now() > until {
+            return Err(format!(
+                "process {pid} of the server still runs after SIGKILL; to see where it hangs, run: ps -o \
+                 pid,stat,wchan,args -p {pid}"
+            ));
+        }
+        was_signalled = true;
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// The state, from files and processes only. The replica detects a server that hangs.
+pub(super) fn status(instance: &Instance) -> Result<PartState, String> {
+    let postmaster = Postmaster::find(instance);
+    if !processes::may_write(instance) {
+        return Ok(PartState::Stopped);
+    }
+    match postmaster.map(|postmaster| postmaster.phase) {
+        Some(Phase::Ready) if Control::read(instance).is_some_and(Control::is_in_production) => Ok(PartState::Running),
+        Some(Phase::Stopping) => Err("the server is shutting down".to_owned()),
+        Some(_) => Err("the server is about to become writable".to_owned()),
+        None => processes::writers(instance)?.first().map_or(Ok(PartState::Stopped), |pid| {
+            Err(format!("the postmaster has exited, but process {pid} of the server still runs"))
+        }),
+    }
+}

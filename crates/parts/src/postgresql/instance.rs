@@ -1,0 +1,148 @@
+//! Locates the files and programs of one PostgreSQL server.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::account::Account;
+use super::files;
+use crate::program::{PATH, run};
+
+/// Debian keeps the configuration in VERSION/NAME below this directory.
+const DEBIAN_CONFIG: &str = "/etc/postgresql";
+/// The oldest supported major version.
+pub(super) const OLDEST_MAJOR: u32 = 14;
+/// The highest major version whose programs are searched for.
+const HIGHEST_MAJOR: u32 = 40;
+/// The time limit of a program that only prints a few values.
+const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One server: its data directory, options and user.
+#[derive(Clone, Debug)]
+pub(super) struct Instance {
+    /// The data directory, without symbolic links.
+    pub(super) data: PathBuf,
+    /// hastmon's own files. They are beside the data, so that no clone, rewind or backup carries them.
+    pub(super) side: PathBuf,
+    pub(super) account: Account,
+    options: Vec<(String, String)>,
+}
+
+impl Instance {
+    pub(super) fn new(directory: &Path, options: &[(String, String)]) -> Result<Self, String> {
+        let data = resolve(directory);
+        let mut side = data.clone().into_os_string();
+        side.push(".hastmon");
+        let user = options.iter().find(|(name, _)| name == "user").map(|(_, value)| value.as_str());
+        Ok(Self { account: Account::find(user, &data)?, data, side: side.into(), options: options.to_vec() })
+    }
+
+    pub(super) fn option(&self, name: &str) -> Option<&str> {
+        self.options.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Makes any start of the server a start as a standby. It is put back right after a promotion.
+    pub(super) fn standby_signal(&self) -> PathBuf {
+        self.data.join("standby.signal")
+    }
+
+    /// Exists from just before a promotion until the next start of the server.
+    pub(super) fn promoted_mark(&self) -> PathBuf {
+        self.side.join("promoted")
+    }
+
+    /// Exists while the data is unusable because a rewind or clone has not finished.
+    pub(super) fn rebuilding_mark(&self) -> PathBuf {
+        self.side.join("rebuilding")
+    }
+
+    /// The standard input of a server that hastmon has started. It identifies the server's processes.
+    pub(super) fn server_input(&self) -> PathBuf {
+        self.side.join("server.input")
+    }
+
+    /// The directory of this server's configuration, if it has Debian's layout.
+    pub(super) fn debian_directory(&self) -> Option<PathBuf> {
+        let names_data = |line: &str| {
+            line.trim_start().starts_with("data_directory")
+                && line.split('\'').nth(1).is_some_and(|path| resolve(Path::new(path)) == self.data)
+        };
+        files::entries(Path::new(DEBIAN_CONFIG))
+            .flat_map(|version| files::entries(&version))
+            .find(|cluster| files::text(&cluster.join("postgresql.conf")).lines().any(names_data))
+    }
+
+    /// Debian's name for this server, such as `15-main`.
+    fn debian_name(&self) -> Option<String> {
+        Some(self.debian_directory()?.strip_prefix(DEBIAN_CONFIG).ok()?.to_str()?.replace('/', "-"))
+    }
+
+    /// The administrator's postgresql.conf.
+    pub(super) fn config_file(&self) -> PathBuf {
+        let usual = || self.debian_directory().unwrap_or_else(|| self.data.clone()).join("postgresql.conf");
+        self.option("config").map_or_else(usual, PathBuf::from)
+    }
+
+    /// Debian's log file for this server, which logrotate knows, or else [`own_log`](Self::own_log).
+    pub(super) fn log_file(&self) -> PathBuf {
+        let debian = self.debian_name().map(|name| PathBuf::from(format!("/var/log/postgresql/postgresql-{name}.log")));
+        debian.filter(|path| path.exists()).unwrap_or_else(|| self.own_log())
+    }
+
+    pub(super) fn own_log(&self) -> PathBuf {
+        self.side.join("server.log")
+    }
+
+    /// The major version of the data.
+    pub(super) fn major(&self) -> Option<u32> {
+        files::text(&self.data.join("PG_VERSION")).trim().split('.').next()?.parse().ok()
+    }
+
+    /// The directory of the programs for this major version, or for the newest one.
+    pub(super) fn bin(&self, major: Option<u32>) -> Result<PathBuf, String> {
+        let has_server = |directory: &PathBuf| directory.join("postgres").is_file();
+        if let Some(bin) = self.option("bin") {
+            let missing = || format!("the user {} finds no program {bin}/postgres: correct bin=", self.account.name);
+            return Some(PathBuf::from(bin)).filter(has_server).ok_or_else(missing);
+        }
+        let majors = major.map_or(OLDEST_MAJOR..=HIGHEST_MAJOR, |major| major..=major).rev();
+        let packaged = majors.flat_map(|n| [format!("/usr/lib/postgresql/{n}/bin"), format!("/usr/pgsql-{n}/bin")]);
+        packaged.chain(PATH.split(':').map(str::to_owned)).map(PathBuf::from).find(has_server).ok_or_else(|| {
+            let version = major.map_or(String::new(), |major| format!(" {major}"));
+            format!("cannot find the programs of PostgreSQL{version}: install the server, or set bin=DIRECTORY")
+        })
+    }
+
+    /// A command for one of PostgreSQL's programs.
+    pub(super) fn tool(&self, name: &str) -> Result<Command, String> {
+        Ok(self.account.command(&self.bin(self.major())?.join(name)))
+    }
+
+    /// Adds the arguments that make `postgres` use this data with the configuration file `config`.
+    pub(super) fn locate(&self, command: &mut Command, config: &Path) {
+        // pg_hba.conf is looked for in the directory of -D.
+        command.arg("-D").arg(self.config_file().parent().unwrap_or(&self.data));
+        command.arg(format!("--config_file={}", config.display()));
+        command.arg(format!("--data_directory={}", self.data.display()));
+    }
+
+    /// The value of a setting in the administrator's configuration.
+    pub(super) fn configured(&self, setting: &str) -> Result<String, String> {
+        let mut command = self.tool("postgres")?;
+        self.locate(command.args(["-C", setting]), &self.config_file());
+        output(&mut command)
+    }
+}
+
+/// Runs a short program and returns its output.
+pub(super) fn output(command: &mut Command) -> Result<String, String> {
+    let result = run(command, Some(TOOL_TIMEOUT)).map_err(files::cannot("run", Path::new(command.get_program())))?;
+    if result.succeeded() { Ok(result.output.trim_end().to_owned()) } else { Err(result.reason()) }
+}
+
+/// Resolves the symbolic links in a path whose last component may be missing.
+fn resolve(path: &Path) -> PathBuf {
+    let by_parent = || Some(fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?));
+    fs::canonicalize(path).ok().or_else(by_parent).unwrap_or_else(|| path.components().collect())
+}

@@ -1,0 +1,110 @@
+//! Starts the server as a standby, and stops a standby.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Child;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::instance::Instance;
+use super::processes::{self, Postmaster};
+use super::settings::{self, Replication, Source};
+use super::{control, files};
+use crate::program::{last_lines, now};
+
+/// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
+const QUICK_ATTEMPTS: u32 = 2;
+/// The delay between further starts.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// A standby that has run for this long has started successfully.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// The time for a standby's clean shutdown, which writes all its changed buffers.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The recent starts of the server.
+#[derive(Default)]
+pub(super) struct Launcher {
+    child: Option<Child>,
+    attempts: u32,
+    started_at: Duration,
+    log_offset: u64,
+    stopping_since: Option<Duration>,
+}
+
+impl Launcher {
+    /// Whether the server that was started last still runs. Reaps it otherwise.
+    pub(super) fn has_child(&mut self) -> bool {
+        self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)));
+        self.child.is_some()
+    }
+
+    /// Notes that the server accepts connections.
+    pub(super) fn on_ready(&mut self, is_promoted: bool) {
+        if is_promoted || now() > self.started_at + STABLE_AFTER {
+            self.attempts = 0;
+        }
+    }
+
+    /// Why the server, which does not run, keeps exiting.
+    pub(super) fn failure(&self, instance: &Instance) -> Option<String> {
+        (self.attempts >= QUICK_ATTEMPTS).then(|| {
+            let log = instance.log_file();
+            let tail = files::tail(&log, self.log_offset);
+            let fatal = tail.lines().find_map(|line| line.split_once("PANIC:").or_else(|| line.split_once("FATAL:")));
+            let reason = last_lines(fatal.map_or(&tail, |(_, reason)| reason));
+            format!("the server keeps exiting: {reason}; see {}", log.display())
+        })
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.attempts < QUICK_ATTEMPTS || now() > self.started_at + RETRY_DELAY
+    }
+
+    /// Starts the server. No process of it may be left.
+    pub(super) fn start(&mut self, instance: &Instance, source: Source) -> Result<(), String> {
+        files::create(&instance.standby_signal())?;
+        files::remove(&instance.promoted_mark())?;
+        processes::remove_stale_locks(instance)?;
+        Replication::standby(source, false).write(instance)?;
+        let mut command = instance.tool("postgres")?;
+        instance.locate(&mut command, &settings::write_main(instance)?);
+        command.args(settings::FORCED).args(instance.option("port").map(|port| format!("--port={port}")));
+        match instance.major() {
+            // Debian's directory for statistics exists only after a start by pg_ctlcluster.
+            Some(14) => command.args(["--promote_trigger_file=", "--stats_temp_directory=pg_stat_tmp"]),
+            Some(15) => command.arg("--promote_trigger_file="),
+            _ => &mut command,
+        };
+        // This runs six programs and is rarely needed, so the first attempt does without it.
+        if self.attempts > 0 {
+            let limits = control::limits_to_raise(instance, |setting| instance.configured(setting).ok());
+            command.args(limits.iter().map(|(setting, value)| format!("--{setting}={value}")));
+        }
+        let log_file = instance.log_file();
+        let log = files::open(&log_file)?;
+        self.log_offset = log.metadata().map_or(0, |file| file.len());
+        command.stdin(files::open(&instance.server_input())?).stdout(files::open(&log_file)?).stderr(log);
+        let child = command.process_group(0).spawn().map_err(|error| format!("cannot start postgres: {error}"))?;
+        self.child = Some(child);
+        (self.attempts, self.started_at, self.stopping_since) = (self.attempts.saturating_add(1), now(), None);
+        Ok(())
+    }
+
+    /// Continues to stop a standby, or the remains of a server. Returns whether all its processes are gone.
+    pub(super) fn stop(&mut self, instance: &Instance) -> Result<bool, String> {
+        self.attempts = 0;
+        let since = *self.stopping_since.get_or_insert_with(now);
+        if let Some(postmaster) = Postmaster::find(instance).filter(|_| now() < since + SHUTDOWN_TIMEOUT) {
+            postmaster.shut_down();
+            return Ok(false);
+        }
+        kill_remains(instance)
+    }
+}
+
+/// Kills all processes of the server. Returns whether there were none.
+pub(super) fn kill_remains(instance: &Instance) -> Result<bool, String> {
+    let left = processes::of_server(instance)?;
+    processes::signal(&left, Signal::KILL);
+    Ok(left.is_empty())
+}

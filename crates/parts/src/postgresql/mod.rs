@@ -1,0 +1,159 @@
+//! A replicated PostgreSQL server. [`PostgresqlReplica`] runs it as a standby and manages replication. [`Postgresql`]
+//! promotes and stops it in the worker's hooks. The two run in different processes, and share only files.
+//!
+//! - `hooks`, `check`: the part
+//! - `driver`, `running`: one step of the replica
+//! - `launch`, `standby`, `follow`, `compare`, `rebuild`: starting a standby, and making it follow the primary
+//! - `leader`, `commit_wait`: synchronous replication on the primary
+//! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
+//! - `instance`, `account`, `processes`, `control`, `wal`: the server's files, user and processes
+//! - `connection`, `session`: queries
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Goal, Replica, Report};
+
+use self::cluster::Cluster;
+use self::driver::Driver;
+use self::instance::Instance;
+use crate::replica::ReplicaSetup;
+use crate::{Part, PartState};
+
+mod account;
+mod check;
+mod cluster;
+mod commit_wait;
+mod compare;
+mod connection;
+mod control;
+mod driver;
+mod files;
+mod follow;
+mod hooks;
+mod instance;
+mod launch;
+mod leader;
+mod processes;
+mod rebuild;
+mod running;
+mod session;
+mod settings;
+mod standby;
+mod task;
+mod unchanged;
+mod upkeep;
+mod wal;
+
+/// A PostgreSQL server as a part. The part is running while the server is writable.
+#[derive(Clone, Debug)]
+pub struct Postgresql {
+    directory: PathBuf,
+    options: Vec<(String, String)>,
+}
+
+impl Postgresql {
+    /// `directory` is the data directory. hastmon.conf(5) lists the `options`.
+    #[must_use]
+    pub fn new(directory: &str, options: &[(String, String)]) -> Self {
+        Self { directory: directory.into(), options: options.to_vec() }
+    }
+
+    /// The changes that hastmon will make on this node, each as a phrase that follows "will".
+    #[must_use]
+    pub fn planned_changes(&self) -> Vec<String> {
+        self.act(|instance| Ok(check::changes(instance))).unwrap_or_default()
+    }
+
+    fn instance(&self) -> Result<Instance, String> {
+        Instance::new(&self.directory, &self.options)
+    }
+
+    /// Runs `work` as the server's user.
+    fn act<T: Send>(&self, work: impl FnOnce(&Instance) -> Result<T, String> + Send) -> Result<T, String> {
+        let instance = self.instance()?;
+        instance.account.act(|| work(&instance))
+    }
+
+    /// Whether this node has neither data nor a user to run a server.
+    fn is_absent(&self) -> bool {
+        files::is_empty(&self.directory) && self.instance().is_err()
+    }
+}
+
+impl Part for Postgresql {
+    fn check(&self) -> Result<(), String> {
+        self.act(check::all)
+    }
+
+    /// The replica reports all other faults.
+    fn check_can_start(&self) -> Result<(), String> {
+        self.act(check::programs)
+    }
+
+    fn warning(&self) -> Option<String> {
+        self.act(|instance| Ok(check::warnings(instance).join("; "))).ok().filter(|text| !text.is_empty())
+    }
+
+    fn take_control(&self) -> Result<(), String> {
+        const MANUAL: &str = "# hastmon starts this server. The other values are auto and disabled.\nmanual\n";
+        if self.is_absent() {
+            return Ok(());
+        }
+        self.act(|instance| {
+            check::automatic_start(instance).map_or(Ok(()), |path| files::replace(&path, MANUAL).map(drop))
+        })
+    }
+
+    fn start(&self) -> Result<(), String> {
+        self.act(hooks::promote)
+    }
+
+    fn stop(&self, within: Duration) -> Result<(), String> {
+        if self.is_absent() { Ok(()) } else { self.act(|instance| hooks::stop(instance, within)) }
+    }
+
+    fn kill(&self, within: Duration) -> Result<(), String> {
+        if self.is_absent() { Ok(()) } else { self.act(|instance| hooks::kill(instance, within)) }
+    }
+
+    fn status(&self) -> PartState {
+        if self.is_absent() { PartState::Stopped } else { self.act(hooks::status).unwrap_or_else(PartState::Unclear) }
+    }
+}
+
+/// This node's copy of a PostgreSQL database.
+pub struct PostgresqlReplica {
+    server: Postgresql,
+    cluster: Cluster,
+    /// `None` until the server's user and directory exist.
+    driver: Option<Driver>,
+}
+
+impl PostgresqlReplica {
+    /// Does nothing until the first step.
+    #[must_use]
+    pub fn new(server: Postgresql, setup: ReplicaSetup) -> Self {
+        let cluster = Cluster { node: setup.node, peers: setup.peers, password: setup.password.unwrap_or_default() };
+        Self { server, cluster, driver: None }
+    }
+
+    fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
+        if self.cluster.password.is_empty() {
+            return Err("the replication password is derived from the cluster's secret: set `secret`".to_owned());
+        }
+        let mut driver = match self.driver.take() {
+            Some(driver) => driver,
+            None => Driver::new(self.server.instance()?, self.cluster.clone()),
+        };
+        let report = driver.step(goal)?;
+        self.driver = Some(driver);
+        Ok(report)
+    }
+}
+
+impl Replica for PostgresqlReplica {
+    fn step(&mut self, goal: &Goal) -> Report {
+        self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why))
+    }
+}

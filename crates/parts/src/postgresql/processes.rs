@@ -1,0 +1,155 @@
+//! Finds and signals the server's processes. Each backend has its own session and can outlive the postmaster, so they
+//! are recognized by their working directory or their standard input. Unlike a control group, that also works without
+//! root and for a server that hastmon did not start.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::control::Control;
+use super::files;
+use super::instance::Instance;
+
+/// The phase of the postmaster, from postmaster.pid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Starting,
+    Ready,
+    Stopping,
+}
+
+/// The server's main process.
+#[derive(Clone, Debug)]
+pub(super) struct Postmaster {
+    pub(super) pid: Pid,
+    pub(super) port: Option<u16>,
+    pub(super) socket: Option<PathBuf>,
+    pub(super) phase: Phase,
+    /// Something else has started the server, so it lacks hastmon's settings.
+    pub(super) is_foreign: bool,
+}
+
+impl Postmaster {
+    /// The running postmaster.
+    pub(super) fn find(instance: &Instance) -> Option<Self> {
+        Self::recorded(instance).filter(|postmaster| is_of_server(instance, postmaster.pid))
+    }
+
+    fn recorded(instance: &Instance) -> Option<Self> {
+        let text = files::text(&instance.data.join("postmaster.pid"));
+        let line = |number| text.lines().nth(number).map(str::trim).filter(|line| !line.is_empty());
+        let pid = parse_pid(line(0)?)?;
+        let port = line(3).and_then(|port| port.parse().ok());
+        let socket = line(4).zip(port).map(|(at, port)| instance.data.join(at).join(format!(".s.PGSQL.{port}")));
+        let phase = match line(7) {
+            Some("ready") => Phase::Ready,
+            Some("stopping") => Phase::Stopping,
+            _ => Phase::Starting,
+        };
+        Some(Self { pid, port, socket, phase, is_foreign: !links_to(pid, "fd/0", &instance.server_input()) })
+    }
+
+    pub(super) fn reload(&self) {
+        signal(&[self.pid], Signal::HUP);
+    }
+
+    /// Requests a fast shutdown.
+    pub(super) fn shut_down(&self) {
+        signal(&[self.pid], Signal::INT);
+    }
+}
+
+/// Whether the server's processes, if there are any, may accept writes now or soon. Does not need their cooperation.
+pub(super) fn may_write(instance: &Instance) -> bool {
+    let postmaster = Postmaster::find(instance);
+    if postmaster.is_none() && instance.rebuilding_mark().exists() {
+        return false;
+    }
+    instance.promoted_mark().exists()
+        || !instance.standby_signal().exists()
+        || (postmaster.is_some_and(|postmaster| postmaster.phase == Phase::Ready)
+            && Control::read(instance).is_some_and(Control::is_in_production))
+}
+
+/// All processes of the server.
+pub(super) fn of_server(instance: &Instance) -> Result<Vec<Pid>, String> {
+    matching(|pid| is_of_server(instance, pid))
+}
+
+/// All processes of the server, unless it is a standby.
+pub(super) fn writers(instance: &Instance) -> Result<Vec<Pid>, String> {
+    if !may_write(instance) {
+        return Ok(Vec::new());
+    }
+    let all = of_server(instance)?;
+    // The server may have ended and been started as a standby during the search.
+    Ok(if may_write(instance) { all } else { Vec::new() })
+}
+
+/// The processes that have this file as their standard input.
+pub(super) fn reading(input: &Path) -> Result<Vec<Pid>, String> {
+    matching(|pid| links_to(pid, "fd/0", input))
+}
+
+pub(super) fn signal(processes: &[Pid], signal: Signal) {
+    // A process may just have exited.
+    processes.iter().for_each(|pid| _ = kill_process(*pid, signal));
+}
+
+/// The WAL segment that recovery has reached, from the title of the startup process.
+pub(super) fn recovering_segment(instance: &Instance) -> Option<String> {
+    /// The length of a segment's name.
+    const NAME_LENGTH: usize = 24;
+    of_server(instance).ok()?.into_iter().find_map(|pid| {
+        let title = files::text(&proc_file(pid, "cmdline"));
+        title.split_once(" startup ")?.1.split([' ', '\0']).find(|word| word.len() == NAME_LENGTH).map(str::to_owned)
+    })
+}
+
+/// Removes the lock files of a dead server whose PID is still in use, for example by its unreaped postmaster.
+/// PostgreSQL would take that process for a running server. Call it only when [`of_server`] finds nothing.
+pub(super) fn remove_stale_locks(instance: &Instance) -> Result<(), String> {
+    let Some(old) = Postmaster::recorded(instance).filter(|old| proc_file(old.pid, "").exists()) else { return Ok(()) };
+    let is_hidden = fs::read_link(proc_file(old.pid, "cwd")).is_err_and(|why| why.kind() != ErrorKind::NotFound);
+    if is_hidden && is_postgres(old.pid) && !files::text(&proc_file(old.pid, "cmdline")).is_empty() {
+        return Ok(());
+    }
+    let socket_lock = old.socket.map(|socket| PathBuf::from(format!("{}.lock", socket.display())));
+    let is_stale = |lock: &PathBuf| files::text(lock).lines().next().and_then(parse_pid) == Some(old.pid);
+    let locks = socket_lock.into_iter().chain([instance.data.join("postmaster.pid")]);
+    locks.filter(is_stale).try_for_each(|lock| files::remove(&lock))
+}
+
+fn matching(wanted: impl Fn(Pid) -> bool) -> Result<Vec<Pid>, String> {
+    let all = fs::read_dir("/proc").map_err(files::cannot("read", Path::new("/proc")))?;
+    Ok(all.flatten().filter_map(|entry| parse_pid(entry.file_name().to_str()?)).filter(|pid| wanted(*pid)).collect())
+}
+
+fn is_of_server(instance: &Instance, pid: Pid) -> bool {
+    fs::metadata(proc_file(pid, "")).is_ok_and(|process| process.uid() == instance.account.uid)
+        && (links_to(pid, "fd/0", &instance.server_input())
+            || (links_to(pid, "cwd", &instance.data) && is_postgres(pid)))
+        // A server in a container may have the same path and user.
+        && fs::read_link(proc_file(pid, "ns/pid")).ok() == fs::read_link("/proc/thread-self/ns/pid").ok()
+}
+
+fn is_postgres(pid: Pid) -> bool {
+    matches!(files::text(&proc_file(pid, "comm")).trim_end(), "postgres" | "postmaster")
+}
+
+/// Compares names only, because the disk may hang.
+fn links_to(pid: Pid, link: &str, path: &Path) -> bool {
+    fs::read_link(proc_file(pid, link))
+        .is_ok_and(|target| target.to_string_lossy().trim_end_matches(" (deleted)") == path.to_string_lossy())
+}
+
+fn proc_file(pid: Pid, name: &str) -> PathBuf {
+    format!("/proc/{pid}/{name}").into()
+}
+
+fn parse_pid(text: &str) -> Option<Pid> {
+    text.parse().ok().filter(|pid| *pid > 0).and_then(Pid::from_raw)
+}

@@ -1,0 +1,169 @@
+//! One step for a server that accepts connections.
+
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Goal, LeaderReport, Report};
+
+use super::connection::{Connection, QueryError};
+use super::control::{self, Control};
+use super::follow::Follower;
+use super::instance::Instance;
+use super::leader::Leader;
+use super::processes::Postmaster;
+use super::session::{HANG_TIMEOUT, Session};
+use super::settings::Replication;
+use super::standby::{Sample, Standby};
+use super::upkeep::Upkeep;
+use super::{files, launch};
+use crate::program::{now, sleep};
+
+/// How long a step waits for a promotion to finish, and how often it checks. Commits are blocked until it is reported.
+const PROMOTION_WAIT: Duration = Duration::from_millis(300);
+const PROMOTION_POLL: Duration = Duration::from_millis(5);
+/// A standby that has not streamed for this long retries slowly, because each attempt is logged.
+const SLOW_RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The time between two searches for the cause of paused replay.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The state kept about one server process in one role.
+pub(super) struct Running {
+    pub(super) session: Session,
+    pub(super) upkeep: Upkeep,
+    standby: Standby,
+    /// Set once the promotion has finished.
+    leader: Option<Leader>,
+    next_pause_check: Duration,
+}
+
+impl Running {
+    pub(super) fn new(postmaster: &Postmaster, is_promoted: bool) -> Self {
+        Self {
+            session: Session::new(postmaster, is_promoted),
+            upkeep: Upkeep::default(),
+            standby: Standby::default(),
+            leader: None,
+            next_pause_check: Duration::ZERO,
+        }
+    }
+
+    /// A step for a server whose promotion has begun. `last` is the previous report.
+    pub(super) fn as_primary(
+        &mut self,
+        server: (&Instance, &Postmaster),
+        goal: &Goal,
+        last: &Report,
+    ) -> Result<Report, String> {
+        let wait_for = if let Goal::Lead { wait_for, .. } = goal { wait_for.as_deref() } else { None };
+        let result = self.session.run(server, |connection| {
+            if self.leader.is_none() && !await_promotion(connection)? {
+                return Ok(repeat(last, "being promoted".to_owned()));
+            }
+            self.leader.get_or_insert_default().step(server, connection, wait_for)
+        });
+        if self.hangs(server.1, &result) {
+            return Err(hang_message());
+        }
+        // The hook that promoted the server may have been killed before it did this.
+        if self.leader.is_some() && wait_for.is_some() && server.0.promoted_mark().exists() {
+            let _ = files::create(&server.0.standby_signal());
+        }
+        // A server that refuses the connection, for example because it has too many, still serves its clients.
+        Ok(result.unwrap_or_else(|error| {
+            let report = repeat(last, error.into());
+            let is_writable = Control::read(server.0).is_some_and(Control::is_in_production);
+            Report { state: if is_writable { CopyState::Writable } else { report.state }, ..report }
+        }))
+    }
+
+    /// A step for a standby. It changes nothing unless `may_act`.
+    pub(super) fn as_standby(
+        &mut self,
+        server: (&Instance, &Postmaster),
+        may_act: bool,
+        mut follower: Option<&mut Follower>,
+        last: &Report,
+    ) -> Result<Report, String> {
+        let (instance, postmaster) = server;
+        let result = self.session.run(server, |connection| self.standby.sample(connection));
+        if self.hangs(postmaster, &result) {
+            if may_act {
+                launch::kill_remains(instance)?;
+            }
+            return Err(hang_message());
+        }
+        let sample = match result {
+            Ok(sample) => sample,
+            Err(error) if self.session.is_lost() => return Err(error.into()),
+            Err(error) => return Ok(repeat(last, error.into())),
+        };
+        let mut report = self.standby.report(instance, &sample);
+        if !may_act {
+            return Ok(report);
+        }
+        if sample.is_paused && self.needs_higher_limits(server) {
+            postmaster.shut_down();
+        }
+        if let Some(follower) = &mut follower {
+            follower.on_sample(instance, &sample);
+            qualify(&mut report, follower, &sample);
+        }
+        // Without a known primary the standby stays attached: only the daemon may be restarting.
+        let source = follower.map_or_else(|| sample.source.clone(), |follower| follower.source(instance));
+        let in_effect = source == sample.source && sample.blocks_commits;
+        let retries_slowly = in_effect && sample.interrupted_for.is_some_and(|time| time > SLOW_RETRY_AFTER);
+        Replication::standby(source, retries_slowly).apply(instance, postmaster, in_effect)?;
+        Ok(report)
+    }
+
+    fn hangs<T>(&mut self, postmaster: &Postmaster, result: &Result<T, QueryError>) -> bool {
+        self.session.postmaster_hangs(postmaster)
+            || (matches!(result, Err(QueryError::Timeout)) && self.session.is_lost())
+    }
+
+    /// Whether replay has paused because the primary has a higher `max_connections` or a similar limit.
+    fn needs_higher_limits(&mut self, server: (&Instance, &Postmaster)) -> bool {
+        if now() < self.next_pause_check {
+            return false;
+        }
+        self.next_pause_check = now() + PAUSE_CHECK_INTERVAL;
+        let live = |setting: &str| {
+            self.session.run(server, |connection| connection.row(&format!("SHOW {setting}"))).ok().map(|[value]| value)
+        };
+        !control::limits_to_raise(server.0, live).is_empty()
+    }
+}
+
+/// Corrects the report of a standby by its relation to the present primary.
+fn qualify(report: &mut Report, follower: &Follower, sample: &Sample) {
+    if !report.state.is_promotable() {
+        return;
+    }
+    report.detail.clone_from(&follower.problem);
+    if follower.is_diverged {
+        report.state = CopyState::Diverged;
+    } else if sample.source.slot != follower.slot() || sample.replayed.generation < follower.primary.generation {
+        report.state = CopyState::Standby;
+    }
+}
+
+fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
+    let until = now() + PROMOTION_WAIT;
+    while now() < until {
+        if connection.row("SELECT pg_is_in_recovery()")? == ["f"] {
+            return Ok(true);
+        }
+        sleep(PROMOTION_POLL);
+    }
+    Ok(false)
+}
+
+/// The report for a server that gave no new answer. It proves nothing, because the goal may have changed.
+fn repeat(last: &Report, detail: String) -> Report {
+    let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
+    let leader = last.leader.clone().map(|leader| LeaderReport { waits_since: None, floor: None, ..leader });
+    Report { state, detail: Some(detail), leader, ..last.clone() }
+}
+
+fn hang_message() -> String {
+    format!("the server hangs: it has not answered for {HANG_TIMEOUT:?}")
+}

@@ -1,0 +1,96 @@
+//! Observes a standby that accepts connections.
+
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Position, Report};
+
+use super::connection::{Connection, QueryError};
+use super::instance::Instance;
+use super::settings::{BLOCKED, Source};
+use super::unchanged::Unchanged;
+use super::wal::parse_lsn;
+
+/// With more received WAL than this still to replay, a promotion could exceed the default `start_timeout`.
+const MAX_REPLAY_BACKLOG: u64 = 1 << 30;
+/// With less free space than this, a promotion would fail.
+const MIN_FREE_BYTES: u64 = 1 << 20;
+
+const STATE: &str = "SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'
+        AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')),
+    pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), pg_is_in_recovery() AND pg_is_wal_replay_paused(),
+    current_setting('primary_conninfo'), current_setting('primary_slot_name'),
+    current_setting('synchronous_standby_names'), pid, status, slot_name FROM pg_stat_get_wal_receiver()";
+
+/// One observation of a standby.
+pub(super) struct Sample {
+    pub(super) replayed: Position,
+    received: u64,
+    /// The server has replayed all the WAL that it has.
+    pub(super) awaits_wal: bool,
+    pub(super) is_paused: bool,
+    pub(super) blocks_commits: bool,
+    /// The source in the server's settings.
+    pub(super) source: Source,
+    pub(super) has_receiver: bool,
+    /// For how long the server has not been streaming from `source`; `None` if it is.
+    pub(super) interrupted_for: Option<Duration>,
+}
+
+/// The state kept about one running standby.
+#[derive(Default)]
+pub(super) struct Standby {
+    /// Replay has reached the end of the local WAL since the start. Until then that end is unknown.
+    knows_end: bool,
+    last_receiver: Option<String>,
+    stream: Unchanged<(bool, Source)>,
+}
+
+impl Standby {
+    pub(super) fn sample(&mut self, connection: &mut Connection) -> Result<Sample, QueryError> {
+        let [awaits_wal, received, replayed, is_paused, conninfo, slot, names, receiver, status, receiver_slot] =
+            connection.row(STATE)?;
+        // No SQL function returns the timeline of replay.
+        let [_, timeline, _, _] = connection.row("IDENTIFY_SYSTEM")?;
+        let (Ok(generation), Some(offset)) = (timeline.parse(), parse_lsn(&replayed)) else {
+            return Err(format!("the server reports the invalid position {replayed} on timeline {timeline}").into());
+        };
+        self.knows_end |= awaits_wal == "t" || !received.is_empty();
+        // A receiver that the primary rejects also shows as streaming for a moment.
+        let has_lasted = self.last_receiver.replace(receiver.clone()).is_none_or(|last| last == receiver);
+        let is_streaming = has_lasted && status == "streaming" && receiver_slot == slot;
+        let source = Source { conninfo, slot };
+        let age = self.stream.age((is_streaming, source.clone()));
+        Ok(Sample {
+            replayed: Position { generation, offset },
+            // After a restart, the received position falls back to the start of a segment.
+            received: parse_lsn(&received).unwrap_or_default().max(offset),
+            awaits_wal: awaits_wal == "t",
+            is_paused: is_paused == "t",
+            blocks_commits: names == BLOCKED,
+            source,
+            has_receiver: !receiver.is_empty(),
+            interrupted_for: (!is_streaming).then_some(age),
+        })
+    }
+
+    pub(super) fn report(&self, instance: &Instance, sample: &Sample) -> Report {
+        let backlog = sample.received - sample.replayed.offset;
+        let wal = instance.data.join("pg_wal");
+        let disk = rustix::fs::statvfs(&wal);
+        let (state, detail) = if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES) {
+            (CopyState::Failed, Some(format!("the file system of {} is full", wal.display())))
+        } else if sample.is_paused {
+            (CopyState::Preparing, Some("replay is paused: run SELECT pg_wal_replay_resume()".to_owned()))
+        } else if !self.knows_end {
+            (CopyState::Preparing, Some("replaying the local WAL".to_owned()))
+        } else if backlog > MAX_REPLAY_BACKLOG {
+            (CopyState::Preparing, Some(format!("{} MB of WAL are not replayed yet", backlog >> 20)))
+        } else if sample.interrupted_for.is_some() {
+            (CopyState::Standby, None)
+        } else {
+            (CopyState::Streaming, None)
+        };
+        let position = self.knows_end.then_some(Position { offset: sample.received, ..sample.replayed });
+        Report { state, detail, position, ..Report::default() }
+    }
+}

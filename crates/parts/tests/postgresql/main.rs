@@ -1,0 +1,197 @@
+//! Tests the `postgresql` part against real servers. `HASTMON_TEST_PG_BIN` selects the directory of their programs.
+
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+
+mod node;
+
+use std::process::Child;
+
+use hastmon_parts::{Part as _, PartState};
+use hastmon_replica::{CopyState, Goal, Rebuild};
+use node::{LIMIT, Node, finish, until};
+
+const ROWS: &str = "SELECT string_agg(n::text, ',' ORDER BY n) FROM t";
+
+/// A primary that does not wait for its standby, and a table with the row 1.
+fn pair() -> (Node, Node) {
+    let (mut a, mut b) = (Node::with_database("a"), Node::empty("b"));
+    a.lead_alone();
+    a.sql("CREATE TABLE t AS SELECT 1 n");
+    b.follow(&mut a, Rebuild::IfNeeded);
+    (a, b)
+}
+
+/// Begins a statement, and returns when its session meets the condition.
+fn begin_until(node: &mut Node, sql: &str, condition: &str) -> Child {
+    let client = node.begin(sql);
+    let count = format!("SELECT count(*) FROM pg_stat_activity WHERE query = $q${sql}$q$ AND {condition}");
+    until(&mut [node], |node| node.sql(&count) == "1");
+    client
+}
+
+fn blocked_insert(node: &mut Node, row: u32) -> Child {
+    begin_until(node, &format!("INSERT INTO t VALUES ({row})"), "wait_event = 'SyncRep'")
+}
+
+fn fails(client: Child) -> bool {
+    !client.wait_with_output().unwrap().status.success()
+}
+
+fn detail(node: &Node) -> &str {
+    node.report.detail.as_deref().unwrap_or_default()
+}
+
+#[test]
+fn commits_wait_for_all_members_despite_alter_system() {
+    let ((mut a, mut b), mut c) = (pair(), Node::empty("c"));
+    c.follow(&mut a, Rebuild::IfNeeded);
+    assert_ne!(a.report.copy, b.report.copy);
+    a.wait_for(&[b.member()]);
+    a.wait_for(&[b.member(), c.member()]);
+    a.sql("INSERT INTO t VALUES (2)");
+    until(&mut [&mut a], |a| a.report.leader.as_ref().is_some_and(|it| it.followers.len() == 2 && it.floor.is_some()));
+    c.reach(Goal::Stop, CopyState::Down);
+    a.sql("ALTER SYSTEM SET synchronous_standby_names = ''");
+    a.sql("SELECT pg_reload_conf()");
+    a.restart_helper();
+    a.wait_for(&[b.member(), c.member()]);
+    let client = blocked_insert(&mut a, 3);
+    a.wait_for(&[b.member()]);
+    finish(client);
+
+    // After a clean stop, both others follow the new primary as they are.
+    a.part.stop(LIMIT).unwrap();
+    a.reach(Goal::Observe, CopyState::Down);
+    until(&mut [&mut b], |b| b.report.position.unwrap() >= a.report.position.unwrap());
+    b.promote();
+    let client = blocked_insert(&mut b, 4);
+    b.wait_for(&[a.member(), c.member()]);
+    a.follow(&mut b, Rebuild::Forbidden);
+    c.follow(&mut b, Rebuild::Forbidden);
+    finish(client);
+    assert_eq!(c.sql(ROWS), "1,2,3,4");
+}
+
+#[test]
+fn crashed_primary_is_rewound_only_when_allowed_and_keeps_its_configuration() {
+    let (mut a, mut b) = pair();
+    a.configure("work_mem = 77MB");
+    b.reach(Goal::Stop, CopyState::Down);
+    a.sql("INSERT INTO t VALUES (2)");
+    let busy = begin_until(&mut a, "DO $$ BEGIN FOR i IN 1..2000000000 LOOP END LOOP; END $$", "state = 'active'");
+    a.signal_postmaster("KILL");
+    a.reach(Goal::Observe, CopyState::Down);
+    assert!(matches!(a.part.status(), PartState::Unclear(_)));
+    a.part.kill(LIMIT).unwrap();
+    assert!(fails(busy));
+    b.lead_alone();
+    b.sql("INSERT INTO t VALUES (3)");
+    let old = a.report.copy;
+    a.follow_until(&mut b, Rebuild::Forbidden, |a| a.report.state == CopyState::Diverged);
+    a.part.kill(LIMIT).unwrap();
+    assert_eq!((a.report.copy, a.sql(ROWS).as_str(), a.part.status()), (old, "1,2", PartState::Stopped));
+    a.follow(&mut b, Rebuild::IfNeeded);
+    assert_eq!([a.sql(ROWS), a.sql("SHOW work_mem")], ["1,3", "77MB"]);
+    assert!(a.side_file("rebuild.log").contains("pg_rewind: Done"));
+    assert!(a.report.copy != old && a.report.copy != b.report.copy);
+}
+
+#[test]
+fn copy_promoted_to_the_same_timeline_at_the_same_position_is_cloned() {
+    let (mut a, mut b) = pair();
+    a.part.stop(LIMIT).unwrap();
+    b.reach(Goal::Stop, CopyState::Down);
+    a.lead_alone();
+    a.sql("INSERT INTO t VALUES (2)");
+    // The postmaster stays unreaped.
+    a.restart_helper();
+    a.part.kill(LIMIT).unwrap();
+    b.lead_alone();
+    b.sql("INSERT INTO t VALUES (3); CREATE TABLE more AS SELECT generate_series(1, 5000)");
+    let fork = "cut -f 1,2 \"$PGDATA/pg_wal/00000003.history\"";
+    assert_eq!(a.shell(fork), b.shell(fork));
+    a.follow(&mut b, Rebuild::IfNeeded);
+    assert_eq!(a.sql(ROWS), "1,3");
+}
+
+#[test]
+fn lost_slot_and_interrupted_clone_lead_to_a_new_clone_with_the_same_wal_directory() {
+    let (mut a, mut b) = pair();
+    b.reach(Goal::Stop, CopyState::Down);
+    b.shell("mv \"$PGDATA/pg_wal\" wal; ln -s \"$PWD/wal\" \"$PGDATA/pg_wal\"");
+    a.configure("max_slot_wal_keep_size = 3MB\nwal_keep_size = 0");
+    a.signal_postmaster("HUP");
+    for row in 2..8 {
+        a.sql(&format!("INSERT INTO t VALUES ({row}); SELECT pg_switch_wal(); CHECKPOINT"));
+    }
+    a.configure("max_slot_wal_keep_size = 100MB");
+    a.restart_helper();
+    b.follow_until(&mut a, Rebuild::Forbidden, |b| detail(b).contains("no longer has the WAL"));
+    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.copy.is_none());
+    b.restart_helper();
+    b.reach(Goal::Stop, CopyState::Empty);
+    b.follow(&mut a, Rebuild::IfNeeded);
+    assert_eq!(b.sql(ROWS), "1,2,3,4,5,6,7");
+    assert!(b.data.join("pg_wal").is_symlink());
+}
+
+#[test]
+fn other_database_and_unknown_files_are_never_replaced() {
+    let (mut a, mut b, mut c) = (Node::with_database("a"), Node::with_database("b"), Node::empty("c"));
+    a.lead_alone();
+    b.reach(Goal::Standby, CopyState::Standby);
+    let replace = Rebuild::Replace(b.member().copy);
+    b.follow_until(&mut a, replace, |b| b.report.state == CopyState::Failed);
+    assert!(detail(&b).contains("holds another database"));
+    c.reach(Goal::Standby, CopyState::Empty);
+    c.shell("mkdir \"$PGDATA\"; touch \"$PGDATA/letter\"");
+    c.follow_until(&mut a, Rebuild::IfNeeded, |c| c.report.state == CopyState::Failed);
+    assert!(c.part.check().unwrap_err().contains("is not empty") && c.data.join("letter").exists());
+}
+
+#[test]
+fn running_server_is_taken_over_and_never_starts_writable_again() {
+    let mut a = Node::with_database("a");
+    a.shell("pg_ctl -l log start");
+    a.sql("CREATE ROLE hasty; ALTER ROLE hasty SET synchronous_commit = off");
+    assert_eq!((a.part.check(), a.part.status()), (Ok(()), PartState::Running));
+    assert!(a.part.warning().unwrap().contains("role hasty"));
+    assert!(a.part.planned_changes().concat().contains("RESTART"));
+    a.reach(Goal::Standby, CopyState::Preparing);
+    a.part.stop(LIMIT).unwrap();
+    a.lead_alone();
+    assert!(a.part.planned_changes().is_empty());
+    a.signal_postmaster("STOP");
+    until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
+    a.part.kill(LIMIT).unwrap();
+    a.reach(Goal::Observe, CopyState::Down);
+    until(&mut [&mut a], |a| a.shell("pg_ctl -s -l log start || echo failed").is_empty());
+    assert_eq!(a.sql("SELECT pg_is_in_recovery()"), "t");
+    a.lead_alone();
+
+    let old = a.report.copy;
+    a.part.stop(LIMIT).unwrap();
+    a.shell("mv \"$PGDATA\" backup; cp -a backup \"$PGDATA\"");
+    a.configure("work_mem = much");
+    a.reach(Goal::Standby, CopyState::Failed);
+    assert!(detail(&a).contains("contains errors") && a.report.copy != old);
+}
+
+#[test]
+fn lower_limit_recovery_target_and_reader_do_not_spoil_a_promotion() {
+    let (mut a, mut b) = pair();
+    b.configure("recovery_target_name = 'old'\nrecovery_target_action = promote\nmax_standby_streaming_delay = -1");
+    a.configure("max_connections = 120");
+    a.part.stop(LIMIT).unwrap();
+    a.lead_alone();
+    b.follow(&mut a, Rebuild::Forbidden);
+    assert_eq!(b.sql("SHOW max_connections"), "120");
+    a.wait_for(&[b.member()]);
+    let reader = begin_until(&mut b, "SELECT pg_sleep(300) FROM t", "wait_event = 'PgSleep'");
+    a.sql("SELECT pg_create_restore_point('old'); LOCK t; INSERT INTO t VALUES (2)");
+    a.part.kill(LIMIT).unwrap();
+    b.lead_alone();
+    assert!(fails(reader));
+    assert_eq!(b.sql(ROWS), "1,2");
+}
