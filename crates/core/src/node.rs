@@ -374,7 +374,7 @@ impl Daemon {
         for (id, began, outcome) in self.common.links.on_reply(step.now, link, message, step.out) {
             self.with_steady(step, id, |supervisor, cx| {
                 if outcome != RepeatOutcome::Changed {
-                    supervisor.on_steady_vote(cx, id, began);
+                    supervisor.on_steady_vote(cx, id, link, began);
                 }
                 if outcome != RepeatOutcome::Unchanged {
                     supervisor.on_peer_changed(cx, outcome == RepeatOutcome::Changed);

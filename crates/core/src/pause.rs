@@ -6,7 +6,7 @@
 //!
 //! Pinned votes are what allows a worker to exit without `stop`. `Quorum::update_pinning` requests them,
 //! `RoleMachine::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for
-//! the next daemon, whose primary then starts with an unlimited `keep_until`.
+//! the next daemon, whose primary then lets the resource continue without a time limit.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -1,8 +1,8 @@
 //! The state machine of one resource: every decision that this node makes about it. No hook is run here.
 //!
 //! The submodules cover the role (`role_change.rs`), takeover, fencing and complaints (`failover/`), the life cycle of
-//! the worker (`worker/`) and this node's vote (`inbound.rs`). State that lasts only as long as one role, including the
-//! lease, is in the [`RoleMachine`](crate::role::RoleMachine), which `drive_role.rs` drives.
+//! the worker (`worker/`), this node's vote (`inbound.rs`) and its lease (`lease_slot.rs`). State that lasts only as
+//! long as one role is in the [`RoleMachine`](crate::role::RoleMachine), which `drive_role.rs` drives.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -25,6 +25,7 @@ pub(crate) mod inbound;
 mod key_rotation;
 mod lease_carryover;
 mod lease_resume;
+mod lease_slot;
 mod legacy;
 mod pause;
 mod peer_messages;
@@ -48,6 +49,7 @@ use health::Health;
 use inbound::Inbound;
 use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
+use lease_slot::LeaseSlot;
 use pause::PauseState;
 use switchover::progress::Switchover;
 use worker::current::CurrentWorker;
@@ -82,8 +84,7 @@ pub struct Supervisor {
     previous_script_role: Role,
     exits: WorkerExits,
     carryover: LeaseCarryover,
-    /// The end of the lease held as primary; `None` once it has been released.
-    lease_until: Option<Instant>,
+    lease_slot: LeaseSlot,
     /// The sessions that peers opened with protocol 1, and this node's vote.
     inbound: Inbound,
     secrets: KeyRotation,
@@ -151,7 +152,7 @@ impl Supervisor {
             previous_script_role: Role::Init,
             exits: WorkerExits::default(),
             carryover: LeaseCarryover::default(),
-            lease_until: None,
+            lease_slot: LeaseSlot::default(),
             secrets: KeyRotation::default(),
             primary: None,
             detector: FailureDetector::default(),

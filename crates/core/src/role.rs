@@ -17,6 +17,7 @@ use crate::eligibility::HostFacts;
 use crate::event::{Event, GiveUpReason};
 use crate::hooks::Hook;
 use crate::hooks::failures::Failures;
+use crate::lease::holder::LeaseHolder;
 use crate::legacy::polls::WitnessPolls;
 use crate::legacy::served::reject;
 use crate::pause::PauseFlag;
@@ -186,13 +187,7 @@ impl RoleMachine {
             Role::Witness if lease.is_some() => RoleState::Witness { hears_primary: false },
             Role::Witness => RoleState::LegacyWitness(WitnessPolls::new(now, &base.resource)),
         };
-        let quorum = lease.map(|lease_setup| {
-            let mut quorum = Box::new(Quorum::new(now, &base, role, &lease_setup));
-            if lease_setup.force {
-                quorum.force();
-            }
-            quorum
-        });
+        let quorum = lease.map(|lease_setup| Box::new(Quorum::new(now, &base, role, lease_setup)));
         Box::new(Self {
             base,
             now,
@@ -221,6 +216,11 @@ impl RoleMachine {
             self.check_deadlines(now);
         }
         Some(self)
+    }
+
+    /// The lease that this machine has borrowed from its resource.
+    pub(crate) fn lease_mut(&mut self) -> Option<&mut LeaseHolder> {
+        self.quorum.as_mut().map(|quorum| &mut quorum.lease)
     }
 
     /// Handles an event of a session with another node.
@@ -452,7 +452,7 @@ impl RoleMachine {
     fn check_lease(&mut self, now: Instant) {
         let Some(quorum) = &mut self.quorum else { return self.check_legacy_contact() };
         if matches!(self.role_state, RoleState::Secondary(_)) && self.base.state == State::Stopped {
-            quorum.clear_keep_until();
+            quorum.lease.clear_earlier();
         }
         self.base.worker.set_permit(quorum.permit());
         let ended = self.base.worker.permit_expiry().filter(|end| now >= *end);

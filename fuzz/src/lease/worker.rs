@@ -23,12 +23,12 @@ pub(crate) fn worker(data: &[u8]) {
     let resource = configs()[0].resources[0].clone();
     let how = input.byte();
     let is_primary = role == Role::Primary;
+    // Only a primary inherits a lease from a previous role machine.
+    let won = (is_primary && how & 1 == 1).then(|| grant(&mut input));
+    let earlier = (is_primary && how & 4 == 4).then(|| START + duration(&mut input));
     let lease = LeaseSetup {
-        // Only a primary inherits a lease from a previous role machine.
-        grant: (is_primary && how & 1 == 1).then(|| grant(&mut input)),
+        holder: hastmon_core::lease::holder::LeaseHolder::recovered(earlier, None).with_grant(won),
         force: how & 2 == 2,
-        keep_until: (is_primary && how & 4 == 4).then(|| START + duration(&mut input)),
-        promised_budget: None,
         seed: number(&mut input),
         pause: Pause::default(),
         must_stop: false,
@@ -36,7 +36,6 @@ pub(crate) fn worker(data: &[u8]) {
         previous_voters: None,
         assumed_vote: (how & 8 == 8).then(|| hastmon_core::lease::AssumedVote::Off("b".to_string())),
         peer_voter_sets: hastmon_core::lease::peer_voter_sets::PeerVoterSets::default(),
-        highest_epoch: 0,
     };
     let setup = RoleSetup {
         node: "a".to_string(),

@@ -378,19 +378,23 @@ impl Claim {
         runs
     }
 
-    /// Extends the lease to `new_until`, because the steady path has obtained the votes of a quorum on the holder's
-    /// behalf. This applies only if `renewed_epoch` is the current epoch: for another epoch, the voters may have
-    /// promised other terms.
-    pub fn extend_from_steady(&mut self, now: Instant, renewed_epoch: u64, new_until: Instant) {
-        if let ClaimPhase::Holding { epoch, until, next_epoch: None } = &mut self.phase
-            && *epoch == renewed_epoch
-        {
-            // It does not matter which voters formed the quorum, only that one did. Extend each vote that is still
-            // valid or that lasted until the previous end of the lease.
-            let last = core::mem::replace(until, new_until.max(*until));
-            let counts = |known: &Instant| now < *known || last <= *known;
-            self.votes.values_mut().filter(|known| counts(known)).for_each(|known| *known = new_until.max(*known));
+    /// Starts a round in which the voters grant `repeated` again, and returns its number. `None` if that is no longer
+    /// the renewal that the holder would send.
+    pub fn repeat_renewal(&mut self, now: Instant, repeated: &VoteRequest) -> Option<u64> {
+        let is_same = (self.epoch(), self.terms.hold()) == (Some(repeated.epoch), repeated.hold);
+        if !is_same || self.grant().is_none() || self.voters.digest() != repeated.voters {
+            return None;
         }
+        // While a voter is absent, no round is ever complete. Those that can extend nothing only use memory.
+        self.rounds.retain(|round| now < round.started + round.terms.lease);
+        self.renew(now).map(|request| request.round)
+    }
+
+    /// Counts a vote for a repeated renewal. Returns the new end of the lease, if the vote has extended it.
+    pub fn on_repeated_vote(&mut self, now: Instant, from: &str, round: u64) -> Option<Instant> {
+        let before = self.until().filter(|until| now < *until)?;
+        self.on_reply(now, from, &VoteReply { round, highest_epoch: self.epoch()?, refused: None, pinned: false });
+        self.until().filter(|until| before < *until)
     }
 
     fn start_round(&mut self, now: Instant, kind: VoteKind, epoch: u64, terms: LeaseTerms) -> VoteRequest {

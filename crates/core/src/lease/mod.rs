@@ -9,6 +9,7 @@
 //! fencing and two-node clusters.
 
 pub mod claim;
+pub mod holder;
 pub mod membership_change;
 pub mod peer_voter_sets;
 pub mod record;

@@ -10,7 +10,7 @@ use super::{Context, Supervisor};
 use crate::config::Address;
 use crate::io::action::{Action, LinkParams};
 use crate::io::ids::WorkerId;
-use crate::lease::{FOREVER, Voters};
+use crate::lease::Voters;
 use crate::role::{self, LegacyAction, RoleMachine, RoleSetup, SessionEvent, SessionId};
 use crate::time::Instant;
 use crate::transport::outbound::LinkTiming;
@@ -112,7 +112,7 @@ impl Supervisor {
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         machine.base.check_history = check_history;
         let actions = machine.finish_step();
-        self.save_lease_state(cx);
+        self.after_role_step(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));
         let state = self.current.state()?;
         let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);
@@ -126,20 +126,15 @@ impl Supervisor {
         Some(())
     }
 
-    /// Copies the state of the lease and of the peers that must outlive the role machine.
-    fn save_lease_state(&mut self, cx: &mut Context<'_>) {
-        // A role machine that is shutting down renews the lease until the resource has stopped.
-        if let Some(quorum) =
-            self.current.quorum().filter(|_| self.role == Role::Primary || self.current.acts_as_primary)
-        {
-            // A forced primary has no lease end at which its worker would have to report.
-            let before = self.lease_until.filter(|until| *until != FOREVER);
-            self.lease_until = quorum.lease_end().or(before).filter(|_| !quorum.is_forced());
+    /// Forgets an earlier lease that is no longer needed, and records what the role machine has learned about the peers.
+    fn after_role_step(&mut self, cx: &mut Context<'_>) {
+        if self.current.quorum().is_some() && (self.role == Role::Primary || self.current.acts_as_primary) {
+            self.lease_mut().clear_unused_pin();
         }
         if self.current.state() == Some(State::Stopped) && !self.current.acts_as_primary {
             // A worker that dies releases nothing. The next primary here would take that lease for its own, and give up
             // because it has expired.
-            self.lease_until = None;
+            self.lease_mut().clear_earlier();
         }
         let Some(quorum) = self.current.quorum() else { return };
         self.carryover.update(&self.settings, quorum, self.active_worker().is_some());
@@ -197,7 +192,7 @@ impl Supervisor {
             hello,
             own_addresses,
         };
-        cx.common.links.open((id, session), params, self.link_timing(), self.lease_until.is_some());
+        cx.common.links.open((id, session), params, self.link_timing(), self.lease().end().is_some());
     }
 
     pub(crate) fn link_timing(&self) -> LinkTiming {

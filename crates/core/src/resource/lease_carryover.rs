@@ -1,5 +1,5 @@
-//! The lease state that is passed to the next role machine: what was won or ordered for it, and what earlier role
-//! machines learned. Makes no decisions.
+//! What the next role machine needs besides the lease itself: what was ordered for it, and what earlier role machines
+//! learned about this host and its peers. Makes no decisions.
 
 use super::failover::client_network::ClientNetwork;
 use alloc::string::String;
@@ -7,26 +7,22 @@ use alloc::string::String;
 use crate::config::Resource;
 use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::two_node::is_pair;
-use crate::lease::{Grant, StopBudget, VoteRequest, Voters};
+use crate::lease::{VoteRequest, Voters};
 use crate::role::Quorum;
 use crate::types::State;
 use crate::worker::protocol::WorkerActivity;
 
 #[derive(Debug, Default)]
 pub(super) struct LeaseCarryover {
-    /// A lease that was won for the next role machine.
-    pub(super) grant: Option<Grant>,
     /// Set if the worker already exists: its activity and the state of the resource.
     pub(super) adopted: Option<(WorkerActivity, State)>,
-    /// The stop budget of the most recently held lease, as promised to the voters.
-    pub(super) promised: Option<StopBudget>,
     /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
     /// The parts have been checked at least once.
     pub(super) has_checked_parts: bool,
     /// Whether this node reaches the network of its clients.
     pub(super) network: ClientNetwork,
-    /// This node was eligible when it won that lease.
+    /// This node was eligible when it won the lease.
     pub(super) has_passed_test: bool,
     /// An operator has forced the start.
     pub(super) force: bool,
@@ -35,8 +31,6 @@ pub(super) struct LeaseCarryover {
     /// The voter set on which the primary's lease rests while the configured set may not be activated
     /// (`lease_resume.rs`).
     pub(super) voters: Option<Voters>,
-    /// The highest epoch that any role machine has heard of.
-    pub(super) highest: u64,
     /// The voter sets that the peers use.
     pub(super) peer_voters: PeerVoterSets,
 }
@@ -51,10 +45,7 @@ impl LeaseCarryover {
 
     /// Updates the state after a step of the role machine. `is_active` is `false` if that machine is shutting down.
     pub(super) fn update(&mut self, settings: &Resource, quorum: &Quorum, is_active: bool) {
-        let permit = quorum.permit();
-        self.highest = self.highest.max(quorum.highest_epoch());
-        self.promised = permit.map(|permit| permit.budget).or(self.promised);
-        self.has_held |= is_active && permit.is_some() && !quorum.is_forced();
+        self.has_held |= is_active && quorum.permit().is_some() && !quorum.is_forced();
         self.assumed_voter = quorum.assumed_peer().map(String::from);
         self.peer_voters.update(&quorum.peer_voter_sets, &settings.nodes);
     }

@@ -26,7 +26,7 @@ impl Supervisor {
     /// Whether the lease extension for a restart, requested at `since`, has been granted or is not needed.
     pub(crate) fn is_extended_for_restart(&self, since: Instant) -> bool {
         let needed = since + self.settings.lease.max(MIN_RESTART_TIME);
-        !self.holds_lease(since) || self.lease_until.is_none_or(|until| until >= needed)
+        !self.holds_lease(since) || self.lease().end().is_none_or(|until| until >= needed)
     }
 
     /// Continues with the voters that the waiting primary worker's lease is based on.
@@ -46,7 +46,7 @@ impl Supervisor {
     /// The voter set for a role machine that replaces the lease holder's during a membership change. The peers may not
     /// have the new configuration yet.
     pub(super) fn voters_of_lease(&self, now: Instant) -> Option<Voters> {
-        let holds = self.role == Role::Primary && self.lease_until.is_some_and(|until| now < until);
+        let holds = self.role == Role::Primary && self.lease().end().is_some_and(|until| now < until);
         let is_changing =
             |voter: &&Voter| voter.unproven().is_none() && voter.voters().difference(voter.configured()).len() == 1;
         let before = self.inbound.voter().filter(|_| holds && self.carryover.voters.is_none()).filter(is_changing);

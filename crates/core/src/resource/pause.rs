@@ -64,7 +64,7 @@ impl Supervisor {
 
     /// Whether a quorum has pinned its votes to this node without a time limit.
     pub(crate) fn is_lease_pinned(&self) -> bool {
-        self.lease_until == Some(FOREVER)
+        self.lease().end() == Some(FOREVER)
     }
 
     /// Whether the new pause would end before a pause that someone else began and relies on.
@@ -116,7 +116,7 @@ impl Supervisor {
         }
         let resource = self.settings.name.clone();
         let outlives = |until| until == FOREVER || self.inbound.pause().ends().is_some_and(|ends| until > ends);
-        let pinned = self.is_paused() && self.role == Role::Primary && self.lease_until.is_some_and(outlives);
+        let pinned = self.is_paused() && self.role == Role::Primary && self.lease().end().is_some_and(outlives);
         // The role is irrelevant once the pause is over.
         let role = match self.role {
             _ if !self.is_paused() => Role::Init,

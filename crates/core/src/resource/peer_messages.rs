@@ -92,7 +92,7 @@ impl Supervisor {
         let has_waited = matches!(self.since, Some((_, RoleReason::RunsOn)));
         let is_unknown = match self.role {
             Role::Secondary => true,
-            Role::Primary => self.lease_until.is_none() && !has_waited,
+            Role::Primary => self.lease().end().is_none() && !has_waited,
             Role::Init | Role::Witness => false,
         };
         // An unreadable record may contain such a vote too. Only the first read counts: reads are retried, and anything
@@ -250,12 +250,7 @@ impl Supervisor {
 
     /// Handles the role machine's release of this node's own vote.
     pub(crate) fn on_own_release(&mut self, cx: &mut Context<'_>, release: &Release) {
-        if release.was_held || self.is_lease_pinned() {
-            self.lease_until = None;
-            // The node won, but learned of another primary before the win took effect. The next role machine must win
-            // again.
-            self.carryover.grant.take_if(|grant| grant.epoch <= release.epoch);
-        }
+        self.lease_mut().on_own_release(release);
         self.inbound.on_release(cx, &self.settings, release);
     }
 

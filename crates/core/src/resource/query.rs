@@ -45,8 +45,7 @@ impl Supervisor {
     /// The end of the lease that this node holds by votes.
     #[must_use]
     pub fn held_until(&self) -> Option<Instant> {
-        let grant = self.current.quorum().filter(|quorum| !quorum.is_forced())?.grant()?;
-        self.current.steady.as_ref().and(self.lease_until).or(Some(grant.until))
+        Some(self.current.quorum().filter(|quorum| !quorum.is_forced())?.grant()?.until)
     }
 
     /// Whether this node holds the lease, by votes or because an operator forced it.

@@ -10,6 +10,7 @@ use crate::config::Resource;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::started_by::StartedBy;
 use crate::lease::Grant;
+use crate::lease::holder::LeaseHolder;
 use crate::lease::two_node::{is_pair, outgrows_pair};
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
@@ -39,7 +40,7 @@ impl Supervisor {
                 self.pause_state.too_long_at = Some(cx.now + LONG_PAUSE_THRESHOLD);
                 // The votes of a timed pause stay pinned only until it ends.
                 let until = self.inbound.pause().ends().map_or(FOREVER, |ends| ends + self.settings.lease);
-                self.lease_until = (pinned && before == Role::Primary).then_some(until);
+                *self.lease_mut() = LeaseHolder::recovered((pinned && before == Role::Primary).then_some(until), None);
                 role = (before, RoleReason::Paused);
                 self.keep_old_program(cx, started_by.or(leftover.take()));
             }
@@ -67,8 +68,8 @@ impl Supervisor {
     }
 
     /// Whether the resource kept running here while the daemon was replaced.
-    pub(crate) const fn survived_restart(&self) -> bool {
-        self.lease_until.is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
+    pub(crate) fn survived_restart(&self) -> bool {
+        self.lease().end().is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
     /// Adopts the waiting worker of a resource that is already running here, together with its lease.
@@ -78,10 +79,7 @@ impl Supervisor {
         WaitingWorker { permit, snapshot, started_by, status: activity, state, .. }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;
-        (self.carryover.force, self.carryover.promised, self.carryover.adopted) =
-            (snapshot.is_forced, Some(budget), Some((activity, state)));
-        // This overrides the lease end from the pause record, which may be outdated.
-        self.lease_until = Some(until).filter(|_| !snapshot.is_forced);
+        (self.carryover.force, self.carryover.adopted) = (snapshot.is_forced, Some((activity, state)));
         (self.script_role, self.previous_script_role) = (Role::Primary, Role::Primary);
         self.resume_voters(cx.now, &snapshot);
         self.old_program = Some(started_by).filter(|started_by| started_by.exec != self.settings.exec);
@@ -89,8 +87,11 @@ impl Supervisor {
         let settings = self.settings_for_worker();
         let terms = terms(&settings);
         let is_same = snapshot.terms == Some(terms) && Voters::new(snapshot.voters) == Voters::of(&settings);
-        self.carryover.grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
-        self.carryover.highest = epoch.unwrap_or_default();
+        let grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
+        // This overrides the lease end from the pause record, which may be outdated.
+        let lease = self.lease_mut();
+        *lease = LeaseHolder::recovered((!snapshot.is_forced).then_some(until), Some(budget)).with_grant(grant);
+        lease.claim.observe_epoch(epoch.unwrap_or_default());
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
@@ -127,7 +128,8 @@ impl Supervisor {
             self.complaints.clear();
         }
         if role != Role::Primary {
-            (self.carryover.grant, self.carryover.force, self.carryover.voters) = (None, false, None);
+            (self.carryover.force, self.carryover.voters) = (false, None);
+            self.lease_mut().cancel_pass_on();
         }
         if role != Role::Secondary {
             self.primary = None;
@@ -181,7 +183,8 @@ impl Supervisor {
                 // it.
                 let voters = self.active_voters().map_or(0, Voters::len);
                 if daemon_stopping && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
-                    let highest = self.carryover.highest.max(self.inbound.voter().map_or(0, Voter::highest_epoch));
+                    let highest =
+                        self.lease().claim.highest_epoch().max(self.inbound.voter().map_or(0, Voter::highest_epoch));
                     self.update_role(cx, |machine| machine.on_daemon_exit(highest));
                 }
                 self.retire_last_worker(cx, id, reason, keep_running);
@@ -205,7 +208,7 @@ impl Supervisor {
             // The resource was removed from the configuration and is back before its worker has exited.
             self.inbound.set_leaving(false);
             let role = settings.role_on_start;
-            self.inbound.reconfigure(cx.now, &self.settings, &settings, self.carryover.highest);
+            self.inbound.reconfigure(cx.now, &self.settings, &settings, self.lease().claim.highest_epoch());
             self.settings = settings;
             self.assign_role(cx, role, RoleReason::Start);
             return;
@@ -217,7 +220,7 @@ impl Supervisor {
         if settings == self.settings && !self.is_stuck_on_old_program() {
             return;
         }
-        self.inbound.reconfigure(cx.now, &self.settings, &settings, self.carryover.highest);
+        self.inbound.reconfigure(cx.now, &self.settings, &settings, self.lease().claim.highest_epoch());
         self.keep_two_node_voters();
         let runs = Some(self.started_by()).filter(|_| self.role != Role::Init);
         let restart = runs.as_ref().is_some_and(|runs| runs.exec != settings.exec);

@@ -2,7 +2,7 @@
 //! heartbeat, with a few bytes per link and without waking its worker. The peer treats these bytes as a repeat of the
 //! last full heartbeat, and replies only whether its answer would differ. Any change ends steady mode.
 //!
-//! As on the normal path, a lease renewed here counts from before the first request was sent.
+//! Only the transport differs from the normal path: the lease's claim starts each round and counts its votes.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,10 +15,9 @@ use crate::event::Event;
 use crate::hooks::failures::{part_faults, why_not_ready};
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::io::action::{Action, StatusProbe};
-use crate::io::ids::{ConnId, WorkerId};
+use crate::io::ids::{ConnId, LinkId, WorkerId};
 use crate::io::input::StatusResult;
 use crate::lease::FOREVER;
-use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::two_node::is_fenced_pair;
 use crate::role::RoleMachine;
 use crate::role::steady_plan::{MIN_RECONNECT_BEATS, SteadyPlan};
@@ -63,10 +62,8 @@ pub(super) struct SteadyState {
     changed: usize,
     pub(super) lost: usize,
     ping_beats: u32,
-    /// The latest vote rounds, newest first: the start time of each, and the number of votes it has received.
-    votes: [(Instant, usize); MAX_ROUNDS],
-    /// The lease end that the rounds in steady mode have reached.
-    until: Option<Instant>,
+    /// The latest rounds, newest first: the start time of each, and its number in the claim if it renews the lease.
+    rounds: [(Instant, Option<u64>); MAX_ROUNDS],
     probe: Arc<StatusProbe>,
     check: Option<PendingStatus>,
 }
@@ -116,7 +113,6 @@ impl Supervisor {
             role: self.role,
             epoch: plan.lease.as_ref().map(|held| held.request.epoch),
         });
-        let (sign_beats, votes) = (ping_beats(heartbeat, cx.common.resources), Default::default());
         self.current.steady = Some(Box::new(SteadyState {
             plan,
             slots,
@@ -124,9 +120,8 @@ impl Supervisor {
 
             changed: 0,
             lost: 0,
-            ping_beats: sign_beats,
-            votes,
-            until: None,
+            ping_beats: ping_beats(heartbeat, cx.common.resources),
+            rounds: Default::default(),
             probe,
             check: None,
         }));
@@ -135,7 +130,7 @@ impl Supervisor {
 
     /// The time from which renewing the lease is urgent, and the worker must be awake.
     fn renewal_urgent_at(&self) -> Option<Instant> {
-        Some(self.lease_until? - (self.settings.heartbeat_interval / 2).max(self.settings.lease / 6))
+        Some(self.lease().end()? - (self.settings.heartbeat_interval / 2).max(self.settings.lease / 6))
     }
 
     /// When steady mode ends by itself. A lease that does not become urgent before the next heartbeat is checked at
@@ -149,7 +144,6 @@ impl Supervisor {
     /// Leaves steady mode, if it is active. `status` is an unexpected result of `status`, if that is the cause.
     pub(crate) fn leave_steady(&mut self, cx: &mut Context<'_>, status: Option<Exit>) {
         let (Some(steady), Some(machine)) = (self.current.steady.take(), &mut self.current.machine) else { return };
-        steady.until.into_iter().for_each(|until| machine.on_steady_renewal(cx.now, until));
         // The loss of a node wakes all resources at once, so their `status` runs keep their offsets within the
         // heartbeat.
         let status_at = if status.is_none() && cx.common.sheds_load() { steady.plan.due.max(cx.now) } else { cx.now };
@@ -220,7 +214,7 @@ impl Supervisor {
         // Resources that skip heartbeats all send at the same heartbeats, so that they share one message.
         let is_aligned = (due.as_nanos() / interval_nanos(heartbeat)).is_multiple_of(steady.plan.beats.into());
         if steady.beats_to_skip == 0 || is_aligned {
-            steady.send_round(cx, id);
+            steady.send_round(cx, id, machine);
             steady.beats_to_skip = steady.plan.beats;
         }
         steady.beats_to_skip -= 1;
@@ -236,30 +230,31 @@ impl Supervisor {
         if !beat.is_multiple_of(steady.ping_beats) {
             return late_at <= steady.plan.due;
         }
-        steady.until.into_iter().for_each(|until| machine.on_steady_renewal(now, until));
         cx.out.extend(machine.base.worker.ping(now).map(|request| Action::SendToWorker(id, request)));
         true
     }
 
     /// Renews the lease in steady mode between two heartbeats. Returns `None` if the normal path is needed.
     pub(super) fn renew_now(&mut self, cx: &mut Context<'_>) -> Option<()> {
-        let (id, steady) = (self.worker()?, self.current.steady.as_mut()?);
+        let (id, steady, machine) = (self.worker()?, self.current.steady.as_mut()?, self.current.machine.as_mut()?);
         self.inbound
             .renew_own_vote(cx.now, &self.settings, &steady.plan.lease.as_ref()?.request)
-            .then(|| steady.send_round(cx, id))
+            .then(|| steady.send_round(cx, id, machine))
     }
 
-    /// Counts a peer's vote for the round that was sent at `began`.
-    pub(crate) fn on_steady_vote(&mut self, cx: &mut Context<'_>, id: WorkerId, began: Instant) -> Option<()> {
-        let steady = self.current.steady.as_deref_mut()?;
-        let held = steady.plan.lease.as_ref()?;
-        let (_, votes) = steady.votes.iter_mut().find(|(at, _)| *at == began)?;
-        *votes += 1;
-        let until = if is_disabled(Rule::CountFromAsking) { cx.now } else { began } + held.lease;
-        if *votes == held.quorum && self.lease_until.is_some_and(|old| cx.now < old && old < until) {
-            (steady.until, self.lease_until) = (Some(until), Some(until));
-            cx.out.push(Action::Deadline(id, until));
-        }
+    /// Passes the vote of the peer on `link`, for the round that was sent at `began`, to the claim.
+    pub(crate) fn on_steady_vote(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: WorkerId,
+        link: LinkId,
+        began: Instant,
+    ) -> Option<()> {
+        let steady = self.current.steady.as_deref()?;
+        let round = steady.rounds.iter().find(|(at, _)| *at == began)?.1?;
+        let (_, session) = steady.slots.iter().zip(&steady.plan.sessions).find(|(slot, _)| slot.0 == link)?;
+        let until = self.current.machine.as_mut()?.on_steady_vote(cx.now, Some(*session), round)?;
+        cx.out.push(Action::Deadline(id, until));
         Some(())
     }
 
@@ -319,12 +314,17 @@ impl Supervisor {
 impl SteadyState {
     /// Starts a round for which this node has already given its own vote. At most one round starts per instant, because
     /// the replies could not be told apart.
-    fn send_round(&mut self, cx: &mut Context<'_>, id: WorkerId) {
-        if self.votes[0].0 != cx.now {
-            self.slots.iter().for_each(|slot| cx.common.links.repeat(cx.now, *slot, id));
-            self.votes.rotate_right(1);
-            self.votes[0] = (cx.now, 1);
+    fn send_round(&mut self, cx: &mut Context<'_>, id: WorkerId, machine: &mut RoleMachine) {
+        if self.rounds[0].0 == cx.now {
+            return;
         }
+        let held = self.plan.lease.as_ref().zip(machine.lease_mut());
+        let round = held.and_then(|(held, lease)| lease.claim.repeat_renewal(cx.now, &held.request));
+        self.slots.iter().for_each(|slot| cx.common.links.repeat(cx.now, *slot, id));
+        self.rounds.rotate_right(1);
+        self.rounds[0] = (cx.now, round);
+        let until = round.and_then(|round| machine.on_steady_vote(cx.now, None, round));
+        cx.out.extend(until.map(|until| Action::Deadline(id, until)));
     }
 
     /// Whether a quorum still renews the lease. Peer changes may be deferred only while it does.

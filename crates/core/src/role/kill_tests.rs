@@ -197,7 +197,10 @@ fn next_worker_uses_the_promised_stop_budget_whatever_its_configuration() {
     let before = running_primary(WITH_KILL);
     let promised_budget = before.quorum().permit().map(|permit| permit.budget);
     let resource = lease_config(&["b", "c"], "", WITHOUT_KILL).resources.remove(0);
-    let part = LeaseSetup { keep_until: Some(crate::testing::START + s(2)), promised_budget, ..Cluster::part(None) };
+    let part = LeaseSetup {
+        holder: LeaseHolder::recovered(Some(crate::testing::START + s(2)), promised_budget),
+        ..Cluster::part(None)
+    };
     let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script { runs: true, ..Script::GOOD });
     cluster.wait(ms(1900));
     cluster.bench.script = None;
@@ -208,8 +211,10 @@ fn next_worker_uses_the_promised_stop_budget_whatever_its_configuration() {
 fn stop_is_limited_to_the_budget_promised_before_the_times_changed() {
     let resource = lease_config(&["b", "c"], "", "stop_timeout 3").resources.remove(0);
     let part = LeaseSetup {
-        keep_until: Some(crate::testing::START + s(3)),
-        promised_budget: Some(crate::lease::StopBudget { span: s(1), uses_kill: false }),
+        holder: LeaseHolder::recovered(
+            Some(crate::testing::START + s(3)),
+            Some(crate::lease::StopBudget { span: s(1), uses_kill: false }),
+        ),
         ..Cluster::part(None)
     };
     let mut cluster = Cluster::with_part(Role::Primary, resource, &[], part, Script { runs: true, ..Script::GOOD });

@@ -161,7 +161,10 @@ fn paused_resource_is_stopped_if_no_daemon_will_return() {
 
 #[test]
 fn worker_adopts_a_paused_resource_and_leaves_it_running() {
-    let mut bench = found_running(Role::Primary, LeaseSetup { keep_until: Some(FOREVER), ..lease_setup(pause(1)) });
+    let mut bench = found_running(
+        Role::Primary,
+        LeaseSetup { holder: LeaseHolder::recovered(Some(FOREVER), None), ..lease_setup(pause(1)) },
+    );
     bench.wait(s(20));
     assert_eq!((bench.calls(Hook::Stop), bench.state()), (0, State::Run));
     bench.order(RoleCall::Leave { reason: String::new(), goes_on: true });

@@ -95,8 +95,8 @@ impl Primary {
             next_heartbeat: now,
             legacy: lease.is_none().then(|| Secondaries::new(now, &base.resource, replaces)),
             believed_running: base.state == State::Run,
-            resumed_lease: lease.is_some_and(|setup| setup.keep_until.is_some()),
-            is_incumbent: lease.is_some_and(|setup| setup.keep_until.is_some() || setup.force),
+            resumed_lease: lease.is_some_and(|setup| setup.holder.may_continue_until().is_some()),
+            is_incumbent: lease.is_some_and(|setup| setup.holder.may_continue_until().is_some() || setup.force),
             ..Self::default()
         }
     }

@@ -14,11 +14,12 @@ use alloc::vec::Vec;
 use crate::config::{Address, Resource};
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
+use crate::lease::holder::LeaseHolder;
 use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::timing::terms;
 use crate::lease::two_node::{is_pair, outgrows_pair};
-use crate::lease::{AssumedVote, Refusal, Release, ReleasedLease, StopBudget, VoteRequest, Voters};
+use crate::lease::{AssumedVote, Refusal, Release, ReleasedLease, VoteRequest, Voters};
 use crate::role::action::Action;
 use crate::role::setup::LeaseSetup;
 use crate::role::shared::RoleShared;
@@ -73,11 +74,8 @@ pub struct Quorum {
     /// The time of the last step. The state at that time remains valid while the resource is steady.
     last_step: Instant,
     role: Role,
-    claim: Claim,
-    /// The end of the lease that the previous role machine held.
-    keep_until: Option<Instant>,
-    /// The stop budget of the previous role machine's lease, on which the voters' promises are based.
-    promised_budget: Option<StopBudget>,
+    /// The lease, borrowed from the resource.
+    pub(crate) lease: LeaseHolder,
     /// An earlier role machine held the lease, and no other node is known to have held it since.
     has_held: bool,
     /// The lease comes from the previous role machine, and this one has not renewed it yet.
@@ -150,35 +148,30 @@ struct Candidacy {
 }
 
 impl Quorum {
-    pub(crate) fn new(now: Instant, base: &RoleShared, role: Role, setup: &LeaseSetup) -> Self {
+    pub(crate) fn new(now: Instant, base: &RoleShared, role: Role, setup: LeaseSetup) -> Self {
         let resource = &base.resource;
-        let (voters, new_voters) = match setup.previous_voters.clone() {
+        let (voters, new_voters) = match setup.previous_voters {
             Some(before) => (before, Some(Voters::of(resource))),
             None => (Voters::of(resource), None),
         };
-        let mut claim = Claim::new(&base.node, voters, terms(resource));
-        match setup.grant {
-            Some(grant) if now < grant.until => claim.resume(grant),
-            // The lease expired before this machine started. Request a new one; the votes are bound to this node.
-            Some(grant) => claim.observe_epoch(grant.epoch),
-            None => {}
-        }
-        claim.observe_epoch(setup.highest_epoch);
+        let mut lease = setup.holder;
+        lease.begin_role(now, Claim::new(&base.node, voters, terms(resource)), role == Role::Primary);
         // A peer entry is large, and `collect` would reserve space for four.
         let mut peers = Vec::with_capacity(QuorumPeer::all(resource).count());
         peers.extend(QuorumPeer::all(resource));
-        let is_inherited = claim.epoch().is_some() && base.worker.has_begun();
-        let keep_until = setup.keep_until.filter(|_| !is_inherited);
+        let is_inherited = lease.claim.epoch().is_some() && base.worker.has_begun();
+        if is_inherited {
+            lease.clear_earlier();
+        }
+        let may_continue = lease.may_continue_until().is_some();
         let mut quorum = Self {
             began: now,
             last_step: now,
             role,
-            claim,
-            keep_until,
-            has_held: role == Role::Primary && (setup.has_held || keep_until.is_some()),
+            lease,
+            has_held: role == Role::Primary && (setup.has_held || may_continue),
             is_inherited,
-            promised_budget: setup.promised_budget,
-            may_run: keep_until.is_some() && !is_disabled(Rule::KeepVotes),
+            may_run: may_continue && !is_disabled(Rule::KeepVotes),
             withheld: None,
             peers,
             next_beat: now,
@@ -196,7 +189,7 @@ impl Quorum {
             new_voters,
             departed_peer: None,
             pinned_by: None,
-            peer_voter_sets: setup.peer_voter_sets.clone(),
+            peer_voter_sets: setup.peer_voter_sets,
             leaves_running: false,
             restart_pin_until: None,
             own_vote_fails: false,
@@ -206,6 +199,9 @@ impl Quorum {
         setup.assumed_vote.iter().for_each(|other| quorum.assume_vote(other.clone()));
         if role == Role::Primary {
             quorum.campaign(now, base, Instant::from_nanos(u64::MAX));
+        }
+        if setup.force {
+            quorum.force();
         }
         quorum
     }
@@ -231,7 +227,7 @@ impl Quorum {
         });
         let silence = answer.min().map(|since| since + base.reply_timeout());
         let candidacy = self.candidacy.as_ref().map(|candidacy| {
-            let due = if self.claim.is_campaigning() { Some(candidacy.round_ends) } else { candidacy.next_check };
+            let due = if self.lease.claim.is_campaigning() { Some(candidacy.round_ends) } else { candidacy.next_check };
             due.map_or(candidacy.until, |due| due.min(candidacy.until))
         });
         let next_beat = if hears_primary && self.may_rest(base) && self.missing().next().is_none() {
@@ -250,12 +246,13 @@ impl Quorum {
 
     /// Records an epoch that some node has voted for.
     pub(crate) fn observe_epoch(&mut self, epoch: u64) {
-        self.claim.observe_epoch(epoch);
+        self.lease.claim.observe_epoch(epoch);
     }
 
     /// The peers whose votes count now. A node added by a reload may be connected before it counts.
     fn voting(&self) -> impl Iterator<Item = &QuorumPeer> {
-        let counts = |peer: &&QuorumPeer| peer.node.as_ref().is_none_or(|node| self.claim.voters().contains(node));
+        let counts =
+            |peer: &&QuorumPeer| peer.node.as_ref().is_none_or(|node| self.lease.claim.voters().contains(node));
         self.peers.iter().filter(counts)
     }
 
@@ -284,7 +281,7 @@ impl Quorum {
 
     /// Whether all voters are reachable.
     pub(crate) fn reaches_all(&self) -> bool {
-        self.reachable() >= self.claim.voters().len()
+        self.reachable() >= self.lease.claim.voters().len()
     }
 
     /// Does the work that depends only on the time. `hears_primary` means that the primary is sending heartbeats to
@@ -301,11 +298,11 @@ impl Quorum {
         }
         if base.state == State::Stopped {
             self.may_run = false;
-            if !self.claim.is_campaigning() && self.withheld.is_some() {
+            if !self.lease.claim.is_campaigning() && self.withheld.is_some() {
                 self.release(base, None);
             }
         }
-        if self.role == Role::Secondary && self.claim.until().is_some_and(|until| now >= until) {
+        if self.role == Role::Secondary && self.lease.claim.until().is_some_and(|until| now >= until) {
             // The lease was won, but not taken up in time.
             self.release(base, None);
         }
@@ -321,7 +318,8 @@ impl Quorum {
             }
             self.connect_missing(base);
         }
-        self.is_inherited &= self.claim.grant().is_some() && self.claim.votes(now) < self.claim.voters().quorum();
+        self.is_inherited &=
+            self.lease.claim.grant().is_some() && self.lease.claim.votes(now) < self.lease.claim.voters().quorum();
         if self.is_inherited
             && self.peers.iter().any(|peer| matches!(peer.session, PeerSession::Down) || !base.backoff.sheds_load())
         {
@@ -366,7 +364,7 @@ impl Quorum {
     /// The indexes of the peers that are not connected. Once all nodes are connected, this omits entries of `friends`
     /// that may not be nodes.
     fn missing(&self) -> impl Iterator<Item = usize> {
-        let nodes = self.claim.voters().len().max(self.new_voters.as_ref().map_or(0, Voters::len));
+        let nodes = self.lease.claim.voters().len().max(self.new_voters.as_ref().map_or(0, Voters::len));
         let is_complete = self.peers.iter().filter(|peer| peer.is_up()).count() + 1 >= nodes;
         let down = self.peers.iter().enumerate().filter(|(_, peer)| !peer.is_up());
         down.filter(move |(_, peer)| !(is_complete && peer.may_not_be_node())).map(|(at, _)| at)
@@ -389,7 +387,7 @@ impl Quorum {
 
     /// The digest of the configured voter set, and the number of votes pinned to this node.
     fn configured(&self) -> (u64, u32) {
-        let voters = self.new_voters.as_ref().unwrap_or_else(|| self.claim.voters()).digest();
+        let voters = self.new_voters.as_ref().unwrap_or_else(|| self.lease.claim.voters()).digest();
         (voters, self.pinned_votes())
     }
 
@@ -401,7 +399,7 @@ impl Quorum {
 
     /// Renews the lease so that it covers the time without a daemon.
     pub(crate) fn extend_for_restart(&mut self, now: Instant, base: &mut RoleShared) {
-        self.restart_pin_until = (self.claim.terms().lease < MIN_RESTART_TIME).then(|| now + MIN_RESTART_TIME);
+        self.restart_pin_until = (self.lease.claim.terms().lease < MIN_RESTART_TIME).then(|| now + MIN_RESTART_TIME);
         self.beat_all(now, base);
     }
 
@@ -409,11 +407,11 @@ impl Quorum {
     /// during a restart of the daemon. After a pause it continues to while no quorum is reachable: unpinning would end
     /// the lease without a way to renew it, and no other node can start the resource while a quorum is pinned.
     fn update_pinning(&mut self, now: Instant, base: &RoleShared) {
-        let is_alone = self.is_pinned() && self.reachable() < self.claim.voters().quorum();
-        let may_run = self.claim.epoch().is_some() || self.keep_until.is_some();
+        let is_alone = self.is_pinned() && self.reachable() < self.lease.claim.voters().quorum();
+        let may_run = self.lease.claim.epoch().is_some() || self.lease.may_continue_until().is_some();
         let restart_until = self.restart_pin_until.filter(|_| !base.is_paused() && !is_alone);
         let span = restart_until.or(base.pause.ends().filter(|_| !self.leaves_running)).map(|ends| ends.since(now));
-        self.claim.set_pinning(
+        self.lease.claim.set_pinning(
             self.role == Role::Primary && may_run && (base.is_paused() || is_alone || restart_until.is_some()),
             span,
         );
@@ -421,20 +419,20 @@ impl Quorum {
 
     /// Limits how long a resource left by an earlier role machine may run, according to this request. A voter that
     /// receives the request stays pinned no longer than it says, whatever was promised before.
-    fn cap_keep_until(&mut self, now: Instant, request: &VoteRequest) {
+    fn limit_earlier_lease(&mut self, now: Instant, request: &VoteRequest) {
         if !request.pinned || request.pinned_for.is_some() {
-            let end = now + request.pinned_for.unwrap_or_default() + self.claim.configured_terms().lease;
-            self.keep_until = self.keep_until.map(|until| until.min(end));
+            let end = now + request.pinned_for.unwrap_or_default() + self.lease.claim.configured_terms().lease;
+            self.lease.limit_earlier(end);
         }
     }
 
     /// Sends a heartbeat with this node's state to all connected peers. A holder renews its lease with it.
     pub(crate) fn beat_all(&mut self, now: Instant, base: &mut RoleShared) {
-        (self.sent_state, self.sent_voters) = (base.state, self.claim.voters().digest());
+        (self.sent_state, self.sent_voters) = (base.state, self.lease.claim.voters().digest());
         self.idle_beats = 0;
         self.update_pinning(now, base);
         self.check_new_terms(now, base);
-        let request = self.claim.renew(now);
+        let request = self.lease.claim.renew(now);
         let voters = self.configured();
         for peer in &mut self.peers {
             peer.beat(now, base, voters, request.clone());
@@ -461,8 +459,8 @@ impl Quorum {
     /// cannot confirm that it is off.
     fn assume_pinned_vote(&mut self) {
         let is_up = |node: &String| self.peers.iter().any(|peer| peer.is_up() && peer.node.as_ref() == Some(node));
-        if let Some(node) = self.pinned_by.clone().filter(|node| self.claim.epoch().is_some() && !is_up(node)) {
-            self.claim.assume_vote_of(node);
+        if let Some(node) = self.pinned_by.clone().filter(|node| self.lease.claim.epoch().is_some() && !is_up(node)) {
+            self.lease.claim.assume_vote_of(node);
         }
     }
 
@@ -479,7 +477,8 @@ impl Quorum {
 
     /// Asks the primary to hand the resource over to this node, or returns the reason why that cannot succeed.
     pub(crate) fn request_handover(&mut self, now: Instant, base: &mut RoleShared) -> Result<(), String> {
-        let (of, needed, reachable_count) = (self.claim.voters().len(), self.claim.voters().quorum(), self.reachable());
+        let (of, needed, reachable_count) =
+            (self.lease.claim.voters().len(), self.lease.claim.voters().quorum(), self.reachable());
         if base.state != State::Stopped {
             let why = base.why_unknown().map_or(String::new(), |why| format!(" ({why})"));
             return Err(format!("the state of the resource on this node is {}{why}", base.state));
@@ -552,9 +551,9 @@ impl Quorum {
         self.peer_voter_sets.announce(self.configured().0);
         if self.announces_third_node() {
             (self.departed_peer, self.pinned_by) = (None, None);
-            self.claim.clear_assumed_vote();
+            self.lease.claim.clear_assumed_vote();
         }
-        self.claim.reconfigure(self.claim.voters().clone(), terms(&base.resource));
+        self.lease.claim.reconfigure(self.lease.claim.voters().clone(), terms(&base.resource));
         self.adopt_voters(now);
         self.next_beat = self.next_beat.min(now + base.heartbeat());
     }
@@ -566,26 +565,27 @@ impl Quorum {
         let Some(new) = &self.new_voters else { return };
         // A returning node may still have its vote bound to an earlier holder.
         let would_vote = |reply: &HeartbeatReply| {
-            reply.voters == new.digest() && reply.bound.as_deref().is_none_or(|to| to == self.claim.me())
+            reply.voters == new.digest() && reply.bound.as_deref().is_none_or(|to| to == self.lease.claim.me())
         };
         let is_ready = |peer: &&QuorumPeer| {
             peer.node.as_ref().is_some_and(|node| new.contains(node)) && peer.reply.as_ref().is_some_and(would_vote)
         };
-        let ready = self.peers.iter().filter(is_ready).count() + usize::from(new.contains(self.claim.me()));
-        let may_run = self.claim.epoch().is_some() || (self.role == Role::Primary && self.keep_until.is_some());
+        let ready = self.peers.iter().filter(is_ready).count() + usize::from(new.contains(self.lease.claim.me()));
+        let may_run = self.lease.claim.epoch().is_some()
+            || (self.role == Role::Primary && self.lease.may_continue_until().is_some());
         if may_run && ready < new.quorum() {
             return;
         }
-        let mut next = self.claim.clone();
-        next.reconfigure(new.clone(), self.claim.configured_terms());
-        if next.until() >= self.claim.until() || !self.claim.holds(now) {
-            if may_run && next.voters() != self.claim.voters() {
+        let mut next = self.lease.claim.clone();
+        next.reconfigure(new.clone(), self.lease.claim.configured_terms());
+        if next.until() >= self.lease.claim.until() || !self.lease.claim.holds(now) {
+            if may_run && next.voters() != self.lease.claim.voters() {
                 // Renew at once: the renewal makes the voters activate the new set, which the next daemon on this node
                 // also needs.
                 self.next_beat = now;
             }
-            self.departed_peer.take_if(|_| next.voters() != self.claim.voters());
-            (self.claim, self.new_voters) = (next, None);
+            self.departed_peer.take_if(|_| next.voters() != self.lease.claim.voters());
+            (self.lease.claim, self.new_voters) = (next, None);
         }
     }
 
@@ -600,7 +600,7 @@ impl Quorum {
         is_one_of_two: bool,
     ) {
         self.broadcast(base, &PeerMessage::Fenced { node: node.clone(), epoch });
-        self.claim.observe_epoch(epoch);
+        self.lease.claim.observe_epoch(epoch);
         if is_one_of_two {
             self.assume_vote(AssumedVote::Off(node));
         }
@@ -610,9 +610,9 @@ impl Quorum {
     /// Assumes the vote of the peer of a two-node cluster, unless the peer had a different active voter set. With a
     /// third node, it could win when it returns.
     fn assume_vote(&mut self, other: AssumedVote) {
-        let is_same = self.peer_voter_sets.agrees(other.node(), self.claim.voters().digest()) != Some(false);
-        if is_pair(self.claim.voters().len()) && is_same && !self.announces_third_node() {
-            self.claim.assume_vote_of(other.node().to_string());
+        let is_same = self.peer_voter_sets.agrees(other.node(), self.lease.claim.voters().digest()) != Some(false);
+        if is_pair(self.lease.claim.voters().len()) && is_same && !self.announces_third_node() {
+            self.lease.claim.assume_vote_of(other.node().to_string());
             match other {
                 AssumedVote::Off(node) => self.departed_peer = Some(node),
                 // The peer may be alive and only unreachable.
@@ -624,14 +624,14 @@ impl Quorum {
     /// Whether this node counts two voters but announces a configuration with more. The peer may switch to the larger
     /// set from then on.
     fn announces_third_node(&self) -> bool {
-        self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.claim.voters().len(), new.len()))
+        self.new_voters.as_ref().is_some_and(|new| outgrows_pair(self.lease.claim.voters().len(), new.len()))
     }
 
     /// Announces that this node's daemon is shutting down and runs nothing. With two nodes, the peer relies on this: it
     /// continues without this node's vote and need not fence it.
     pub(crate) fn announce_shutdown(&self, base: &mut RoleShared) {
-        if is_pair(self.claim.voters().len()) {
-            let (node, epoch) = (self.claim.me().to_string(), self.claim.highest_epoch());
+        if is_pair(self.lease.claim.voters().len()) {
+            let (node, epoch) = (self.lease.claim.me().to_string(), self.lease.claim.highest_epoch());
             self.broadcast(base, &PeerMessage::Fenced { node, epoch });
         }
     }

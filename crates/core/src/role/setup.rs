@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 use alloc::string::String;
 
 use crate::config::{Address, Resource};
+use crate::lease::holder::LeaseHolder;
 use crate::lease::peer_voter_sets::PeerVoterSets;
-use crate::lease::{AssumedVote, Grant, StopBudget, Voters};
+use crate::lease::{AssumedVote, Voters};
 use crate::pause::Pause;
-use crate::time::Instant;
 use crate::types::Role;
 use crate::types::State;
 use crate::worker::protocol::{WorkerActivity, WorkerRequest};
@@ -44,8 +44,10 @@ impl RoleSetup {
     /// Whether this machine must start ahead of standbys, because it must run the resource or stop it in time.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
-        let must_stop =
-            self.lease.as_ref().map_or(self.uses_lease, |lease| lease.keep_until.is_some() || lease.must_stop);
+        let must_stop = self
+            .lease
+            .as_ref()
+            .map_or(self.uses_lease, |lease| lease.holder.may_continue_until().is_some() || lease.must_stop);
         self.role == Role::Primary || must_stop
     }
 
@@ -73,13 +75,8 @@ impl RoleSetup {
 /// What a role machine needs to take part in the lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseSetup {
-    /// A lease that has already been won for this new primary.
-    pub grant: Option<Grant>,
-    /// The end of the lease held by a previous role machine that died. A running resource may continue until then, but
-    /// nothing may be started under that lease, because it may have been released.
-    pub keep_until: Option<Instant>,
-    /// The stop budget of the previous role machine's lease, on which the voters' promises are based.
-    pub promised_budget: Option<StopBudget>,
+    /// The resource's lease, which the role machine borrows for as long as it exists.
+    pub holder: LeaseHolder,
     /// This node has already held the lease in its current role, so it does not ask for it back from a node that has
     /// taken over since.
     pub has_held: bool,
@@ -98,8 +95,6 @@ pub struct LeaseSetup {
     pub assumed_vote: Option<AssumedVote>,
     /// The voter sets that the peers have confirmed.
     pub peer_voter_sets: PeerVoterSets,
-    /// The highest epoch known to earlier role machines. A node that is now unreachable may have held it.
-    pub highest_epoch: u64,
 }
 
 /// The resource's configuration without what a worker does not need. A worker has no keys and no connections, and each

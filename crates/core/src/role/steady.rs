@@ -81,10 +81,16 @@ impl RoleMachine {
             && self.quorum.as_mut().is_some_and(|quorum| quorum.forget_attempt(session))
     }
 
-    /// Records that the steady path has renewed the lease until `until`.
-    pub(crate) fn on_steady_renewal(&mut self, now: Instant, until: Instant) {
-        self.quorum.iter_mut().for_each(|quorum| quorum.on_steady_renewal(now, until));
+    /// Counts a vote for a repeated renewal: that of the peer on `session`, or else this node's own. Returns the new end
+    /// of the lease if it has moved. The caller must pass that to the worker.
+    pub(crate) fn on_steady_vote(&mut self, now: Instant, session: Option<SessionId>, round: u64) -> Option<Instant> {
+        let quorum = self.quorum.as_mut()?;
+        let until = match session {
+            Some(session) => quorum.on_steady_vote(now, session, round)?,
+            None => quorum.lease.claim.on_repeated_vote(now, &self.base.node, round)?,
+        };
         self.base.worker.record_deadline(until);
+        Some(until)
     }
 
     /// Leaves the steady path, and sends this node's state to the peers at once. `status_exit` is a changed result of

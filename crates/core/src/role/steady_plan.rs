@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use crate::io::session::SessionId;
 use crate::lease::VoteRequest;
-use crate::time::{Duration, Instant};
+use crate::time::Instant;
 
 /// An idle node that hears the primary only needs to show that it is alive. It sends one heartbeat in this many
 /// intervals.
@@ -43,7 +43,5 @@ pub(crate) struct SteadyPlan {
 pub(crate) struct SteadyLease {
     /// The renewal request for the voters.
     pub(crate) request: VoteRequest,
-    /// The lease time, counted from before the request is sent, if a quorum grants it.
-    pub(crate) lease: Duration,
     pub(crate) quorum: usize,
 }

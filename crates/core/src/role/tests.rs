@@ -358,7 +358,7 @@ fn reloaded_timeouts_apply_to_the_next_hook() {
 #[test]
 fn worker_that_must_run_or_stop_the_resource_is_urgent() {
     let is_urgent = |role, keep_until, must_stop| {
-        let part = LeaseSetup { keep_until, must_stop, ..LeaseSetup::default() };
+        let part = LeaseSetup { holder: LeaseHolder::recovered(keep_until, None), must_stop, ..LeaseSetup::default() };
         RoleSetup { lease: Some(part), ..role_setup(role, ALONE) }.is_urgent()
     };
     assert!(is_urgent(Role::Primary, None, false));

@@ -1,6 +1,7 @@
 //! A test harness for lease mode: a role machine and its worker, with simulated peers that reply to it.
 
 use super::*;
+use crate::lease::holder::LeaseHolder;
 use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::{Grant, LeaseTerms, Refusal, VoteKind, VoteReply, VoteRequest, Voters};
 use crate::pause::Pause;
@@ -91,7 +92,7 @@ impl Cluster {
     /// `left`.
     pub(crate) fn left_running(left: Duration, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let lease = LeaseSetup { keep_until: Some(START + left), ..Self::part(None) };
+        let lease = LeaseSetup { holder: LeaseHolder::recovered(Some(START + left), None), ..Self::part(None) };
         Self::with_part(Role::Primary, resource, up, lease, Script { runs: true, ..Script::GOOD })
     }
 
@@ -106,12 +107,12 @@ impl Cluster {
     /// `pinned_until`.
     pub(crate) fn paused_since(pause: Pause, pinned_until: Instant, up: &[&str]) -> Self {
         let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
-        let part = LeaseSetup { pause, keep_until: Some(pinned_until), ..Self::part(None) };
+        let part = LeaseSetup { pause, holder: LeaseHolder::recovered(Some(pinned_until), None), ..Self::part(None) };
         Self::with_part(Role::Primary, resource, up, part, Script { runs: true, ..Script::GOOD })
     }
 
     pub(crate) fn part(grant: Option<Grant>) -> LeaseSetup {
-        LeaseSetup { grant, seed: 7, ..LeaseSetup::default() }
+        LeaseSetup { holder: LeaseHolder::default().with_grant(grant), seed: 7, ..LeaseSetup::default() }
     }
 
     fn with_grant(role: Role, resource: Resource, up: &[&str], grant: Option<Grant>) -> Self {

@@ -525,3 +525,24 @@ fn postponed_terms_do_not_revive_a_lost_lease() {
     claim.resume_new_terms(at(1000));
     assert!(!claim.needs_new_epoch());
 }
+
+#[test]
+fn repeated_renewal_needs_a_quorum_of_different_voters_before_the_lease_ends() {
+    let mut claim = holder();
+    let request = claim.steady_renewal(at(10)).unwrap();
+    let round = claim.repeat_renewal(at(1000), &request).unwrap();
+    let ends = ["b", "b", "c"].map(|node| claim.on_repeated_vote(at(1500), node, round));
+    assert_eq!(ends, [None, None, Some(at(4000))]);
+    let round = claim.repeat_renewal(at(2000), &request).unwrap();
+    assert_eq!(["a", "b"].map(|node| claim.on_repeated_vote(at(4000), node, round)), [None, None]);
+}
+
+#[test]
+fn renewal_is_not_repeated_after_a_change_of_voters_or_terms() {
+    for (voters, terms) in [("a b c d", TERMS), ("a b c", LeaseTerms::with_stop(s(9), s(1)))] {
+        let mut claim = holder();
+        let request = claim.steady_renewal(at(10)).unwrap();
+        claim.reconfigure(nodes(voters), terms);
+        assert_eq!(claim.repeat_renewal(at(1000), &request), None);
+    }
+}

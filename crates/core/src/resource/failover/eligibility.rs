@@ -95,11 +95,13 @@ impl Supervisor {
 
     /// Makes a secondary that has won the lease primary, unless something now prevents that.
     pub(in crate::resource) fn check_election_won(&mut self, cx: &mut Context<'_>) {
-        let Some(grant) = self.role_machine().and_then(RoleMachine::won_lease) else { return };
+        if self.role_machine().and_then(RoleMachine::won_lease).is_none() {
+            return;
+        }
         if self.why_stay_secondary(cx.now).is_some() {
             return self.update_active_role(cx, RoleMachine::stop_campaign);
         }
-        self.carryover.grant = Some(grant);
+        self.lease_mut().pass_on();
         self.carryover.has_passed_test = self.eligibility(cx.now) == Eligibility::Eligible;
         let reason = self.why_won(cx.now);
         self.set_role(cx, Role::Primary, reason);

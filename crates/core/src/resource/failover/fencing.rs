@@ -152,7 +152,7 @@ impl Supervisor {
         // Many resources shut down one after another. One that is still waiting must not fence the host that stays up.
         let may_fence = !cx.common.stopping && self.may_fence(cx.now);
         let rank = if may_fence { self.rank(cx.now) } else { 0 };
-        let is_holder = self.role == Role::Primary && self.lease_until.is_some();
+        let is_holder = self.role == Role::Primary && self.lease().end().is_some();
         let testimony =
             quorum.filter(|_| self.settings.fence.is_some()).map(|quorum| quorum.testimony(cx.now, &self.settings));
         let testimony = testimony.as_ref();

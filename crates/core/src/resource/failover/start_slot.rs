@@ -254,7 +254,7 @@ impl Supervisor {
         let is_late =
             self.since.as_ref().is_some_and(|(at, _)| now.since(*at) >= timing::election_slot_timeout(&self.settings));
         let is_refused = |node: &String| self.quorum().is_some_and(|lease| lease.is_refused_by(&self.settings, node));
-        is_late && self.lease_until.is_none() && self.settings.nodes.iter().any(is_refused)
+        is_late && self.lease().end().is_none() && self.settings.nodes.iter().any(is_refused)
     }
 
     /// Whether the slot can be freed: the resource runs, its `start` has failed, or the takeover is off. A failed

@@ -71,12 +71,13 @@ impl Supervisor {
         }
         let is_forced = self.runs_by_force();
         let may_run = self.current.state() == Some(State::Failed);
-        let failures = self.current.machine.take().iter().flat_map(|machine| machine.failures()).cloned().collect();
+        let failures = self.current.machine.iter().flat_map(|machine| machine.failures()).cloned().collect();
+        self.end_role_machine();
         let peer_requested = self.requested_by.take().is_some();
-        let is_over = self.lease_until.is_some_and(|until| cx.now >= until && !may_run);
+        let is_over = self.lease().end().is_some_and(|until| cx.now >= until && !may_run);
         if matches!(exit, WorkerExit::Orderly(_)) && (is_over || (!self.is_paused() && self.is_lease_pinned())) {
             // The worker has stopped the resource that the votes were given for.
-            self.lease_until = None;
+            self.lease_mut().clear_earlier();
         }
         let was_requested = matches!(self.worker, WorkerProcess::Exiting { .. });
         self.worker = WorkerProcess::None;
@@ -240,7 +241,7 @@ impl Supervisor {
                 self.exits.must_stop |= self.script_role == Role::Primary && self.role != Role::Primary;
                 // The dead worker may have been the only process that knew of a lease from before this daemon started.
                 self.exits.must_stop |=
-                    has_found && self.lease_until.is_none() && !self.is_paused() && !self.runs_by_force();
+                    has_found && self.lease().end().is_none() && !self.is_paused() && !self.runs_by_force();
             }
             WorkerExit::Code(_) | WorkerExit::Signal(_) | WorkerExit::Unknown => {}
         }
@@ -250,7 +251,7 @@ impl Supervisor {
         self.event(cx, Event::WorkerDied { how, then: WorkerRecovery::Restart });
         // In lease mode, a worker that ran for a while is replaced without delay.
         let lived = cx.now.since(self.current.began);
-        let holds = self.lease_until.is_some_and(|until| cx.now < until);
+        let holds = self.lease().end().is_some_and(|until| cx.now < until);
         self.exits.quick_exits =
             if lived < RESTART_DELAY && !holds { self.exits.quick_exits.saturating_add(1) } else { 0 };
         let doubled = 2_u32.saturating_pow(self.exits.quick_exits.saturating_sub(1));
@@ -264,7 +265,7 @@ impl Supervisor {
         let delay = delay.min(if may_run { RESTART_DELAY } else { MAX_RESTART_DELAY });
         // After the lease ends, the voters wait for one `stop` and allow for no delay. Only workers that keep dying
         // after that are delayed.
-        let due = self.lease_until.filter(|_| may_run && self.exits.quick_exits <= 1).unwrap_or(FOREVER);
+        let due = self.lease().end().filter(|_| may_run && self.exits.quick_exits <= 1).unwrap_or(FOREVER);
         self.worker = WorkerProcess::RestartAt((cx.now + delay).min(due.max(cx.now)));
     }
 }

@@ -95,7 +95,7 @@ impl Supervisor {
             (limit, early) = (limit.max(orphan::max_orphan_wait(&script) + MIN_REPLACE_SILENCE), FOREVER);
         }
         let may_run = current.state() != Some(State::Stopped);
-        let end = self.lease_until.filter(|until| may_run && current.excused_until < *until).and_then(|until| {
+        let end = self.lease().end().filter(|until| may_run && current.excused_until < *until).and_then(|until| {
             if since <= until + grace {
                 return Some((until - heartbeat / EARLY_DIVISOR).max(early).min(until.max(since) + grace));
             }

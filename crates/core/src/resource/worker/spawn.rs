@@ -113,21 +113,18 @@ impl Supervisor {
         self.worker = WorkerProcess::Running(id);
         self.current = CurrentWorker::new(cx.now, self.started_by(), role == Role::Primary);
         let previous_voters = self.voters_of_lease(cx.now);
-        let assumed = self.carryover.assumed_voter.as_deref().filter(|_| role == Role::Primary);
+        let assumed = self.carryover.assumed_voter.clone().filter(|_| role == Role::Primary);
         let off = self.assumed_peer().map(|node| AssumedVote::Off(node.to_string()));
         let lease = (!self.is_legacy()).then(|| LeaseSetup {
-            grant: self.carryover.grant.take().filter(|_| role == Role::Primary),
-            keep_until: self.lease_until.filter(|_| role == Role::Primary || self.exits.left_running.is_some()),
-            promised_budget: self.carryover.promised,
+            holder: self.lend_lease(),
             previous_voters,
             has_held: self.carryover.has_held && role == Role::Primary,
             force: core::mem::take(&mut self.carryover.force) && role == Role::Primary,
             seed: cx.common.seed ^ id.0.wrapping_mul(SEED_STEP),
             pause: self.inbound.pause().current(cx.now),
             must_stop: self.exits.must_stop,
-            assumed_vote: off.or_else(|| assumed.map(|node| AssumedVote::Pinned(node.to_string()))),
+            assumed_vote: off.or(assumed.map(AssumedVote::Pinned)),
             peer_voter_sets: self.carryover.peer_voters.clone(),
-            highest_epoch: self.carryover.highest,
         });
         let replaces = self.legacy.as_ref().filter(|_| role == Role::Primary).and_then(|legacy| legacy.lost.clone());
         let (resource, urgent) = (self.settings_for_worker(), lease.is_some());

@@ -28,7 +28,7 @@ const RANDOM_STEPS: u32 = 8;
 impl Quorum {
     /// Campaigns for the lease until `until`, or extends a running campaign. Does nothing if this node holds the lease.
     pub(crate) fn campaign(&mut self, now: Instant, base: &RoleShared, until: Instant) {
-        if self.claim.holds(now) {
+        if self.lease.claim.holds(now) {
             return;
         }
         let request_at = now + base.heartbeat() / STAGGER_DIVISOR * self.rank(base);
@@ -57,7 +57,7 @@ impl Quorum {
         self.candidacy = None;
         self.clear_refusals();
         // A secondary that has won, but learns of another primary before it becomes primary, does not need the lease.
-        if self.claim.is_campaigning() || (self.role == Role::Secondary && self.claim.epoch().is_some()) {
+        if self.lease.claim.is_campaigning() || (self.role == Role::Secondary && self.lease.claim.epoch().is_some()) {
             self.release(base, None);
         }
     }
@@ -65,7 +65,7 @@ impl Quorum {
     /// The number of known peers that are better candidates. A node whose script does not work ranks last.
     fn rank(&self, base: &RoleShared) -> u32 {
         let is_broken = base.last_status.as_ref().is_some_and(|status| status.shows_broken_script(Hook::Status));
-        let ours = (is_broken, base.resource.priority, self.claim.me());
+        let ours = (is_broken, base.resource.priority, self.lease.claim.me());
         let is_better = |peer: &&QuorumPeer| {
             let node = peer.node.as_deref().unwrap_or_default();
             let theirs = |reply: &HeartbeatReply| (reply.readiness.has(NoTakeover::BrokenScript), reply.priority, node);
@@ -76,14 +76,14 @@ impl Quorum {
 
     /// Whether enough nodes are reachable, or certainly off, to win the lease.
     pub(super) fn can_win(&self) -> bool {
-        self.reachable() + usize::from(self.claim.assumed_peer().is_some()) >= self.claim.voters().quorum()
+        self.reachable() + usize::from(self.lease.claim.assumed_peer().is_some()) >= self.lease.claim.voters().quorum()
     }
 
     /// Whether a quorum remains without the nodes that are shutting down. A failed round uses up an epoch, and a voter
     /// that starts in the meantime would take the gap as a sign of an outdated record, and wait.
     pub(super) fn has_staying_quorum(&self) -> bool {
         let others = self.voting().filter(|peer| peer.is_staying()).count();
-        1 + others + usize::from(self.claim.assumed_peer().is_some()) >= self.claim.voters().quorum()
+        1 + others + usize::from(self.lease.claim.assumed_peer().is_some()) >= self.lease.claim.voters().quorum()
     }
 
     /// Requests votes when the time has come, and abandons a round that has timed out.
@@ -92,10 +92,10 @@ impl Quorum {
         if now >= candidacy.until {
             return self.stop_campaign(base);
         }
-        if self.claim.is_campaigning() && now >= candidacy.round_ends {
+        if self.lease.claim.is_campaigning() && now >= candidacy.round_ends {
             self.lose_round(now, base, None);
         }
-        let Some(candidacy) = self.candidacy.as_ref().filter(|_| !self.claim.is_campaigning()) else { return };
+        let Some(candidacy) = self.candidacy.as_ref().filter(|_| !self.lease.claim.is_campaigning()) else { return };
         let asks_at = candidacy.request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
@@ -115,11 +115,15 @@ impl Quorum {
         let reachable = self.voting().filter(|peer| peer.is_up());
         let asked: Vec<String> = reachable.filter_map(|peer| peer.node.clone()).collect();
         self.update_pinning(now, base);
-        let asked = asked.into_iter().chain([self.claim.me().to_string()]);
-        let request = if is_new { self.claim.campaign_bootstrap(now, asked) } else { self.claim.campaign(now, asked) };
-        self.cap_keep_until(now, &request);
+        let asked = asked.into_iter().chain([self.lease.claim.me().to_string()]);
+        let request = if is_new {
+            self.lease.claim.campaign_bootstrap(now, asked)
+        } else {
+            self.lease.claim.campaign(now, asked)
+        };
+        self.limit_earlier_lease(now, &request);
         if let Some(candidacy) = &mut self.candidacy {
-            candidacy.round_ends = now + base.resource.timeout.min(self.claim.terms().lease);
+            candidacy.round_ends = now + base.resource.timeout.min(self.lease.claim.terms().lease);
         }
         let voters = self.configured();
         for peer in &mut self.peers {
@@ -147,7 +151,7 @@ impl Quorum {
         }
         // Retry soon: peers that restart at the same time will be back in a moment, and the running resource needs a
         // new lease before the previous one expires.
-        if self.role == Role::Primary && self.keep_until.is_some() {
+        if self.role == Role::Primary && self.lease.may_continue_until().is_some() {
             delay = delay.min(base.heartbeat() / URGENT_RETRY_DIVISOR);
         }
         if let Some(candidacy) = &mut self.candidacy {
@@ -177,7 +181,7 @@ impl Quorum {
     /// reply that they have never voted.
     pub(super) fn check_new_cluster(&mut self, now: Instant) {
         let is_new = self.refusals.values().any(|(why, _)| matches!(why, Refusal::NeverVoted { .. }));
-        if is_new && self.reaches_all() && !self.claim.is_campaigning() {
+        if is_new && self.reaches_all() && !self.lease.claim.is_campaigning() {
             self.request_votes_now(now);
         }
     }
@@ -185,10 +189,10 @@ impl Quorum {
     /// Checks the latest heartbeat replies for votes that have become free early, while a candidate waits for them to
     /// expire. A release may have been sent while no peer was connected to this node.
     pub(super) fn check_free_votes(&mut self, now: Instant) {
-        if self.candidacy.is_none() || self.claim.is_campaigning() {
+        if self.candidacy.is_none() || self.lease.claim.is_campaigning() {
             return;
         }
-        let me = self.claim.me();
+        let me = self.lease.claim.me();
         let is_bound = |peer: &QuorumPeer| {
             let bound = peer.reply.as_ref().and_then(|reply| reply.bound.as_deref());
             bound.is_some_and(|holder| holder != me)
@@ -199,7 +203,7 @@ impl Quorum {
         self.refusals.retain(|node, (why, _)| {
             !matches!(why, Refusal::Bound { .. } | Refusal::Pinned { .. }) || !free.contains(node)
         });
-        if self.refusals.len() < before && free.len() + 1 >= self.claim.voters().quorum() {
+        if self.refusals.len() < before && free.len() + 1 >= self.lease.claim.voters().quorum() {
             self.request_votes_now(now);
         }
     }
@@ -211,18 +215,18 @@ impl Quorum {
             _ => _ = self.refusals.remove(node),
         }
         self.relay_release(now, base, node, reply.refused.as_ref());
-        match self.claim.on_reply(now, node, reply) {
+        match self.lease.claim.on_reply(now, node, reply) {
             VoteOutcome::Undecided => {}
             VoteOutcome::Won => {
                 self.candidacy = None;
                 // From now on, the resource runs under the new lease.
                 (self.may_run, self.withheld) = (false, None);
                 if self.role == Role::Primary {
-                    self.keep_until = None;
+                    self.lease.clear_earlier();
                 }
                 self.clear_refusals();
-                if let Some(epoch) = self.claim.epoch() {
-                    let (votes, of) = (self.claim.votes(now), self.claim.voters().len());
+                if let Some(epoch) = self.lease.claim.epoch() {
+                    let (votes, of) = (self.lease.claim.votes(now), self.lease.claim.voters().len());
                     base.event(Event::LeaseWon { epoch, votes, of });
                 }
             }

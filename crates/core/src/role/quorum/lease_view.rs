@@ -1,108 +1,105 @@
-//! The roles' view of the lease held by this node. No code outside the `quorum` module accesses the claim directly.
+//! The roles' view of the lease held by this node.
 
 use alloc::string::ToString;
 
 use super::Quorum;
 use crate::lease::Grant;
-use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::{AssumedVote, FOREVER, LeaseTerms};
 use crate::time::Instant;
-use crate::types::Role;
 use crate::worker::protocol::{LeaseSnapshot, Permit};
 
 impl Quorum {
     /// The epoch of the lease that is held here.
     pub(crate) const fn epoch(&self) -> Option<u64> {
-        self.claim.epoch()
+        self.lease.claim.epoch()
     }
 
     /// Whether this node holds a lease that has not expired.
     pub(crate) fn holds(&self, now: Instant) -> bool {
-        self.claim.holds(now)
+        self.lease.claim.holds(now)
     }
 
     /// The lease that was won, even if it has expired.
     pub(crate) fn grant(&self) -> Option<Grant> {
-        Some(Grant { epoch: self.claim.epoch()?, until: self.claim.until()?, terms: self.claim.terms() })
+        self.lease.grant()
     }
 
     /// Whether this node neither holds the lease nor has a round of votes open.
     pub(crate) const fn is_idle(&self) -> bool {
-        self.claim.epoch().is_none() && !self.claim.is_campaigning()
+        self.lease.claim.epoch().is_none() && !self.lease.claim.is_campaigning()
     }
 
     /// The highest epoch that this node knows of.
     pub(crate) const fn highest_epoch(&self) -> u64 {
-        self.claim.highest_epoch()
+        self.lease.claim.highest_epoch()
     }
 
     /// The lease time and the stop budget in effect.
     pub(crate) const fn terms(&self) -> LeaseTerms {
-        self.claim.terms()
+        self.lease.claim.terms()
     }
 
     /// Whether an operator has forced the lease.
     pub(crate) fn is_forced(&self) -> bool {
-        self.claim.is_forced()
+        self.lease.claim.is_forced()
     }
 
     /// Holds the lease without votes, on an operator's responsibility.
     pub(crate) fn force(&mut self) {
         self.candidacy = None;
-        self.claim.force();
+        self.lease.claim.force();
+        if self.lease.may_continue_until().is_none() {
+            self.lease.clear_earlier();
+        }
     }
 
     /// The end of the lease held here, or else of the previous role machine's lease. `None` if the resource may not
     /// run.
     pub(crate) fn lease_end(&self) -> Option<Instant> {
-        let keep_until = self.keep_until.filter(|_| !is_disabled(Rule::KeepUntil));
-        // A secondary that has won the lease has not started anything yet.
-        self.claim.until().filter(|_| self.role == Role::Primary).or(keep_until)
+        self.lease.permit_end()
     }
 
     /// The worker's permit, as it follows from the votes.
     pub(crate) fn permit(&self) -> Option<Permit> {
-        let epoch = self.claim.epoch().filter(|_| self.role == Role::Primary);
-        let budget = self.promised_budget.filter(|_| epoch.is_none()).unwrap_or(self.claim.terms().budget);
-        Some(Permit { epoch, until: self.lease_end()?, budget })
-    }
-
-    /// Drops the previous role machine's lease deadline. Call this once the resource is confirmed stopped.
-    pub(crate) const fn clear_keep_until(&mut self) {
-        self.keep_until = None;
+        Some(Permit { epoch: self.lease.permit_epoch(), until: self.lease_end()?, budget: self.lease.budget() })
     }
 
     /// Whether a quorum is known to have pinned its votes to this node without a time limit, so that the resource may
     /// keep running here.
     pub(crate) fn is_pinned(&self) -> bool {
-        self.claim.is_pinned() || (self.keep_until == Some(FOREVER) && self.claim.until().is_none())
+        self.lease.claim.is_pinned()
+            || (self.lease.may_continue_until() == Some(FOREVER) && self.lease.claim.until().is_none())
     }
 
     /// The end of the lease, if a quorum has pinned its votes for a limited time.
     pub(crate) fn timed_pin_end(&self, now: Instant) -> Option<Instant> {
-        self.claim.pinned_quorum_until().filter(|until| *until != FOREVER).map(|_| self.claim.until().unwrap_or(now))
+        self.lease
+            .claim
+            .pinned_quorum_until()
+            .filter(|until| *until != FOREVER)
+            .map(|_| self.lease.claim.until().unwrap_or(now))
     }
 
     /// The number of votes pinned to this node, and the number of voters.
     pub(crate) fn pinned_and_total(&self) -> (usize, usize) {
-        (self.claim.pinned(), self.claim.voters().len())
+        (self.lease.claim.pinned(), self.lease.claim.voters().len())
     }
 
     /// With two nodes: the absent peer whose vote is assumed, because it is off or has pinned its vote to this node.
     pub(crate) fn assumed_peer(&self) -> Option<&str> {
-        self.claim.assumed_peer()
+        self.lease.claim.assumed_peer()
     }
 
     /// The lease data that the next daemon needs, including the voter set that supports the lease.
     pub(crate) fn snapshot(&self) -> LeaseSnapshot {
-        let assumed_vote = match self.claim.assumed_peer() {
+        let assumed_vote = match self.lease.claim.assumed_peer() {
             Some(off) if self.departed_peer.as_deref() == Some(off) => Some(AssumedVote::Off(off.to_string())),
             other => other.or(self.pinned_by.as_deref()).map(|node| AssumedVote::Pinned(node.to_string())),
         };
         LeaseSnapshot {
-            terms: self.claim.grant().map(|grant| grant.terms),
+            terms: self.lease.claim.grant().map(|grant| grant.terms),
             is_forced: self.is_forced(),
-            voters: self.claim.voters().iter().map(ToString::to_string).collect(),
+            voters: self.lease.claim.voters().iter().map(ToString::to_string).collect(),
             assumed_vote,
             checks: None,
         }

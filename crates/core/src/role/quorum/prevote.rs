@@ -58,11 +58,11 @@ impl Quorum {
         if self.role == Role::Primary && self.holder(now, base).is_some() {
             return None;
         }
-        let Some(others) = self.claim.voters().quorum().checked_sub(2) else { return Some(now) };
+        let Some(others) = self.lease.claim.voters().quorum().checked_sub(2) else { return Some(now) };
         let span = base.heartbeat() * FRESH_BEATS;
-        let free = self.voting().filter_map(|peer| peer.free_at(now, span, self.claim.me()));
+        let free = self.voting().filter_map(|peer| peer.free_at(now, span, self.lease.claim.me()));
         // With two nodes, the assumed vote of a peer that is certainly off counts as free.
-        let mut free: Vec<Instant> = free.chain(self.claim.assumed_peer().map(|_| now)).collect();
+        let mut free: Vec<Instant> = free.chain(self.lease.claim.assumed_peer().map(|_| now)).collect();
         free.sort_unstable();
         free.get(others).copied()
     }
@@ -71,7 +71,7 @@ impl Quorum {
     /// replies, so heartbeats are sent early to avoid delaying the start.
     pub(super) fn waits_for_peer_stop(&self, now: Instant, base: &RoleShared) -> bool {
         let is_stopping = |reply: &HeartbeatReply| reply.role != Role::Witness && reply.state == State::Stopping;
-        let is_ready = self.role == Role::Primary && base.state == State::Stopped && self.claim.holds(now);
+        let is_ready = self.role == Role::Primary && base.state == State::Stopped && self.lease.claim.holds(now);
         is_ready && self.peers.iter().any(|peer| peer.reply.as_ref().is_some_and(is_stopping))
     }
 
@@ -108,7 +108,7 @@ impl Quorum {
         else {
             return false;
         };
-        let (me, voters) = (self.claim.me(), self.claim.voters());
+        let (me, voters) = (self.lease.claim.me(), self.lease.claim.voters());
         // With two nodes, this node's own vote is needed too. A node that was absent grants it again only after it has
         // received a renewal from the holder.
         let is_back = holder.contact.is_some_and(|(since, _)| now.since(since) >= span);

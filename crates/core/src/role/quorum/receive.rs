@@ -71,7 +71,7 @@ impl Quorum {
         }
         peer.has_shared_config = false;
         // A request sent on the old session will not be answered on the new one.
-        let gone = self.claim.on_voter_lost(now, node);
+        let gone = self.lease.claim.on_voter_lost(now, node);
         self.send_first_beat(now, base, session);
         if let VoteOutcome::Lost(retry_after) = gone {
             self.lose_round(now, base, retry_after);
@@ -82,13 +82,13 @@ impl Quorum {
     fn on_up(&mut self, now: Instant, base: &mut RoleShared, session: SessionId, node: String) {
         // Also accept a voter of the new set: it may be needed for a quorum of that set.
         let is_configured = self.new_voters.as_ref().is_some_and(|new| new.contains(&node));
-        let is_known = (is_configured || self.claim.voters().contains(&node)) && node != self.claim.me();
+        let is_known = (is_configured || self.lease.claim.voters().contains(&node)) && node != self.lease.claim.me();
         let is_taken = self.peers.iter().any(|peer| peer.is_up() && peer.node.as_deref() == Some(&node));
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) else { return };
         if !is_known || is_taken {
             let why = if is_taken {
                 format!("it identifies itself as {node}, as another remote does")
-            } else if node != self.claim.me() && base.resource.node_at(&peer.address) == Some(&node) {
+            } else if node != self.lease.claim.me() && base.resource.node_at(&peer.address) == Some(&node) {
                 format!(
                     "{node} does not vote yet: the previous nodes keep voting until enough of them have the new configuration"
                 )
@@ -112,11 +112,11 @@ impl Quorum {
     fn send_first_beat(&mut self, now: Instant, base: &mut RoleShared, session: SessionId) {
         // Send to all peers: each request for a higher epoch supersedes the previous one, and one peer alone might not
         // make a quorum.
-        if self.claim.needs_new_epoch() {
+        if self.lease.claim.needs_new_epoch() {
             return self.beat_all(now, base);
         }
         self.update_pinning(now, base);
-        let request = self.claim.renew(now);
+        let request = self.lease.claim.renew(now);
         let voters = self.configured();
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) {
             peer.beat(now, base, voters, request);
@@ -130,9 +130,9 @@ impl Quorum {
         } else if let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) {
             peer.on_lost(base, why);
             if peer.node.is_some() && peer.node == self.departed_peer {
-                self.departed_peer.iter().for_each(|node| self.claim.assume_vote_of(node.clone()));
+                self.departed_peer.iter().for_each(|node| self.lease.claim.assume_vote_of(node.clone()));
             }
-            let gone = peer.node.clone().map(|node| self.claim.on_voter_lost(now, &node));
+            let gone = peer.node.clone().map(|node| self.lease.claim.on_voter_lost(now, &node));
             if let Some(VoteOutcome::Lost(retry_after)) = gone {
                 self.lose_round(now, base, retry_after);
             }
@@ -154,7 +154,7 @@ impl Quorum {
         if let Some(why) = peer.why_no_handover(session, &reply) {
             base.act(Action::RefuseHandover(why));
         }
-        let is_mistaken = is_force_mistaken(base, &self.claim, &reply);
+        let is_mistaken = is_force_mistaken(base, &self.lease.claim, &reply);
         self.check_other_holder(now, base, session, &reply);
         let (configured, _) = self.configured();
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) else { return };
@@ -164,14 +164,14 @@ impl Quorum {
         }
         let (vote_reply, has_vote_reply) = (reply.vote_reply.clone(), reply.vote_reply.is_some());
 
-        let is_pinned = reply.is_pinned || reply.bound_for > with_drift(self.claim.configured_terms().hold());
-        let is_pinned_to_us = is_pinned && reply.bound.as_deref() == Some(self.claim.me());
+        let is_pinned = reply.is_pinned || reply.bound_for > with_drift(self.lease.claim.configured_terms().hold());
+        let is_pinned_to_us = is_pinned && reply.bound.as_deref() == Some(self.lease.claim.me());
         let may_go_alone = is_fenced_pair(&base.resource) && self.role == Role::Primary;
         self.pinned_by = peer.node.clone().filter(|_| may_go_alone && reply.is_pinned && is_pinned_to_us);
-        if has_taken_over(peer, &reply) && self.departed_peer.is_none() && self.claim.epoch().is_none() {
+        if has_taken_over(peer, &reply) && self.departed_peer.is_none() && self.lease.claim.epoch().is_none() {
             // The peer was off and has returned. A standby requests no votes, so it would not learn that from a vote
             // reply.
-            self.claim.clear_assumed_vote();
+            self.lease.claim.clear_assumed_vote();
         }
         let is_rival =
             is_pinned && reply.bound == peer.node && reply.role == Role::Primary && reply.state == State::Stopped;
@@ -191,7 +191,7 @@ impl Quorum {
         }
         if is_mistaken {
             // The operator was mistaken: the other node is healthy, so this one campaigns normally.
-            self.claim.cancel_force();
+            self.lease.claim.cancel_force();
             self.campaign(now, base, FOREVER);
         }
         self.adopt_voters(now);
@@ -208,21 +208,21 @@ impl Quorum {
     /// Checks a reply for signs that another node holds the lease or runs the resource.
     fn check_other_holder(&mut self, now: Instant, base: &RoleShared, session: SessionId, reply: &HeartbeatReply) {
         let Some(peer) = self.peers.iter().find(|peer| peer.has_session(session)) else { return };
-        let yields = why_yield(now, base, &self.claim, reply, peer).filter(|_| self.role == Role::Primary);
+        let yields = why_yield(now, base, &self.lease.claim, reply, peer).filter(|_| self.role == Role::Primary);
         let is_forced = matches!(yields, Some(QuorumEvent::Forced { .. }));
-        if let Some(holder) = later_holder(&self.claim, peer.node.as_deref(), reply)
+        if let Some(holder) = later_holder(&self.lease.claim, peer.node.as_deref(), reply)
             && !is_forced
-            && self.claim.lose(now)
+            && self.lease.claim.lose(now)
         {
             self.events.push(QuorumEvent::LeaseTaken { holder, epoch: reply.epoch });
         }
-        if self.has_held && self.claim.epoch().is_none() && has_taken_over(peer, reply) {
+        if self.has_held && self.lease.claim.epoch().is_none() && has_taken_over(peer, reply) {
             self.has_held = false;
-            self.keep_until = Some(now);
+            self.lease.expire_earlier(now);
             self.candidacy = None;
             self.events.extend(peer.node.clone().map(|holder| QuorumEvent::LeaseTaken { holder, epoch: reply.epoch }));
         }
-        self.claim.observe_epoch(reply.epoch);
+        self.lease.claim.observe_epoch(reply.epoch);
         if reply.role == Role::Primary && reply.state == State::Run {
             self.events.push(QuorumEvent::PrimaryRuns);
         }

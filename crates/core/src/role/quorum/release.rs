@@ -20,7 +20,7 @@ impl Quorum {
     /// Records the most recently released lease of another node.
     pub(crate) fn record_release(&mut self, now: Instant, lease: Option<ReleasedLease>) {
         let is_known = |lease: &ReleasedLease| self.last_release.as_ref().is_some_and(|known| known.lease == *lease);
-        if let Some(lease) = lease.filter(|lease| lease.node != self.claim.me() && !is_known(lease)) {
+        if let Some(lease) = lease.filter(|lease| lease.node != self.lease.claim.me() && !is_known(lease)) {
             // The holder may be shutting down, and another voter may have failed without a timeout yet. A vote request
             // that relies on them uses up an epoch, and the holder waits a whole lease after its restart because of
             // that gap. So only new replies count.
@@ -63,7 +63,7 @@ impl Quorum {
     pub(crate) fn release(&mut self, base: &mut RoleShared, successor: Option<String>) {
         let reserve = base.heartbeat() * RESERVE_BEATS;
         self.pinned_by = None;
-        let release = self.claim.release(successor.clone(), reserve);
+        let release = self.lease.claim.release(successor.clone(), reserve);
         if self.may_run && base.state != State::Stopped {
             // For voters that voted for both, this release would also free the earlier lease, under which the resource
             // may still run.
@@ -72,7 +72,7 @@ impl Quorum {
         }
         if self.role == Role::Primary {
             // The release also frees the votes of an earlier lease, pinned or not.
-            self.keep_until = None;
+            self.lease.set_may_continue(false);
         }
         self.may_run = false;
         // Send a withheld release now, so that nobody waits for the earlier lease to expire.
@@ -91,7 +91,7 @@ impl Quorum {
     /// kept.
     pub(crate) fn release_on_shutdown(&mut self, base: &mut RoleShared, successor: Option<String>) {
         self.candidacy = None;
-        if successor.as_deref() != Some(self.claim.me()) {
+        if successor.as_deref() != Some(self.lease.claim.me()) {
             self.release(base, successor);
         }
     }
@@ -102,7 +102,7 @@ impl Quorum {
         if self.role != Role::Secondary || !self.runs_nothing(base) {
             return;
         }
-        base.act(Action::Send(session, PeerMessage::Release(Release::all_votes(self.claim.me(), epoch))));
+        base.act(Action::Send(session, PeerMessage::Release(Release::all_votes(self.lease.claim.me(), epoch))));
     }
 
     /// Releases this node's own vote if it runs nothing, when another primary also runs nothing and has pinned its vote
@@ -110,7 +110,7 @@ impl Quorum {
     pub(super) fn yield_to_rival(&self, base: &mut RoleShared) {
         if self.role == Role::Primary && self.runs_nothing(base) {
             // Otherwise each node would wait for the vote that the other has pinned to itself.
-            base.act(Action::Release(Release::all_votes(self.claim.me(), self.claim.highest_epoch())));
+            base.act(Action::Release(Release::all_votes(self.lease.claim.me(), self.lease.claim.highest_epoch())));
         }
     }
 

@@ -35,7 +35,7 @@ impl Quorum {
     /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> u32 {
-        count(self.claim.voters().len())
+        count(self.lease.claim.voters().len())
     }
 
     /// The number of reachable voters, including this node.
@@ -57,13 +57,13 @@ impl Quorum {
     /// The number of votes that this node has.
     #[must_use]
     pub fn votes(&self) -> u32 {
-        count(self.claim.votes(self.last_step))
+        count(self.lease.claim.votes(self.last_step))
     }
 
     /// The number of votes pinned to this node.
     #[must_use]
     pub fn pinned_votes(&self) -> u32 {
-        count(self.claim.pinned())
+        count(self.lease.claim.pinned())
     }
 
     /// The unreachable peers for which a reason is known, each with that reason.
@@ -78,8 +78,8 @@ impl Quorum {
 
     /// For each reachable peer, what would keep it from voting or taking over if the primary failed.
     pub(crate) fn readiness(&self) -> impl Iterator<Item = (&str, Readiness)> {
-        let needs = (self.role == Role::Secondary).then(|| self.claim.voters().digest());
-        self.peers.iter().filter_map(move |peer| peer.readiness(self.claim.me(), needs))
+        let needs = (self.role == Role::Secondary).then(|| self.lease.claim.voters().digest());
+        self.peers.iter().filter_map(move |peer| peer.readiness(self.lease.claim.me(), needs))
     }
 
     /// The reason that a peer reports for not being able to take over.
@@ -115,6 +115,6 @@ impl Quorum {
 
     /// The peers' reports about which nodes they cannot reach.
     pub(crate) fn testimony(&self, now: Instant, settings: &Resource) -> MissReports {
-        MissReports::collect(now, settings, self.claim.voters().digest(), self.observers())
+        MissReports::collect(now, settings, self.lease.claim.voters().digest(), self.observers())
     }
 }

@@ -25,7 +25,7 @@ impl Quorum {
     /// Explains why this node does not have the lease. If `now` is given, the remaining times are included; omit it for
     /// a message that is logged only once.
     pub(crate) fn why_no_lease(&self, now: Option<Instant>) -> String {
-        let (of, needed) = (self.claim.voters().len(), self.claim.voters().quorum());
+        let (of, needed) = (self.lease.claim.voters().len(), self.lease.claim.voters().quorum());
         let in_reach = self.reachable();
         if !self.can_win() {
             return format!("waiting for votes: {in_reach} of {of} nodes in reach, needs {needed}");
@@ -33,7 +33,7 @@ impl Quorum {
         let refusals = self.refusal_lines(now);
         let bound = self.peers.iter().find_map(|peer| {
             let reply = peer.reply.as_ref()?;
-            let holder = reply.bound.as_ref().filter(|holder| *holder != self.claim.me())?;
+            let holder = reply.bound.as_ref().filter(|holder| *holder != self.lease.claim.me())?;
             let (holder, left) = (holder.clone(), now.map_or(Duration::ZERO, |_| reply.bound_for));
             let why = if reply.is_pinned { Refusal::Pinned { holder } } else { Refusal::Bound { holder, left } };
             Some(format!("{}: {why}", peer.name()))
@@ -70,7 +70,7 @@ impl Quorum {
             let may_be_it = |peer: &&QuorumPeer| peer.node.as_deref().is_none_or(|named| named == node);
             let is_connecting =
                 |peer: &QuorumPeer| !matches!(peer.session, PeerSession::Down) && peer.unreachable.why().is_none();
-            return self.claim.voters().contains(node) && self.peers.iter().filter(may_be_it).any(is_connecting);
+            return self.lease.claim.voters().contains(node) && self.peers.iter().filter(may_be_it).any(is_connecting);
         };
         reply.role == Role::Secondary
             && matches!(reply.state, State::Unknown | State::Stopping)
@@ -82,7 +82,7 @@ impl Quorum {
         match self.reply_of(node) {
             None => Some(format!("{node} is not connected")),
             Some(reply) if reply.role != Role::Secondary => Some(format!("{node} is {} and not secondary", reply.role)),
-            Some(reply) if reply.has_other_voters(self.claim.voters().digest()) => {
+            Some(reply) if reply.has_other_voters(self.lease.claim.voters().digest()) => {
                 Some(format!("{node} would not get the votes: {OTHER_NODES}"))
             }
             Some(HeartbeatReply { readiness: Readiness { parts: Some(why), .. }, .. }) => {

@@ -15,7 +15,7 @@ impl Quorum {
     /// Whether heartbeats may be skipped: the peers already know everything that a heartbeat would carry, and this node
     /// needs nothing from them.
     pub(super) fn may_rest(&self, base: &RoleShared) -> bool {
-        let is_idle = self.candidacy.is_none() && self.claim.epoch().is_none() && self.new_voters.is_none();
+        let is_idle = self.candidacy.is_none() && self.lease.claim.epoch().is_none() && self.new_voters.is_none();
         let knows = |peer: &QuorumPeer| peer.has_shared_config && self.knows_pause(peer, base);
         self.role != Role::Primary
             && self.awake_beats == 0
@@ -40,14 +40,16 @@ impl Quorum {
         base: &RoleShared,
     ) -> Option<(Vec<SessionId>, Option<SteadyLease>, Instant)> {
         let is_idle = self.candidacy.is_none() && self.new_voters.is_none() && !self.are_terms_postponed;
-        let is_clear =
-            !self.may_run && self.withheld.is_none() && self.keep_until.is_none() && self.refusals.is_empty();
+        let is_clear = !self.may_run
+            && self.withheld.is_none()
+            && self.lease.may_continue_until().is_none()
+            && self.refusals.is_empty();
         if !is_idle || !is_clear || self.awake_beats > 0 || self.sent_state != base.state {
             return None;
         }
         // The steady path repeats the last request. If that used the previous voter set, the peers would never activate
         // the new one.
-        if self.sent_voters != self.claim.voters().digest() {
+        if self.sent_voters != self.lease.claim.voters().digest() {
             return None;
         }
         let mut sessions = Vec::new();
@@ -69,25 +71,26 @@ impl Quorum {
                 PeerSession::Connecting(_) | PeerSession::Down => return None,
             }
         }
-        if sessions.is_empty() || sessions.len() + 1 < self.claim.voters().quorum() {
+        if sessions.is_empty() || sessions.len() + 1 < self.lease.claim.voters().quorum() {
             return None;
         }
         let lease = match self.role {
             // The vote of an absent peer has not expired yet. On the steady path, `status` would keep showing it.
-            Role::Primary if self.claim.votes(now) != sessions.len() + 1 => return None,
-            Role::Primary => {
-                let (request, lease) = (self.claim.steady_renewal(now)?, self.claim.terms().lease);
-                Some(SteadyLease { request, lease, quorum: self.claim.voters().quorum() })
-            }
-            _ if self.claim.epoch().is_some() || self.claim.is_campaigning() => return None,
+            Role::Primary if self.lease.claim.votes(now) != sessions.len() + 1 => return None,
+            Role::Primary => Some(SteadyLease {
+                request: self.lease.claim.steady_renewal(now)?,
+                quorum: self.lease.claim.voters().quorum(),
+            }),
+            _ if self.lease.claim.epoch().is_some() || self.lease.claim.is_campaigning() => return None,
             _ => None,
         };
         Some((sessions, lease, self.next_beat.max(now)))
     }
 
-    /// Records that the steady path has renewed the lease.
-    pub(crate) fn on_steady_renewal(&mut self, now: Instant, until: Instant) {
-        self.claim.epoch().into_iter().for_each(|epoch| self.claim.extend_from_steady(now, epoch, until));
+    /// Counts a peer's vote for a repeated renewal. Returns the new end of the lease, if it has moved.
+    pub(crate) fn on_steady_vote(&mut self, now: Instant, session: SessionId, round: u64) -> Option<Instant> {
+        let node = self.peers.iter().find(|peer| peer.has_session(session))?.node.as_deref()?;
+        self.lease.claim.on_repeated_vote(now, node, round)
     }
 
     /// Sends the next heartbeat to all peers at once, as is needed on leaving the steady path.

@@ -24,12 +24,12 @@ impl Quorum {
     pub(super) fn check_new_terms(&mut self, now: Instant, base: &mut RoleShared) {
         let was_postponed = self.are_terms_postponed;
         if was_postponed {
-            self.claim.resume_new_terms(now);
+            self.lease.claim.resume_new_terms(now);
         }
         self.are_terms_postponed =
-            self.claim.needs_new_epoch() && self.lacks_working_voters() && self.claim.postpone_new_terms();
+            self.lease.claim.needs_new_epoch() && self.lacks_working_voters() && self.lease.claim.postpone_new_terms();
         if self.are_terms_postponed {
-            self.next_beat = self.next_beat.min(now + self.claim.terms().lease / RENEWALS_PER_LEASE);
+            self.next_beat = self.next_beat.min(now + self.lease.claim.terms().lease / RENEWALS_PER_LEASE);
             if !was_postponed {
                 base.event(Event::LeaseChangePostponed);
             }
@@ -38,10 +38,10 @@ impl Quorum {
 
     /// Whether voters report that they cannot vote, and the others in reach are not a majority.
     fn lacks_working_voters(&self) -> bool {
-        let reports = self.voting().filter_map(|member| member.readiness(self.claim.me(), None));
+        let reports = self.voting().filter_map(|member| member.readiness(self.lease.claim.me(), None));
         let failing =
             reports.filter(|(_, readiness)| readiness.vote.is_some()).count() + usize::from(self.own_vote_fails);
-        let available = self.reachable() + usize::from(self.claim.assumed_peer().is_some());
-        failing > 0 && available.saturating_sub(failing) < self.claim.voters().quorum()
+        let available = self.reachable() + usize::from(self.lease.claim.assumed_peer().is_some());
+        failing > 0 && available.saturating_sub(failing) < self.lease.claim.voters().quorum()
     }
 }
