@@ -530,6 +530,20 @@ pub enum Event {
         /// Why fencing was skipped.
         why: String,
     },
+    /// A fence agent failed its periodic test.
+    #[error("the fence agent for {node} does not work: {why}; test it with hastmonctl check --run")]
+    FenceAgentFailed {
+        /// The node that the agent would turn off.
+        node: String,
+        /// The agent's error.
+        why: String,
+    },
+    /// A fence agent passed its test after a failure.
+    #[error("the fence agent for {node} works again")]
+    FenceAgentRecovered {
+        /// The node that the agent would turn off.
+        node: String,
+    },
     /// The fence script failed to fence the node.
     #[error("the fence script did not turn {node} off: {}{}", text::describe_exit(.exit), text::detail_suffix(.output.last()))]
     FenceFailed {

@@ -1,6 +1,7 @@
 //! Locates and loads the configuration file, and determines this node's name. Changes nothing.
 
 mod includes;
+pub(crate) mod secret_file;
 pub(crate) mod text_file;
 
 use std::io;
@@ -181,7 +182,10 @@ impl ConfigSource {
         let mut found = Vec::new();
         let keys = || config.resources.iter().filter_map(|resource| Some((resource, resource.key.as_ref()?)));
         let mode = std::fs::metadata(&self.path).map(|file| file.permissions().mode());
-        if keys().next().is_some() && mode.is_ok_and(|mode| mode & OTHERS_MAY_READ != 0) {
+        let has_password = config.fence_agents.iter().any(|agent| agent.secrets().next().is_some());
+        if (has_password || keys().any(|(resource, _)| resource.secret_file.is_none()))
+            && mode.is_ok_and(|mode| mode & OTHERS_MAY_READ != 0)
+        {
             let path = self.path.display();
             let warning = format!("{path} holds a secret and is readable by all users: chmod 600 {path}");
             found.push((None, warning));

@@ -1,5 +1,6 @@
 //! Helper processes. Each is the hastmon binary started under another process title.
 
+pub mod fence_agent;
 pub mod fork_server;
 pub mod parts;
 pub mod probes;

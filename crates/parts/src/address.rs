@@ -16,6 +16,7 @@ use crate::names::run_directory;
 use crate::watch::{SETTLING_CHECK_INTERVAL, Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
 use link::{AssignedAddress, Link};
+pub use many::ManyAddresses;
 use subnet::Subnet;
 
 #[cfg(not(target_os = "linux"))]
@@ -25,6 +26,7 @@ mod link;
 mod linux;
 #[cfg(any(test, not(target_os = "linux")))]
 mod listing;
+mod many;
 mod subnet;
 
 #[cfg(not(target_os = "linux"))]
@@ -55,6 +57,7 @@ const MAX_LISTED: usize = 10;
 pub struct Address {
     subnet: Subnet,
     interface: Option<String>,
+    label: Option<String>,
 }
 
 /// Why the interface with this address cannot carry traffic, as far as the host can see.
@@ -78,7 +81,13 @@ impl Address {
     /// Takes the address, its subnet's prefix length and optionally the interface. They are validated later, by
     /// `check`.
     pub fn new(address: IpAddr, prefix: u8, interface: Option<String>) -> Self {
-        Self { subnet: Subnet { ip: address, prefix }, interface }
+        Self { subnet: Subnet { ip: address, prefix }, interface, label: None }
+    }
+
+    /// Sets the label of an IPv4 address. Only Linux has labels.
+    #[must_use]
+    pub fn with_label(self, label: Option<String>) -> Self {
+        Self { label, ..self }
     }
 
     /// Why nothing gets through the interface that this address belongs on. `None` also if there is no such interface.
@@ -240,27 +249,8 @@ impl Part for Address {
     /// `status` repeats an announcement that is lost here. There is no probe for another host with the address, because
     /// that would delay the clients.
     fn start(&self) -> Result<(), String> {
-        self.subnet.check()?;
         let links = self.links()?;
-        self.refuse_own(&links)?;
-        let link = self.choose(&links)?;
-        if let Some(problem) = link.problem() {
-            return Err(problem);
-        }
-        let (good, bad): (Vec<_>, Vec<_>) = self
-            .floating_entries(&links)
-            .partition(|(found_on, assigned)| found_on.name == link.name && self.fault(link, assigned).is_none());
-        let remove = |(found_on, assigned): (&Link, &AssignedAddress)| {
-            let what = format!("cannot remove the address from {}", found_on.name);
-            system::remove(found_on, assigned).map_err(|error| describe_error(&what, &error))
-        };
-        // Remove bad copies first: a broken one blocks adding a new one, and one on another interface would also
-        // answer.
-        bad.into_iter().try_for_each(remove)?;
-        if good.is_empty() {
-            system::add(link, self.subnet.ip, self.prefix_on(link))
-                .map_err(|error| describe_error(&format!("cannot add the address to {}", link.name), &error))?;
-        }
+        let link = self.assign(&links)?;
         match system::announce(link, self.subnet.ip) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 Err(describe_error(&format!("cannot announce the address on {}", link.name), &error))
@@ -306,10 +296,12 @@ impl Part for Address {
     fn watch(&self, runs: bool) -> Watch {
         let Ok(changes) = system::changes(self.subnet.ip) else { return Watch::default() };
         let address = self.clone();
+        let hardware = runs.then(|| self.working_hardware()).flatten();
         let is_first = Cell::new(true);
         let is_unchanged = move |changes: &OwnedFd| {
             let concerns = system::may_concern(changes, address.subnet.ip) || is_first.replace(false);
-            !concerns || if runs { address.is_in_place() } else { address.is_absent() }
+            !concerns
+                || if runs { hardware.is_some() && address.working_hardware() == hardware } else { address.is_absent() }
         };
         // A recently added address needs regular checks, which repeat its announcement.
         let check_interval = if !runs || self.is_settled() { WATCHED_CHECK_INTERVAL } else { SETTLING_CHECK_INTERVAL };
@@ -318,6 +310,45 @@ impl Part for Address {
 }
 
 impl Address {
+    /// Adds the address unless it already works, and returns its interface. Does not announce it.
+    fn assign<'a>(&self, links: &'a [Link]) -> Result<&'a Link, String> {
+        self.subnet.check()?;
+        self.refuse_own(links)?;
+        let link = self.choose(links)?;
+        if let Some(problem) = link.problem() {
+            return Err(problem);
+        }
+        let (good, bad): (Vec<_>, Vec<_>) = self
+            .floating_entries(links)
+            .partition(|(found_on, assigned)| found_on.name == link.name && self.fault(link, assigned).is_none());
+        let remove = |(found_on, assigned): (&Link, &AssignedAddress)| {
+            let what = format!("cannot remove the address from {}", found_on.name);
+            system::remove(found_on, assigned).map_err(|error| describe_error(&what, &error))
+        };
+        // Remove bad copies first: a broken one blocks adding a new one, and one on another interface would also
+        // answer.
+        bad.into_iter().try_for_each(remove)?;
+        if good.is_empty() {
+            system::add(link, self.subnet.ip, self.prefix_on(link), self.label.as_deref())
+                .map_err(|error| describe_error(&format!("cannot add the address to {}", link.name), &error))?;
+        }
+        Ok(link)
+    }
+
+    /// Whether the interface's hardware address changed within the announcement period, as that of a bond can. The
+    /// neighbours would go on sending to the old one.
+    fn has_new_hardware(&self, link: &Link) -> bool {
+        let file = run_directory().join("hastmon").join(format!("announced-{}", self.subnet.ip));
+        let hardware = link.hardware_address();
+        if std::fs::read_to_string(&file).is_ok_and(|known| known == hardware) {
+            return cached_probe(&file).is_some();
+        }
+        // If the file cannot be written, every check announces the address.
+        let _ = file.parent().map(std::fs::create_dir_all);
+        let _ = std::fs::write(&file, hardware);
+        true
+    }
+
     /// The interface on which the address works, and its entries there; `None` if it is not assigned.
     ///
     /// # Errors
@@ -348,7 +379,7 @@ impl Address {
         let links = self.links()?;
         let Some((link, here)) = self.locate(&links)? else { return Ok(PartState::Stopped) };
         let recently_added = is_recent(&here);
-        if recently_added {
+        if self.has_new_hardware(link) || recently_added {
             // If this announcement is lost, the next check repeats it.
             let _ = system::announce(link, self.subnet.ip);
         }
@@ -372,10 +403,10 @@ impl Address {
         })
     }
 
-    /// Whether the address is assigned and works. Sends nothing on the network.
+    /// The hardware address of the interface, if the address is assigned and works. Sends nothing on the network.
     #[cfg(target_os = "linux")]
-    fn is_in_place(&self) -> bool {
-        self.links().is_ok_and(|links| self.locate(&links).is_ok_and(|found_on| found_on.is_some()))
+    fn working_hardware(&self) -> Option<String> {
+        Some(self.locate(&self.links().ok()?).ok()??.0.hardware_address())
     }
 
     #[cfg(target_os = "linux")]
@@ -386,7 +417,7 @@ impl Address {
     #[cfg(target_os = "linux")]
     fn is_settled(&self) -> bool {
         let links = self.links().unwrap_or_default();
-        matches!(self.locate(&links), Ok(Some((_, here))) if !is_recent(&here))
+        matches!(self.locate(&links), Ok(Some((link, here))) if !is_recent(&here) && !self.has_new_hardware(link))
     }
 }
 

@@ -168,6 +168,11 @@ fn check_keys(parent: &Section, problems: &mut Problems) {
     if let (Some(secret), Some(_)) = (parent.setting(Name::Secret), parent.keys.first()) {
         problems.report(secret.span.clone(), &Problem::TwoSecrets);
     }
+    if let Some(file) = parent.setting(Name::SecretFile)
+        && (parent.setting(Name::Secret).is_some() || !parent.keys.is_empty())
+    {
+        problems.report(file.span.clone(), &Problem::SecretAndFile);
+    }
     for duplicate in parent.keys.iter().skip(1) {
         let line = problems.line(parent.keys.first().map_or(0, |first| first.keyword.start));
         problems.report(duplicate.keyword.clone(), &Problem::Twice { word: "key", list: false, line });

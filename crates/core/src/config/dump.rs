@@ -20,7 +20,14 @@ pub(super) fn dump(config: &Config) -> String {
     let mut text =
         format!("# As node {} understands it. Secrets are masked, other nodes are only named.\n", config.node);
     let top = |parameter: &Parameter| parameter.is_allowed(Scope::Top);
-    write_parameters(&mut text, "", top, |name| top_value(config, name));
+    if let Some(instance) = &config.witness_instance {
+        text += &format!("on {} {{\n\twitness_instance {}\n", quote(&config.node), quote(instance));
+        write_parameters(&mut text, "\t", top, |name| top_value(config, name));
+        text += "}\n";
+    } else {
+        write_parameters(&mut text, "", top, |name| top_value(config, name));
+    }
+    config.fence_agents.iter().for_each(|agent| text += &(agent.line(true) + "\n"));
     for resource in &config.resources {
         write_resource(&mut text, resource, &config.node);
     }
@@ -141,7 +148,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::OnCheckFailure if resource.checks.is_empty() => return None,
         Name::OnCheckFailure => resource.on_check_failure.as_str().to_owned(),
         Name::Pidfile => quote(resource.pidfile.as_deref()?).into_owned(),
-        Name::Fence => quote(resource.fence.as_deref()?).into_owned(),
+        Name::Fence => quote(resource.fence_script()?).into_owned(),
         Name::Notify => quote(resource.notify.as_deref()?).into_owned(),
         Name::Remote => list(&resource.remotes).unwrap_or_else(|| "none".to_owned()),
         Name::Friends => return list(&resource.friends),
@@ -171,6 +178,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Control | Name::Listen | Name::Statedir | Name::Realtime => return None,
         Name::HardwareWatchdog | Name::MaxHooks | Name::History | Name::Metrics => return None,
         Name::Http | Name::RemoteApply | Name::ControlGroup => return None,
+        Name::FenceAgent | Name::SecretFile | Name::WitnessInstance => return None,
         Name::Algorithm | Name::Secret | Name::On | Name::Resource => return None,
         Name::Include | Name::Node | Name::Witness | Name::Nodes | Name::Failback => return None,
     })

@@ -11,6 +11,7 @@ use core::ops::Range;
 use zeroize::Zeroizing;
 
 use super::diagnostic::Diagnostic;
+use super::key::Secret;
 use super::lexer::{Lexeme, Lexer};
 use super::limits::{MAX_FILE_LEN, MAX_FILES};
 
@@ -23,9 +24,22 @@ pub struct ConfigFiles {
     /// Why an `include` leaves out files that it seems to name.
     skipped: Vec<(FileOffset, String)>,
     pending: VecDeque<Include>,
+    secrets: SecretFiles,
     /// The total length of all texts, in bytes.
     length: usize,
 }
+
+/// The content of a file that `secret_file` names.
+#[derive(Clone, Debug)]
+pub struct SecretFile {
+    /// The secret.
+    pub secret: Secret,
+    /// All users may read the file.
+    pub is_public: bool,
+}
+
+/// For each value of `secret_file`: its content, or why it cannot be read.
+type SecretFiles = BTreeMap<String, Result<SecretFile, String>>;
 
 /// A file index and a byte offset in that file.
 type FileOffset = (usize, usize);
@@ -61,6 +75,7 @@ impl ConfigFiles {
             results: BTreeMap::new(),
             skipped: Vec::new(),
             pending: VecDeque::new(),
+            secrets: SecretFiles::new(),
             length: 0,
         };
         files.add(name.to_owned(), text);
@@ -71,6 +86,22 @@ impl ConfigFiles {
     /// [`fail_include`](Self::fail_include).
     pub fn next_include(&mut self) -> Option<Include> {
         self.pending.pop_front()
+    }
+
+    /// Calls `read` once for each value of `secret_file`. Call it after all includes are resolved.
+    pub fn read_secrets(&mut self, mut read: impl FnMut(&str) -> Result<SecretFile, String>) {
+        for SourceFile { text, .. } in self.sources.iter().filter(|source| source.text.contains("secret_file")) {
+            for (keyword, value) in Lexer::new(text).zip(Lexer::new(text).skip(1)) {
+                if text.get(keyword.span) == Some("secret_file") && !value.first_on_line {
+                    self.secrets.entry(value.text(text).into_owned()).or_insert_with_key(|path| read(path));
+                }
+            }
+        }
+    }
+
+    /// Another text with the same secret files.
+    pub(super) fn with_text(&self, text: Zeroizing<String>) -> Self {
+        Self { secrets: self.secrets.clone(), ..Self::new("", text) }
     }
 
     /// Whether a file with this name has already been added.
@@ -143,7 +174,7 @@ impl ConfigFiles {
         for ((number, at), why) in &self.skipped {
             skipped.entry(range_of(*number).start + at).or_default().push(why.clone());
         }
-        JoinedText { text, first: range_of(0), includes: answers.collect(), skipped }
+        JoinedText { text, first: range_of(0), includes: answers.collect(), skipped, secrets: self.secrets.clone() }
     }
 
     /// The start offset of each file in the joined text, and its name.
@@ -181,6 +212,7 @@ impl ConfigFiles {
 /// The texts of all files, joined into one.
 pub(super) struct JoinedText {
     pub(super) text: Zeroizing<String>,
+    pub(super) secrets: SecretFiles,
     /// The range of the main file.
     pub(super) first: Range<usize>,
     /// For the offset of each `include`: the ranges of its files, or an error message.

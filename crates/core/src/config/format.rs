@@ -50,3 +50,8 @@ pub(super) fn format_size(bytes: u64) -> String {
 pub(super) fn printable(character: char) -> char {
     if character.is_control() || character == NOT_TEXT { char::REPLACEMENT_CHARACTER } else { character }
 }
+
+/// Whether a decoded text has neither control characters nor invalid bytes.
+pub fn is_one_line(text: &str) -> bool {
+    text.chars().all(|character| printable(character) == character)
+}

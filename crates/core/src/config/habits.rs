@@ -19,7 +19,7 @@ const YAML: &str =
     "this file is not YAML: write a list as words on one line, and a section in braces: resource web { ... }";
 const INI: &str = "sections are not in brackets as in an ini file, but in braces: resource web { ... }";
 const XML: &str = "unlike Pacemaker's CIB, this file is not XML: write resource web { ... }";
-const IP_ADDRESS: &str = "write only the address and the interface, without `dev` or other words of `ip address`: address 192.0.2.10/24 eth0";
+const IP_ADDRESS: &str = "leave out `dev` and other words of `ip address`; interface and label are optional: address 192.0.2.10/24 eth0 label=eth0:1";
 const CRM: &str = "leave out Pacemaker's `params`, `op`, `meta` and `::`, as in: ocf heartbeat:IPaddr2 ip=192.0.2.10; time limits are settings of the resource";
 const FSTAB: &str = "leave out the two numbers that end a line of fstab: filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]";
 
@@ -66,7 +66,7 @@ const KEYWORDS: [(&str, &str); 18] = [
         "property rsc_defaults op_defaults",
         "this is a keyword of Pacemaker: settings for all resources go at the top level",
     ),
-    ("stonith", "this is a keyword of Pacemaker: use `fence`"),
+    ("stonith", "this is a keyword of Pacemaker: use `fence_agent`"),
 ];
 
 /// Whether a word begins a comment in another format.

@@ -75,8 +75,16 @@ pub const MAX_HISTORY_BYTES: u64 = 16 << 30;
 pub const MAX_FILE_LEN: usize = 8 << 20;
 /// The maximum number of files in a configuration: one for each resource, plus some spare.
 pub const MAX_FILES: usize = 10_100;
-/// The maximum number of parts of a resource. A service with all its addresses and file systems has about ten.
+/// The maximum number of parts of a resource, besides addresses. A service with its file systems has about ten.
 pub const MAX_PARTS: usize = 32;
+/// The maximum number of addresses of a resource: a whole /24. They must fit into one message to its worker.
+pub const MAX_ADDRESSES: usize = 256;
+/// The longest name of a witness instance, in bytes. The paths of its sockets must stay short enough.
+pub(super) const MAX_INSTANCE_LEN: usize = 24;
+/// The parent of each witness instance's directory for its configuration and votes, as in hastmon-witness@.service.
+pub const WITNESS_STATE_DIRECTORY: &str = "/var/lib/hastmon-witness";
+/// The parent of each witness instance's directory for sockets, as in hastmon-witness@.service.
+pub(super) const WITNESS_RUN_DIRECTORY: &str = "/run/hastmon-witness";
 /// The maximum number of `check` and `require` lines of a resource on one node. Each runs at every interval, and a
 /// service needs only a few.
 pub const MAX_PROBES: usize = 32;

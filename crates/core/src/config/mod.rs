@@ -31,6 +31,7 @@ mod cluster;
 mod control_sockets;
 mod diagnostic;
 mod dump;
+mod fence_agent;
 mod files;
 mod format;
 mod habits;
@@ -50,6 +51,7 @@ mod probe_line;
 #[cfg(test)]
 mod probe_tests;
 mod problem;
+mod process_line;
 mod program;
 pub mod reachability;
 mod replication;
@@ -78,13 +80,15 @@ use zeroize::Zeroizing;
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
-pub use files::{ConfigFiles, Include};
-pub use format::quote as word;
+pub use fence_agent::FenceAgent;
+pub use files::{ConfigFiles, Include, SecretFile};
+pub use format::{is_one_line, quote as word};
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
+pub use process_line::ProcessLine;
 pub use program::{Part, Program};
 pub use replication::{Replication, ReplicationMode};
 pub(crate) use shared::{DIGEST, PARTS};
@@ -134,6 +138,12 @@ pub struct Config {
     pub max_hooks: u32,
     /// Addresses that may send requests about any resource.
     pub friends: Vec<Address>,
+    /// The `fence_agent` lines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fence_agents: Vec<FenceAgent>,
+    /// The name of this witness among those of several clusters on its host, if it is one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness_instance: Option<String>,
     /// The resources, in the order of the file.
     pub resources: Vec<Resource>,
 }
@@ -187,8 +197,11 @@ pub struct Resource {
     pub hook_timeout: Duration,
     /// The file that holds the PID of the process started by the script, if configured.
     pub pidfile: Option<String>,
-    /// The path of the script that fences a node, if any.
+    /// The fencing method, if any: the path of a script, or a fixed word for [`fence_agents`](Self::fence_agents).
     pub fence: Option<String>,
+    /// The agents that fence the nodes. Empty if a script does that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fence_agents: Vec<FenceAgent>,
     /// The time limit of the `fence` script.
     pub fence_timeout: Duration,
     /// When two nodes lose contact, the second runs its fence script this much later than the first.
@@ -217,6 +230,12 @@ pub struct Resource {
     pub notify: Option<String>,
     /// The shared key, if there is one.
     pub key: Option<Key>,
+    /// The value of `secret_file`, if the key comes from there.
+    #[serde(skip)]
+    pub secret_file: Option<String>,
+    /// This node is a witness instance. It lacks the script or parts, so it cannot be primary or secondary.
+    #[serde(skip)]
+    pub is_vote_only: bool,
     /// All nodes of the resource, including this one, in the order of the file.
     pub nodes: Vec<String>,
     /// The cluster-wide settings, which nodes compare to detect differing configurations.
@@ -287,6 +306,7 @@ impl Config {
         programs.filter_map(Program::lines).for_each(|lines| hash.update(Zeroizing::new(lines).as_bytes()));
         let probes = self.resources.iter().flat_map(|resource| resource.checks.iter().chain(&resource.requirements));
         probes.for_each(|probe| hash.update(Zeroizing::new(probe.line(false)).as_bytes()));
+        self.fence_agents.iter().flat_map(FenceAgent::secrets).for_each(|secret| hash.update(secret));
         let bytes: [u8; 32] = hash.finalize_reset().into();
         // Overwrite the hasher's buffer, which still holds the end of the input and may contain a secret.
         hash.update([0; SHA256_BLOCK - 1]);
@@ -327,6 +347,16 @@ impl Resource {
     /// drift.
     pub fn stop_budget(&self) -> Duration {
         self.kill_limit().unwrap_or(self.stop_timeout)
+    }
+
+    /// The path of the fence script, unless agents or nothing fence the nodes.
+    pub fn fence_script(&self) -> Option<&str> {
+        self.fence.as_deref().filter(|_| self.fence_agents.is_empty())
+    }
+
+    /// The agent that fences a node.
+    pub fn fence_agent(&self, node: &str) -> Option<&FenceAgent> {
+        self.fence_agents.iter().find(|agent| agent.node == node)
     }
 
     /// All peer addresses of the resource: its remotes, then its friends.

@@ -61,6 +61,12 @@ pub(super) enum ValueKind {
     Size { min: u64, max: u64 },
     /// A replication lag in bytes.
     Lag,
+    /// A node, an agent and its options: the whole line.
+    FenceAgent,
+    /// The path of a file that holds a secret, or the name of a credential.
+    SecretFile,
+    /// The name of a witness instance.
+    Instance,
     /// A replication mode.
     Replication,
     /// The name or number of a Unix group.
@@ -109,7 +115,10 @@ impl ValueKind {
     /// Whether `keyword`, normally a keyword, is a valid value of this kind. It must be on the same line as the
     /// parameter.
     pub(super) fn takes_keyword(self, word: &str) -> bool {
-        matches!((self, word), (Self::Switch | Self::Device, "on") | (Self::StopFailure, "fence"))
+        matches!(
+            (self, word),
+            (Self::Switch | Self::Device, "on") | (Self::StopFailure, "fence") | (Self::SecretFile | Self::Instance, _)
+        )
     }
 }
 
@@ -169,6 +178,7 @@ parameters![
     (Include, "include", ValueKind::Include, &[Top], "/etc/hastmon/conf.d/*.conf", CONTEXTUAL),
     (Node, "node", ValueKind::Node, &[Top], "a 192.0.2.1", CONTEXTUAL),
     (Witness, "witness", ValueKind::Node, &[Top], "w 192.0.2.3", CONTEXTUAL),
+    (WitnessInstance, "witness_instance", ValueKind::Instance, &[TopNode], "web", CONTEXTUAL),
     (Control, "control", ValueKind::Control, &[Top, TopNode], "uds:///var/run/hastmonctl", RESERVED),
     (Listen, "listen", ValueKind::Address, &[Top, TopNode], "tcp4://0.0.0.0:8458", RESERVED),
     (Statedir, "statedir", ValueKind::Path, &[Top, TopNode], limits::DEFAULT_STATEDIR, RESERVED),
@@ -183,7 +193,7 @@ parameters![
     (Exec, "exec", ValueKind::Path, SCRIPT, "/usr/local/etc/rc.d/service", RESERVED),
     (Pidfile, "pidfile", ValueKind::Path, &[Resource, ResourceNode], "/run/service.pid", CONTEXTUAL),
     (Filesystem, "filesystem", ValueKind::Part, &[Resource], "/dev/vg0/www /srv/www", CONTEXTUAL),
-    (Address, "address", ValueKind::Part, &[Resource], "192.0.2.10/24", CONTEXTUAL),
+    (Address, "address", ValueKind::Part, &[Resource, ResourceNode], "192.0.2.10/24", CONTEXTUAL),
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
@@ -195,6 +205,7 @@ parameters![
     (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),
     (Fence, "fence", ValueKind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
+    (FenceAgent, "fence_agent", ValueKind::FenceAgent, &[Top], "b ipmilan ip=192.0.2.102", CONTEXTUAL),
     (Notify, "notify", ValueKind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
     (Nodes, "nodes", ValueKind::Names, &[Resource], "a b", CONTEXTUAL),
     (Failback, "failback", ValueKind::Switch, &[Top, Resource], "on", CONTEXTUAL),
@@ -223,6 +234,7 @@ parameters![
     (InheritLocale, "inherit_locale", ValueKind::Switch, ALL_BUT_KEY, "on", CONTEXTUAL),
     (Algorithm, "algorithm", ValueKind::Algorithm, &[Key], "SHA256", RESERVED),
     (Secret, "secret", ValueKind::Secret, &[Top, Resource, Key], "\"a long text\"", RESERVED),
+    (SecretFile, "secret_file", ValueKind::SecretFile, &[Top, Resource], "/etc/hastmon/secret", CONTEXTUAL),
     (Key, "key", ValueKind::Section { named: false }, &[Top, Resource], "", RESERVED),
     (On, "on", ValueKind::Section { named: true }, &[Top, Resource], "nodeA { ... }", RESERVED),
     (Resource, "resource", ValueKind::Section { named: true }, &[Top], "web { ... }", RESERVED),

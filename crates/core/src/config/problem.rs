@@ -15,8 +15,8 @@ use super::format::{format_duration, printable};
 use super::key::Algorithm;
 use super::lexer::LexError;
 use super::limits::{
-    MAX_DURATION, MAX_FILE_LEN, MAX_NAME_LEN, MAX_NODE_ADDRESSES, MAX_NODES, MAX_PARTS, MAX_PROBES, MAX_RESOURCES,
-    MAX_URL_LEN, MIN_LEASE_HEARTBEATS,
+    MAX_ADDRESSES, MAX_DURATION, MAX_FILE_LEN, MAX_INSTANCE_LEN, MAX_NAME_LEN, MAX_NODE_ADDRESSES, MAX_NODES,
+    MAX_PARTS, MAX_PROBES, MAX_RESOURCES, MAX_URL_LEN, MIN_LEASE_HEARTBEATS,
 };
 use super::line::SourceLine;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
@@ -211,7 +211,7 @@ pub(super) enum Problem<'a> {
     TextAfterPart { form: &'static str },
     #[error("a value is missing after this")]
     IncompletePart { form: &'static str },
-    #[error("there are more than {MAX_PARTS} parts")]
+    #[error("there are more than {MAX_ADDRESSES} addresses or {MAX_PARTS} other parts")]
     TooManyParts,
     #[error("`{}` is not an IP address", clip(.0))]
     #[strum(message = "write a numeric address with its prefix length: 192.0.2.10/24")]
@@ -253,6 +253,53 @@ pub(super) enum Problem<'a> {
     #[error("resource `{}` has parts, so `exec` is not allowed in its `on` sections", clip(.resource))]
     #[strum(message = "write `exec` in the resource itself, at its position among the parts")]
     ExecBesideParts { resource: &'a str },
+    #[error("the resource does not have this address")]
+    #[strum(message = "write the address in the resource too; `on NODE` only changes its interface or label")]
+    AddressOnOneNode,
+    #[error("only an IPv4 address can have a label, of 1 to 15 bytes")]
+    #[strum(message = "for example: address 192.0.2.10/24 eth0 label=eth0:web")]
+    NotALabel,
+    #[error("this option of `process` is unknown, invalid or given twice")]
+    #[strum(message = "the options are user=NAME, group=NAME, directory=/PATH and env.NAME=VALUE")]
+    NotAProcessOption,
+
+    // Fence agents. An option may hold a password, so no message quotes one.
+    #[error("this is not the name or the absolute path of a fence agent")]
+    #[strum(message = "write the node first, then the agent: fence_agent b ipmilan ip=192.0.2.102")]
+    NotAFenceAgent,
+    #[error("with this option, the agent would not turn the node off")]
+    #[strum(message = "leave it out, or write action=off or action=reboot")]
+    FenceAction,
+    #[error("`password_file` needs an absolute path")]
+    RelativePasswordFile,
+    #[error("options that begin with pcmk_ belong to Pacemaker, not to the agent")]
+    #[strum(message = "leave it out; name the outlet or virtual machine with plug=NAME")]
+    PacemakerOption,
+    #[error("both `fence` and `fence_agent` are set for all resources")]
+    #[strum(message = "remove one of them, or move `fence` into the resources that need the script")]
+    ScriptAndAgents,
+    #[error("node `{}` already has a fence agent", clip(.node))]
+    #[strum(message = "to use several devices for one node, call their agents from a `fence` script")]
+    TwoFenceAgents { node: &'a str },
+    #[error("node `{}` has no `fence_agent` line, so it cannot be fenced", clip(.node))]
+    #[strum(message = "each node needs one, except witnesses")]
+    NoFenceAgent { node: &'a str, is_needed: bool },
+
+    // Secret files and witness instances.
+    #[error("cannot read the secret: {}", .0.chars().map(printable).collect::<String>())]
+    #[strum(message = "each node needs this file, with the same secret on a single line")]
+    SecretFile(&'a str),
+    #[error("this file holds the secret and is readable by all users")]
+    #[strum(message = "restrict it with chmod 600")]
+    PublicSecretFile,
+    #[error("the secret is also set by `secret` or `key`")]
+    #[strum(message = "leave out one of them")]
+    SecretAndFile,
+    #[error("the name of an instance has 1 to {MAX_INSTANCE_LEN} letters, digits, `-` and `_`")]
+    NotAnInstance,
+    #[error("this node is not a witness of resource `{}`", clip(.resource))]
+    #[strum(message = "an instance runs nothing: give its host a `witness` line")]
+    InstanceRuns { resource: &'a str },
 
     // Replication.
     #[error("`{}` is not a replication mode", clip(.0))]
@@ -472,6 +519,8 @@ impl Problem<'_> {
             | Self::BothNames { .. }
             | Self::ShortInterval { .. }
             | Self::LongTimeout { .. }
+            | Self::PublicSecretFile
+            | Self::NoFenceAgent { is_needed: false, .. }
             | Self::OnlyWitnesses
             | Self::TwoPorts { .. }
             | Self::ListensOnOneAddress { .. }

@@ -9,13 +9,16 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::format::quote;
-use super::limits::{MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN};
+use super::format::{format_duration, quote};
+use super::limits::{MAX_DURATION, MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN, MIN_DURATION};
 pub(super) use super::mask::is_like_secret;
 use super::mask::{self, announces_secret, without_secret};
 use super::params::Name;
 use super::problem::Problem;
+use super::process_line::ProcessLine;
 use super::secret::MASK;
+use super::value::duration_within;
+use crate::time::Duration;
 
 /// The script or parts that start, stop and check a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ pub enum Part {
         prefix: u8,
         /// The interface; `None` selects the interface that is in the subnet.
         interface: Option<String>,
+        /// The label that `ip address` shows for it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        label: Option<String>,
     },
     /// A file system that is mounted where the resource runs.
     Filesystem {
@@ -57,8 +63,11 @@ pub enum Part {
         agent: String,
         /// Names and values.
         parameters: Vec<(String, String)>,
+        /// The shortest time between two calls of `monitor`; `None` calls it at each status check.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        interval: Option<Duration>,
     },
-    /// A program that stays in the foreground: its path and its arguments.
+    /// A program that stays in the foreground: its options, path and arguments. [`ProcessLine`] separates them.
     Process(Vec<String>),
     /// A script among other parts.
     Exec(String),
@@ -228,6 +237,11 @@ impl Part {
         self.is_database() || matches!(self, Self::ReplicatedExec(_))
     }
 
+    /// Whether the part is a floating address.
+    pub const fn is_address(&self) -> bool {
+        matches!(self, Self::Address { .. })
+    }
+
     /// Whether the part is a built-in database.
     pub(super) const fn is_database(&self) -> bool {
         matches!(self, Self::Postgresql { .. } | Self::Redis { .. })
@@ -235,7 +249,10 @@ impl Part {
 
     /// Whether this part, written in an `on` section, takes the place of `common` on that node.
     pub(super) fn replaces(&self, common: &Self) -> bool {
-        self.is_database() && core::mem::discriminant(self) == core::mem::discriminant(common)
+        match (self, common) {
+            (Self::Address { address, .. }, Self::Address { address: other, .. }) => address == other,
+            _ => self.is_database() && core::mem::discriminant(self) == core::mem::discriminant(common),
+        }
     }
 
     /// The part as a configuration line. With `masked`, possible secrets are hidden.
@@ -252,8 +269,9 @@ impl Part {
             format!("{name}={shown}")
         };
         let (head, rest): (String, Vec<String>) = match self {
-            Self::Address { address, prefix, interface } => {
-                (format!("address {address}/{prefix}"), interface.iter().map(word).collect())
+            Self::Address { address, prefix, interface, label } => {
+                let label = label.iter().map(|label| format!("label={}", word(label)));
+                (format!("address {address}/{prefix}"), interface.iter().map(word).chain(label).collect())
             }
             Self::Filesystem { device, directory, kind, options } => {
                 // Options written without a type are stored in the type field, so mask that too.
@@ -266,7 +284,14 @@ impl Part {
             }
             Self::Redis { config, options } => (format!("redis {}", word(config)), options.iter().map(pair).collect()),
             Self::Exec(path) | Self::ReplicatedExec(path) => return format!("exec {}", word(path)),
-            Self::Ocf { agent, parameters } => (format!("ocf {}", word(agent)), parameters.iter().map(pair).collect()),
+            Self::Ocf { agent, parameters, interval } => (
+                format!("ocf {}", word(agent)),
+                parameters
+                    .iter()
+                    .map(pair)
+                    .chain(interval.map(|time| format!("interval {}", format_duration(time))))
+                    .collect(),
+            ),
             Self::Process(words) => {
                 let mut is_secret = false;
                 let shown = |text: &String| {
@@ -325,7 +350,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
         Name::Postgresql | Name::Redis => return database(name, words),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
-        _ => (address(word)?, 2),
+        _ => return labelled_address(words),
     };
     if word(max_words).is_some() { Err((max_words, Problem::TextAfterPart { form: usage(name) })) } else { Ok(part) }
 }
@@ -337,16 +362,28 @@ pub(super) const fn usage(name: Name) -> &'static str {
         Name::Postgresql => "postgresql DIRECTORY [NAME=VALUE ...]",
         Name::Redis => "redis CONFIG_FILE [NAME=VALUE ...]",
         Name::Unit => "unit NAME",
-        Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...]",
-        Name::Process => "process PROGRAM [ARGUMENT ...]",
-        _ => "address ADDRESS/PREFIX [INTERFACE]",
+        Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...] [interval TIME]",
+        Name::Process => "process [OPTION=VALUE ...] PROGRAM [ARGUMENT ...]",
+        _ => "address ADDRESS/PREFIX [INTERFACE] [label=LABEL]",
     }
 }
 
 type Word<'t> = Option<&'t str>;
 type PartResult<'t> = Result<Part, (usize, Problem<'t>)>;
 
-fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
+fn labelled_address<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let label = words.iter().skip(1).next_back().and_then(|last| last.strip_prefix("label="));
+    let count = words.len() - usize::from(label.is_some());
+    let part = address(|index| words.get(index).filter(|_| index < count).map(Cow::as_ref), label)?;
+    if count > 2 {
+        return Err((2, Problem::TextAfterPart { form: usage(Name::Address) }));
+    }
+    let is_ipv4 = matches!(part, Part::Address { address: IpAddr::V4(_), .. });
+    let is_valid = label.is_none_or(|label| is_ipv4 && (1..=MAX_INTERFACE_LEN).contains(&label.len()));
+    if is_valid { Ok(part) } else { Err((count, Problem::NotALabel)) }
+}
+
+fn address<'t>(word: impl Fn(usize) -> Word<'t>, label: Word<'t>) -> PartResult<'t> {
     let text = word(0).ok_or((0, Problem::IncompletePart { form: usage(Name::Address) }))?;
     let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, prefix)| (ip, Some(prefix)));
     let ip: IpAddr = ip.parse().map_err(|_| (0, Problem::NotAnIp(text)))?;
@@ -363,7 +400,7 @@ fn address<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
     {
         return Err((1, Problem::NotAnInterface(name)));
     }
-    Ok(Part::Address { address: ip, prefix, interface })
+    Ok(Part::Address { address: ip, prefix, interface, label: label.map(Into::into) })
 }
 
 fn filesystem<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
@@ -402,7 +439,14 @@ fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
     if !name.split_once(':').is_some_and(|(provider, agent)| is_name(provider) && is_name(agent)) {
         return Err((0, Problem::NotAnAgent(agent)));
     }
-    Ok(Part::Ocf { agent: name.to_owned(), parameters: pairs(parameters, 1, Problem::NotAParameter)? })
+    let (parameters, interval) = match parameters {
+        [rest @ .., keyword, time] if keyword == "interval" => {
+            let time = duration_within("interval", time, MIN_DURATION, MAX_DURATION);
+            (rest, Some(time.map_err(|problem| (parameters.len(), problem))?))
+        }
+        _ => (parameters, None),
+    };
+    Ok(Part::Ocf { agent: name.to_owned(), interval, parameters: pairs(parameters, 1, Problem::NotAParameter)? })
 }
 
 fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
@@ -443,14 +487,19 @@ pub(super) fn pairs<'t>(
 }
 
 fn process<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
-    let program = words.first().ok_or((0, Problem::IncompletePart { form: usage(Name::Process) }))?;
+    let owned: Vec<String> = words.iter().map(|word| word.clone().into_owned()).collect();
+    let at = owned.len() - ProcessLine::of(&owned).command.len();
+    let program = words.get(at).ok_or((at, Problem::IncompletePart { form: usage(Name::Process) }))?;
     if !program.starts_with('/') {
-        return Err((0, Problem::NotAProgram(program)));
+        return Err((
+            at,
+            if program.contains('=') { Problem::NotAProcessOption } else { Problem::NotAProgram(program) },
+        ));
     }
     if program.len() > MAX_PATH_LEN {
-        return Err((0, Problem::LongPath(MAX_PATH_LEN)));
+        return Err((at, Problem::LongPath(MAX_PATH_LEN)));
     }
-    Ok(Part::Process(words.iter().map(|word| word.clone().into_owned()).collect()))
+    Ok(Part::Process(owned))
 }
 
 #[cfg(test)]
@@ -486,7 +535,7 @@ mod tests {
         let ocf = ("heartbeat:IPaddr2", [("ip", "192.0.2.10"), ("nic", "eth*"), ("cidr_netmask", "24")]);
         let Program::Parts(parts) = found.unwrap() else { panic!("no parts") };
         let parameters = ocf.1.map(|(name, value)| (name.to_string(), value.to_string())).to_vec();
-        assert_eq!(parts[0], Part::Ocf { agent: ocf.0.to_string(), parameters });
+        assert_eq!(parts[0], Part::Ocf { agent: ocf.0.to_string(), parameters, interval: None });
         assert_eq!(parts[1].to_string(), "filesystem \"UUID=a-b\" /srv ext4 \"noatime,nodev\"");
         assert_eq!(parts[2], Part::Unit("secret".to_string()));
     }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use super::cluster::{self, Cluster, DerivedSettings};
 use super::diagnostic::Problems;
 use super::format::format_duration;
-use super::key::Key;
+use super::key::{Key, Secret};
 use super::limits::*;
 use super::params::{Name, Scope};
 use super::probe::{CheckFailure, Probe};
@@ -23,7 +23,9 @@ use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
 
+mod fencing;
 mod parts;
+mod witness_instance;
 
 /// The configuration of one node. It is complete only if no error has been reported.
 pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) -> Config {
@@ -32,7 +34,10 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         problems.report(0..0, &Problem::NoLine { node: node.as_str(), nodes: cluster::names_of(file) });
     }
     let here = find_own_section(file, Scope::TopNode, node, problems);
-    let layers = Layers([None, None, here, Some(file)]);
+    let inherited = Layers([None, None, here, Some(file)]);
+    let layers =
+        if inherited.find(Name::WitnessInstance).is_some() { inherited.on_node() } else { Layers(inherited.0) };
+    fencing::check(file, problems);
     check_port(cluster, &layers, problems);
     let mut resources = Vec::new();
     let mut without_section = Vec::new();
@@ -61,7 +66,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         }
     }
     report_missing_sections(&without_section, resources.is_empty(), node, problems);
-    Config {
+    let config = Config {
         node: node.as_str().to_owned(),
         control: layers.path(Name::Control).unwrap_or_else(|| DEFAULT_CONTROL.to_owned()),
         listen: layers.listen(cluster, resources.iter().all(|resource| resource.key.is_some())),
@@ -69,15 +74,18 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         history_bytes: layers.get(Name::History, Value::try_as_size).unwrap_or(DEFAULT_HISTORY_BYTES),
         metrics: layers.get(Name::Metrics, Value::try_as_address),
         http: layers.get(Name::Http, Value::try_as_address),
-        remote_apply: layers.switch(Name::RemoteApply, false),
+        remote_apply: inherited.switch(Name::RemoteApply, false),
         control_group: layers.get(Name::ControlGroup, Value::try_as_group),
         notify: layers.path(Name::Notify),
         realtime: layers.switch(Name::Realtime, false),
         hardware_watchdog: layers.get(Name::HardwareWatchdog, Value::try_as_device).flatten(),
         max_hooks: layers.count(Name::MaxHooks, DEFAULT_MAX_HOOKS),
-        friends: layers.addresses(Name::Friends),
+        friends: inherited.addresses(Name::Friends),
+        fence_agents: fencing::agents(&inherited),
+        witness_instance: None,
         resources,
-    }
+    };
+    witness_instance::apply(config, &layers, problems)
 }
 
 /// The section of this node, by its full name or else by its short one.
@@ -224,7 +232,11 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
         if let Some(exec) = own {
             problems.report(exec.span.clone(), &Problem::ExecBesideParts { resource: &section.name });
         }
-    } else if layers.find(Name::Exec).is_none() && !layers.damaged() && !parts::has_only_requirements(section) {
+    } else if layers.find(Name::Exec).is_none()
+        && !layers.damaged()
+        && !parts::has_only_requirements(section)
+        && layers.find(Name::WitnessInstance).is_none()
+    {
         let problem = Problem::NoExec { resource: &section.name, node: node.as_str() };
         problems.report(section.name_span.clone(), &problem);
     }
@@ -233,6 +245,7 @@ fn check_resource(section: &Section, layers: &Layers<'_>, node: &NodeName, probl
         if let Some(setting) = layers.find(name)
             && matches!(setting.value, Some(Value::StopFailure(StopFailure::Fence) | Value::Switch(true)))
             && layers.find(Name::Fence).is_none()
+            && fencing::agents(layers).is_empty()
             && !layers.damaged()
         {
             problems.report(setting.span.clone(), &Problem::NoFence { written, resource: &section.name });
@@ -316,6 +329,23 @@ fn count_witnesses(section: &Section, file: &Section) -> u32 {
     u32::try_from(not_called.min(by_role + without).max(by_role)).unwrap_or(u32::MAX)
 }
 
+/// The lease of a resource that does not set one.
+fn derived_lease(
+    file: &Section,
+    section: &Section,
+    heartbeat_interval: Duration,
+    (complaint_count, complaint_interval): (u32, Duration),
+    stop_budget: Duration,
+) -> Duration {
+    // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one
+    // witness can send that many. Such a file was written for 0.3, where the complaints of several witnesses added up.
+    let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
+    let witnesses = if file.has_lines || needs_several { count_witnesses(section, file) } else { 1 };
+    let lease = default_lease(heartbeat_interval, complaint_count, witnesses, stop_budget);
+    // A long stop budget extends the default lease instead of causing an error.
+    if file.has_lines { lease.max(stop_budget) } else { lease }
+}
+
 fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Option<Cluster<'_>>) -> Resource {
     // Files with `node` lines use the current defaults; other files use those of 0.3.
     let default = if file.has_lines { SHORT_HEARTBEAT_INTERVAL } else { DEFAULT_HEARTBEAT_INTERVAL };
@@ -329,14 +359,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
     let (checks, on_check_failure) = layers.checks();
     let kill_timeout = kill_timeout.or_else(|| stop_times::kill_for_checks(&exec, &checks, stop_timeout));
     let stop_budget = kill_timeout.or(stop_defaults.kill).unwrap_or(stop_timeout);
-    // A file without `node` lines keeps complaint_count x heartbeat_interval, unless complaints expire before one
-    // witness can send that many. Such a file was written for 0.3, where the complaints of several witnesses added up.
     let complaint_interval = layers.duration(Name::ComplaintInterval, DEFAULT_COMPLAINT_INTERVAL);
-    let needs_several = heartbeat_interval.saturating_mul(complaint_count) > complaint_interval;
-    let witnesses = if file.has_lines || needs_several { count_witnesses(section, file) } else { 1 };
-    let lease = default_lease(heartbeat_interval, complaint_count, witnesses, stop_budget);
-    // A long stop budget extends the default lease instead of causing an error.
-    let lease = if file.has_lines { lease.max(stop_budget) } else { lease };
+    let lease = derived_lease(file, section, heartbeat_interval, (complaint_count, complaint_interval), stop_budget);
     let derived = cluster.map(|cluster| cluster.derive(section));
     let remotes =
         derived.as_ref().map(|derived| derived.remotes.clone()).filter(|_| layers.find(Name::Remote).is_none());
@@ -364,11 +388,12 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         status_timeout: layers.duration(Name::StatusTimeout, DEFAULT_STATUS_TIMEOUT),
         hook_timeout: layers.duration(Name::HookTimeout, DEFAULT_HOOK_TIMEOUT),
         pidfile: layers.path(Name::Pidfile),
-        fence: layers.path(Name::Fence),
+        fence: fencing::method(layers),
+        fence_agents: fencing::agents(layers),
         fence_timeout: layers.duration(Name::FenceTimeout, DEFAULT_FENCE_TIMEOUT),
         fence_delay: layers.duration(Name::FenceDelay, DEFAULT_FENCE_DELAY),
         fence_required: layers.switch(Name::FenceRequired, false),
-        fence_shared: layers.switch(Name::FenceShared, file.has_lines && layers.find(Name::Fence).is_some()),
+        fence_shared: layers.switch(Name::FenceShared, file.has_lines && fencing::method(layers).is_some()),
         on_stop_failure: layers.get(Name::OnStopFailure, Value::try_as_stop_failure).unwrap_or(DEFAULT_ON_STOP_FAILURE),
         checks,
         requirements: layers.probes(Name::Require),
@@ -378,6 +403,8 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
         notify: layers.path(Name::Notify),
         key: layers.key(),
+        secret_file: layers.secret_file().map(|(path, _)| path),
+        is_vote_only: false,
         nodes: all_nodes(section, cluster),
         shared: SharedSettings::default(),
         own_addresses: Vec::new(),
@@ -476,7 +503,20 @@ impl<'a> Layers<'a> {
         (checks, reaction.unwrap_or_default())
     }
 
+    /// The path and content of the secret file, if the innermost secret comes from one.
+    fn secret_file(&self) -> Option<(String, Secret)> {
+        self.present()
+            .find(|section| section.has_secret())?
+            .setting(Name::SecretFile)?
+            .value
+            .clone()?
+            .try_as_secret_file()
+    }
+
     fn key(&self) -> Option<Key> {
+        if let Some((_, secret)) = self.secret_file() {
+            return Some(Key::new(DEFAULT_ALGORITHM, secret));
+        }
         let section = self.present().find(|section| section.has_secret())?;
         let key = Self([section.keys.last(), Some(section), None, None]);
         let algorithm = key.get(Name::Algorithm, Value::try_as_algorithm).unwrap_or(DEFAULT_ALGORITHM);

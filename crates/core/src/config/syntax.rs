@@ -10,6 +10,7 @@ use core::mem;
 use core::ops::Range;
 
 use super::diagnostic::Problems;
+use super::fence_agent::FenceAgent;
 use super::files::{ConfigFiles, JoinedText};
 use super::habits;
 use super::lexer::{LexError, Lexeme, Lexer, Token};
@@ -53,6 +54,8 @@ pub(super) struct Section {
     pub(super) has_parts: bool,
     /// The `check` and `require` lines, in file order.
     pub(super) probes: Vec<ProbeLine>,
+    /// The `fence_agent` lines, each with the span of its node.
+    pub(super) fence_agents: Vec<(FenceAgent, Range<usize>)>,
     /// Something in this section could not be parsed, so missing settings are not reported.
     pub(super) damaged: bool,
     /// The span of the opening brace; `None` if it is missing.
@@ -85,7 +88,7 @@ impl Section {
 
     /// Whether the section sets a secret, valid or not.
     pub(super) fn has_secret(&self) -> bool {
-        !self.keys.is_empty() || self.setting(Name::Secret).is_some()
+        !self.keys.is_empty() || self.setting(Name::Secret).is_some() || self.setting(Name::SecretFile).is_some()
     }
 
     /// The sections of one kind inside this one.
@@ -221,6 +224,7 @@ impl<'t> Parser<'t, '_> {
                 ValueKind::Node => self.node_line(parameter, token),
                 ValueKind::Include => self.include(parameter, token),
                 ValueKind::Part => self.part(parameter, token),
+                ValueKind::FenceAgent => self.fence_agent(token),
                 ValueKind::Probe => self.probe(parameter, token),
                 _ => self.setting(parameter, token),
             },
@@ -231,6 +235,9 @@ impl<'t> Parser<'t, '_> {
             Some(parameter) => {
                 if known.is_some() {
                     self.problems.report(token.span.clone(), &Problem::Misplaced { parameter, scope });
+                }
+                if parameter.kind == ValueKind::FenceAgent {
+                    self.problems.hide_line(token.span.end + 1);
                 }
                 if parameter.kind == ValueKind::Probe {
                     self.skip_probe();
@@ -332,7 +339,11 @@ impl<'t> Parser<'t, '_> {
             self.problems.report(token.span.clone(), &Problem::NoValue { parameter, next });
         }
         let doubts = self.doubts(parameter, &words);
-        let value = if is_valid { value::parse(parameter, words, self.problems) } else { None };
+        let value = match parameter.kind {
+            _ if !is_valid => None,
+            ValueKind::SecretFile => words.first().and_then(|path| self.secret_file(path)),
+            _ => value::parse(parameter, words, self.problems),
+        };
         for (span, problem) in doubts.into_iter().filter(|_| value.is_some()) {
             self.problems.report(span, &problem);
         }
@@ -342,6 +353,22 @@ impl<'t> Parser<'t, '_> {
             self.extra_values(parameter, value.is_some());
         }
         self.set(Setting { parameter, span: token.span.clone(), value });
+    }
+
+    /// Looks up the content of a secret file, which the caller has read.
+    fn secret_file(&mut self, path: &Word<'_>) -> Option<Value> {
+        let why = match self.files.secrets.get(&*path.text) {
+            Some(Ok(file)) => {
+                if file.is_public {
+                    self.problems.report(path.span.clone(), &Problem::PublicSecretFile);
+                }
+                return Some(Value::SecretFile(path.text.clone().into_owned(), file.secret.clone()));
+            }
+            Some(Err(why)) => why.as_str(),
+            None => "files cannot be read here",
+        };
+        self.problems.report(path.span.clone(), &Problem::SecretFile(why));
+        None
     }
 
     /// Consumes extra values after the single value of a parameter on the same line. Reports the first one if

@@ -301,6 +301,7 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::CheckFailure => CheckFailure::ALL[index % 3].as_str().to_owned(),
         ValueKind::Secret => format!("\"secret number {index}\""),
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
+        ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
         ValueKind::Group => format!("group{index}"),
         ValueKind::Lag | ValueKind::Replication | ValueKind::Include | ValueKind::Part | ValueKind::Probe => {
             unreachable!()
@@ -518,6 +519,7 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         }
         ValueKind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
         ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
+        ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
         ValueKind::Group => "g[a-z]{3}".boxed(),
         ValueKind::Lag => "[1-9]MB".boxed(),
         ValueKind::Replication => "sync|strict|async".boxed(),
@@ -551,7 +553,8 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
 
 /// Whether a parameter has no simple value, changes the parts, or is only valid with `node` lines.
 fn is_structural(parameter: &Parameter) -> bool {
-    let is_of_lines = matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback);
+    let is_of_lines = matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback)
+        || matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance);
     is_of_lines
         || matches!(
             parameter.kind,

@@ -14,7 +14,8 @@ use super::diagnostic::Problems;
 use super::format::{format_duration, format_size};
 use super::key::{Algorithm, Secret};
 use super::limits::{
-    HARDWARE_WATCHDOG, MAX_DURATION, MAX_NODE_ADDRESSES, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN, MAX_WEIGHT,
+    HARDWARE_WATCHDOG, MAX_DURATION, MAX_INSTANCE_LEN, MAX_NODE_ADDRESSES, MAX_PATH_LEN, MAX_SOCKET_PATH_LEN,
+    MAX_WEIGHT,
 };
 use super::params::{self, Name, Parameter, ValueKind};
 use super::probe::CheckFailure;
@@ -63,6 +64,9 @@ pub(super) enum Value {
     CheckFailure(CheckFailure),
     Algorithm(Algorithm),
     Secret(Secret),
+    /// The path as written, and the content.
+    SecretFile(String, Secret),
+    Instance(String),
     /// Node names with their spans.
     Names(Vec<(String, Range<usize>)>),
 }
@@ -82,6 +86,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::Control => control(text_ref).map(Value::Path),
         ValueKind::Address => single_address(text_ref).map(Value::Address),
         ValueKind::MetricsAddress if parameter.name == Name::Http => http_address(text_ref).map(Value::Address),
+        ValueKind::Instance => instance(text_ref).map(Value::Instance),
         ValueKind::Lag => parse_size(text_ref).map(Value::Size).ok_or(Problem::NotASize(text_ref)),
         ValueKind::Replication => {
             text_ref.parse().map(Value::Replication).map_err(|_| Problem::NotAReplicationMode(text_ref))
@@ -111,7 +116,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::Addresses { .. } | ValueKind::Names | ValueKind::Node | ValueKind::Part | ValueKind::Include => {
             return None;
         }
-        ValueKind::Section { .. } | ValueKind::Probe => return None,
+        ValueKind::Section { .. } | ValueKind::Probe | ValueKind::FenceAgent | ValueKind::SecretFile => return None,
     };
     if let Ok(Value::Path(path)) = &value
         && !path.starts_with('/')
@@ -235,6 +240,11 @@ fn single_address(text: &str) -> Result<Address, Problem<'_>> {
 /// Parses the address of the web server, which has no default port.
 fn http_address(text: &str) -> Result<Address, Problem<'_>> {
     Address::parse_metrics(text).ok().filter(|_| Address::has_port(text)).ok_or(Problem::HttpAddress(text))
+}
+
+fn instance(text: &str) -> Result<String, Problem<'_>> {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+    (is_plain && (1..=MAX_INSTANCE_LEN).contains(&text.len())).then(|| text.to_owned()).ok_or(Problem::NotAnInstance)
 }
 
 pub(super) fn switch(text: &str) -> Result<bool, Problem<'_>> {

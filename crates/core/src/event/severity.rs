@@ -50,6 +50,8 @@ impl Event {
                 | Self::Fencing { is_again: false, .. }
                 | Self::FenceFailed { is_again: false, .. }
                 | Self::FenceSlow { .. }
+                | Self::FenceAgentFailed { .. }
+                | Self::FenceAgentRecovered { .. }
                 | Self::Forced
                 | Self::Rebooting
         )
@@ -77,7 +79,10 @@ impl Event {
             Self::HardwareWatchdogMissing { .. } | Self::CannotTakeOver { .. } | Self::RunsNowhere { .. } => {
                 Level::Error
             }
-            Self::EndsOften { .. } | Self::StartsInVain { .. } | Self::RanTwice { .. } => Level::Error,
+            Self::FenceAgentFailed { .. }
+            | Self::EndsOften { .. }
+            | Self::StartsInVain { .. }
+            | Self::RanTwice { .. } => Level::Error,
             Self::GivingUp(_)
             | Self::RemoteRunsToo { .. }
             | Self::RunsWithoutLease
@@ -87,7 +92,7 @@ impl Event {
                 Level::Warning
             }
             Self::ProbeFailed { .. } | Self::CheckRestart { .. } => Level::Warning,
-            Self::ProbePassed { .. } => Level::Info,
+            Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,

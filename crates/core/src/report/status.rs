@@ -270,6 +270,14 @@ fn fence_failure(supervisor: &Supervisor) -> Option<String> {
     Some(format!("fencing of {node} failed; retrying (hastmonctl history --resource {name})"))
 }
 
+/// Reports the fence agents that failed their latest test.
+fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = String> {
+    let faults = supervisor.inbound().fence.agent_faults.iter();
+    faults
+        .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
+        .map(|(node, why)| format!("the fence agent for {node} does not work: {why}"))
+}
+
 /// Reports that the configuration no longer allows this primary to run the resource.
 pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
     let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
@@ -316,7 +324,7 @@ fn collect_problems(
         add(true, format!("keeps exiting: {times} times in the last 10 minutes"));
     }
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
-    fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
+    fence_failure(supervisor).into_iter().chain(agent_faults(supervisor)).for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         add(true, format!("this host is cut off: {why}"));
     }

@@ -5,7 +5,7 @@
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use hastmon::helper::{fork_server, parts, probes, status_runner, watchdog_feeder};
+use hastmon::helper::{fence_agent, fork_server, parts, probes, status_runner, watchdog_feeder};
 use hastmon::os::init;
 use hastmon::{cli, daemon, unit_upkeep};
 
@@ -14,6 +14,7 @@ fn main() -> ExitCode {
         Some(fork_server::TITLE) => return fork_server::main(),
         Some(status_runner::TITLE) => return status_runner::main(),
         Some(watchdog_feeder::TITLE) => return watchdog_feeder::main(),
+        Some(fence_agent::TITLE) => return fence_agent::main(),
         Some(parts::TITLE) => return parts::main(),
         Some(probes::TITLE) => return probes::main(),
         Some(unit_upkeep::TITLE) => return unit_upkeep::main(),

@@ -2,12 +2,15 @@
 
 use std::process::ExitCode;
 
-use hastmon::helper::parts;
+use hastmon::helper::{fence_agent, parts};
 use hastmon::{cli, ctl};
 
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|title| title == parts::TITLE) {
         return parts::main();
+    }
+    if std::env::args_os().next().is_some_and(|title| title == fence_agent::TITLE) {
+        return fence_agent::main();
     }
     match cli::parse_ctl(std::env::args_os()) {
         Ok(args) => ctl::main(&args),

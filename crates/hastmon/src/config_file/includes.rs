@@ -10,7 +10,7 @@ use glob::{MatchOptions, Pattern};
 use hastmon_core::config::{ConfigFiles, Include, MAX_FILE_LEN, MAX_FILES};
 use zeroize::Zeroizing;
 
-use crate::config_file::text_file;
+use crate::config_file::{secret_file, text_file};
 
 /// As in a shell, `*` matches neither `/` nor a leading dot.
 const MATCH: MatchOptions =
@@ -41,6 +41,7 @@ pub(crate) fn read(path: &Path) -> io::Result<ConfigFiles> {
             Err(why) => reader.files.fail_include(&include, why),
         }
     }
+    reader.files.read_secrets(|name| secret_file::read(name, path));
     Ok(reader.files)
 }
 

@@ -71,7 +71,7 @@ async fn why_no_link(resource: &Resource) -> Option<String> {
     // Such a part may bring the interface up when it starts.
     let may_raise_link = |part: &Part| matches!(part, Part::Exec(_) | Part::Ocf { .. } | Part::Unit(_));
     let addresses = parts.iter().take_while(|part| !may_raise_link(part)).filter_map(|part| match part {
-        Part::Address { address, prefix, interface } => Some(Address::new(*address, *prefix, interface.clone())),
+        Part::Address { address, prefix, interface, .. } => Some(Address::new(*address, *prefix, interface.clone())),
         _ => None,
     });
     let addresses: Vec<Address> = addresses.collect();

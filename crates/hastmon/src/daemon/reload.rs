@@ -7,17 +7,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 
-use hastmon_core::config::{Address, Config, Probe, Program, Resource};
+use hastmon_core::config::{Address, Config, FenceAgent, Probe, Program, Resource};
 use hastmon_core::node::Daemon;
 use hastmon_core::types::Role;
 
 use super::part_checks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
 use crate::config_file::{ConfigSource, LoadError};
-use crate::helper::probes;
+use crate::helper::{fence_agent, probes};
 use crate::net::why_nobody_reaches;
 use crate::os::realtime::Starter;
 use crate::os::thread;
+use crate::script::fence::agents_in_use;
 use crate::script::file::why_it_cannot_start;
 
 /// Why a reload failed, so that the daemon keeps its current configuration.
@@ -48,6 +49,7 @@ pub(super) fn read(
     let probed =
         daemon.resources().iter().map(|of| (of.settings().name.clone(), ProbesInUse::of(of.settings(), of.role())));
     let probed: BTreeMap<_, _> = probed.collect();
+    let agents = daemon.config().fence_agents.clone();
     let listens = daemon.config().listen.clone();
     let load = move || -> Result<_, ReloadError> {
         let config = source.load()?;
@@ -57,7 +59,8 @@ pub(super) fn read(
         let listen_fault =
             listen.first().filter(|_| config.listen != listens).and_then(|at| fault_of_new_listen(&config, at.ip()));
         let probes = config.resources.iter().flat_map(|new| faults_of_new_probes(new, probed.get(&new.name)));
-        let faults: Vec<_> = scripts.chain(probes).chain(listen_fault).collect();
+        let faults: Vec<_> =
+            scripts.chain(probes).chain(faults_of_new_agents(&config, &agents)).chain(listen_fault).collect();
         Ok((config, listen, faults))
     };
     async move {
@@ -95,8 +98,16 @@ fn fault_of_new_script(new: &Resource, needed: &BTreeMap<String, Program>) -> Op
 /// current scripts of the primaries and secondaries here.
 fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>) -> Option<String> {
     let is_needed = *fences.get(&new.name)? != new.fence && new.role_on_start != Role::Witness;
-    let path = new.fence.as_ref().filter(|path| is_needed && Path::new(path).is_absolute())?;
+    let path = new.fence_script().filter(|path| is_needed && Path::new(path).is_absolute())?;
     Some(format!("{}: fence {path}: {}", new.name, why_it_cannot_start(Path::new(path))?))
+}
+
+/// Why changed fence agents cannot be called on this host.
+fn faults_of_new_agents(config: &Config, old: &[FenceAgent]) -> Vec<String> {
+    let changed = agents_in_use(config).filter(|(agent, _)| !old.contains(agent));
+    changed
+        .filter_map(|(agent, _)| Some(format!("fence_agent {}: {}", agent.node, fence_agent::fault(agent)?)))
+        .collect()
 }
 
 /// The probes that a resource has before the reload.

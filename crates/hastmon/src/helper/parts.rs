@@ -1,6 +1,7 @@
 //! The helper process that applies a hook to the parts of a resource. It takes the place of a user's script, with the
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
+mod options;
 mod stopping;
 
 use std::io;
@@ -10,16 +11,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use hastmon_core::config::Part;
+use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
+use hastmon_parts::ocf::Pace;
 use hastmon_parts::process::{self, Owner};
 use hastmon_parts::sequence::{self, Named};
 use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::options::has_many_addresses;
 pub(crate) use self::stopping::StopOptions;
 use crate::os::{process::self_program, title};
 use crate::script::file::why_not_started;
@@ -112,6 +115,7 @@ pub fn main() -> ExitCode {
     let options = StopOptions::from_environment();
     match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &args, options) {
         Ok(named) => {
+            let named = options::merge_addresses(&parts, named);
             let role = args.last().map(String::as_str).filter(|_| event == ROLE);
             ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))
         }
@@ -147,8 +151,8 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     let mut mount_points = Vec::new();
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
         Ok(match part.clone() {
-            Part::Address { address, prefix, interface } => {
-                Box::new(hastmon_parts::address::Address::new(address, prefix, interface))
+            Part::Address { address, prefix, interface, label } => {
+                Box::new(hastmon_parts::address::Address::new(address, prefix, interface).with_label(label))
             }
             Part::Filesystem { device, directory, kind, options } => {
                 let directory = PathBuf::from(directory);
@@ -157,17 +161,20 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 Box::new(Filesystem::new(device, directory, kind, options).in_resource(node, earlier))
             }
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
-            Part::Ocf { agent, parameters } => {
+            Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
+                let pace =
+                    interval.map(|time| Pace::new(time, &resource, node, &journal_key(agents, &part.to_string())));
                 Box::new(
                     hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?
+                        .with_pace(pace)
                         .with_planned_stop(options.is_planned),
                 )
             }
             Part::Process(program) => {
                 programs += 1;
                 let owner = Owner { resource: &resource, node, number: programs };
-                Box::new(process::Process::new(program, owner, launcher))
+                Box::new(options::process(&program, owner, launcher))
             }
             Part::Postgresql { .. } | Part::Redis { .. } | Part::ReplicatedExec(_) => {
                 return Err(format!("{part}: this version cannot run a replicating part"));
@@ -219,9 +226,11 @@ fn faults_by(
         // An agent also checks the files of its service, which may be on a disk that an earlier part mounts.
         let may_resolve = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
         let fault = match part {
-            Part::Process(args) => {
+            Part::Process(words) => {
+                let args = ProcessLine::of(words).command;
                 let may_resolve = may_resolve || args.first().is_some_and(|path| is_on_any(parts, path));
-                program_fault(args).map(|why| (why, may_resolve))
+                let unknown_user = check(&*named.part).err().map(|why| (why, false));
+                unknown_user.or_else(|| program_fault(args).map(|why| (why, may_resolve)))
             }
             _ if may_resolve => check(&*named.part).err().map(|why| (why, true)),
             _ => check(&*named.part).err().map(|why| fault_without_earlier_parts(part, &*named.part, before, why)),
@@ -370,7 +379,7 @@ mod tests {
             return;
         }
         let resource = format!("test-agents-{}", std::process::id());
-        let agent = Part::Ocf { agent: "heartbeat:Dummy".to_owned(), parameters: Vec::new() };
+        let agent = Part::Ocf { agent: "heartbeat:Dummy".to_owned(), parameters: Vec::new(), interval: None };
         let agents = named(&[agent.clone(), agent], "a", std::slice::from_ref(&resource)).unwrap();
         let states = || agents.iter().map(|agent| agent.part.status()).collect::<Vec<_>>();
         let first = &agents.first().unwrap().part;
@@ -428,8 +437,12 @@ mod tests {
     #[test]
     fn unit_may_provide_an_interface_or_disk_but_no_installed_file() {
         let unit = Part::Unit("hastmon-test-none".to_owned());
-        let address =
-            Part::Address { address: [192, 0, 2, 10].into(), prefix: 24, interface: Some("none0".to_owned()) };
+        let address = Part::Address {
+            address: [192, 0, 2, 10].into(),
+            prefix: 24,
+            interface: Some("none0".to_owned()),
+            label: None,
+        };
         let disk = filesystem("/dev/mapper/none", "/etc", None);
         let directory = filesystem("/dev/mapper/none", "/etc/none", None);
         let program = Part::Process(vec!["/none".to_owned()]);

@@ -3,13 +3,16 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Stdio;
+use std::time::Duration;
 
-use hastmon_core::config::{Address, Host, Resource};
+use hastmon_core::config::{Address, Config, FenceAgent, Host, Resource};
 use hastmon_core::hooks::Exit;
+use hastmon_core::types::Role;
 use hastmon_parts::address;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
+use crate::helper::fence_agent;
 use crate::net::resolver::Resolver;
 use crate::net::source_to;
 use crate::os::thread;
@@ -17,7 +20,10 @@ use crate::script::{locale, one_shot, why_not_started};
 
 /// The command that runs `path` for `node`. It gets its own process group, so that it outlives its parent.
 pub(crate) fn command(path: &str, resource: &Resource, me: &str, node: &str) -> Command {
-    let mut command = Command::new(path);
+    let mut command = match resource.fence_script() {
+        Some(_) => Command::new(path),
+        None => fence_agent::command(resource.fence_agent(node)).into(),
+    };
     command
         .args(["fence", &resource.name, node])
         .env("HASTMON_RESOURCE", &resource.name)
@@ -76,4 +82,39 @@ pub(crate) async fn wait(
     };
     let (ended, stderr) = one_shot::wait(child, cut).await;
     (ended.unwrap_or_else(Exit::NotStarted), stderr)
+}
+
+/// The agents that this node may have to call for other nodes, each with its time limit. A witness calls none.
+pub(crate) fn agents_in_use(config: &Config) -> impl Iterator<Item = (&FenceAgent, Duration)> {
+    config.fence_agents.iter().filter_map(|agent| {
+        let uses_it = |of: &&Resource| {
+            of.role_on_start != Role::Witness
+                && of.fence_agents.contains(agent)
+                && of.own_name(&config.node) != agent.node
+        };
+        Some((agent, config.resources.iter().filter(uses_it).map(|of| of.fence_timeout).min()?))
+    })
+}
+
+/// The command that tests an agent and its device. It turns nothing off.
+pub(crate) fn monitor_command(agent: &FenceAgent) -> Command {
+    let mut command = Command::from(fence_agent::command(Some(agent)));
+    command
+        .arg(fence_agent::MONITOR)
+        .envs(locale(false))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .process_group(0);
+    command
+}
+
+/// Waits for a [`monitor_command`]. Returns the agent's warnings, or why it failed.
+pub(crate) async fn monitor_result(started: io::Result<Child>, limit: Duration) -> Result<Vec<String>, String> {
+    let child = started.map_err(|error| format!("cannot start a process: {error}"))?;
+    match one_shot::wait(child, tokio::time::sleep(limit)).await {
+        (Ok(Exit::Code(0)), warnings) => Ok(warnings),
+        (Ok(_), mut output) => Err(output.pop().unwrap_or_else(|| "it ended without a message".to_owned())),
+        (Err(()), _) => Err(format!("no answer within {limit:?} (fence_timeout)")),
+    }
 }

@@ -107,8 +107,10 @@ impl PartMonitor {
     fn watches(&self, resource: &Resource, runs: bool) -> Vec<Watch> {
         let Program::Parts(parts) = &resource.exec else { return vec![of_script(resource, runs)] };
         let named = parts::named(parts, &self.node, std::slice::from_ref(&resource.name)).unwrap_or_default();
+        let has_many = parts::has_many_addresses(parts);
         let watch = |(part, named): (&Part, &Named)| match part {
             Part::Exec(_) => of_script(resource, runs),
+            Part::Address { .. } if has_many => Watch::default(),
             _ => named.part.watch(runs),
         };
         parts.iter().zip(&named).map(watch).collect()

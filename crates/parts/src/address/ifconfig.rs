@@ -53,7 +53,7 @@ fn assigned_address(inet: &Inet) -> AssignedAddress {
 }
 
 /// Adds an address, and waits a limited time until the kernel uses it.
-pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
+pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8, _label: Option<&str>) -> io::Result<()> {
     let address = scoped(link, ip);
     let with_prefix = format!("{address}/{prefix}");
     let mut arguments = vec![link.name.as_str(), family(ip), with_prefix.as_str()];
@@ -120,4 +120,9 @@ fn ifconfig(arguments: &[&str]) -> io::Result<String> {
     }
     let error = String::from_utf8_lossy(&output.stderr);
     Err(io::Error::other(format!("ifconfig {}: {}", arguments.join(" "), error.trim())))
+}
+
+/// Announces several addresses.
+pub(super) fn announce_all(all: &[(&Link, IpAddr)]) -> io::Result<()> {
+    all.iter().try_for_each(|(link, ip)| announce(link, *ip))
 }

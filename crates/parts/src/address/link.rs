@@ -32,6 +32,15 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// The hardware address as text; empty if there is none or this system does not report it.
+    pub(super) fn hardware_address(&self) -> String {
+        #[cfg(target_os = "linux")]
+        if let Some(hardware) = self.hardware {
+            return hardware.to_string();
+        }
+        String::new()
+    }
+
     /// Why the interface cannot carry traffic, if it cannot.
     pub(super) fn problem(&self) -> Option<String> {
         let name = &self.name;

@@ -14,7 +14,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::link::{AssignedAddress, Link};
 pub(super) use changes::{changes, changes_of_links, may_concern};
-pub(super) use neighbours::{announce, other_holder};
+pub(super) use neighbours::{announce, announce_all, other_holder};
 use netlink::Change;
 
 mod changes;
@@ -136,13 +136,14 @@ fn between(created: u32, now: u32) -> Duration {
 }
 
 /// Adds an address, and waits a limited time until packets to it are accepted.
-pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8) -> io::Result<()> {
+pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8, label: Option<&str>) -> io::Result<()> {
     let mut message = AddressMessage::default();
     message.header.family = family(ip);
     message.header.prefix_len = prefix;
     message.header.index = link.index;
     message.attributes =
         vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip), AddressAttribute::Protocol(MARK)];
+    message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
     if ip.is_ipv6() {
         // Skip duplicate address detection, which would delay clients by over a second.
         message.header.flags = AddressHeaderFlags::Nodad;

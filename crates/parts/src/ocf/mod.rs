@@ -14,8 +14,10 @@ use crate::program::{PATH, RunOutput, last_lines, now, run};
 use crate::{Part, PartState};
 
 use metadata::Metadata;
+pub use pace::Pace;
 
 mod metadata;
+mod pace;
 
 /// The root directory of the agents and their shared files.
 const OCF_ROOT: &str = if cfg!(target_os = "freebsd") { "/usr/local/lib/ocf" } else { "/usr/lib/ocf" };
@@ -64,6 +66,7 @@ pub struct Ocf {
     name: String,
     parameters: Vec<(String, String)>,
     instance: String,
+    pace: Option<Pace>,
     /// The agent's metadata, cached because some agents take a second to print it.
     metadata: OnceCell<Result<Metadata, String>>,
     /// The exit code and the error of `validate-all`, once it was run. `None` inside: it passed.
@@ -111,6 +114,7 @@ impl Ocf {
             name,
             parameters,
             instance: instance(resource, number),
+            pace: None,
             metadata: OnceCell::new(),
             validation: OnceCell::new(),
             is_stop_planned: false,
@@ -124,6 +128,20 @@ impl Ocf {
     pub const fn with_planned_stop(mut self, is_planned: bool) -> Self {
         self.is_stop_planned = is_planned;
         self
+    }
+
+    /// Sets a monitor interval.
+    #[must_use]
+    pub fn with_pace(self, pace: Option<Pace>) -> Self {
+        Self { pace, ..self }
+    }
+
+    /// Runs `start` or `stop`. No result of a monitor before or during the action is reused.
+    fn change_state(&self, action: &str, more: &[(&str, &str)], within: Option<Duration>) -> Result<RunOutput, String> {
+        self.pace.iter().for_each(Pace::forget);
+        let result = self.run_action(action, more, within);
+        self.pace.iter().for_each(Pace::forget);
+        result
     }
 
     fn program(&self) -> PathBuf {
@@ -317,7 +335,7 @@ impl Part for Ocf {
 
     /// The OCF standard requires `start` to be idempotent and to return only when the service works.
     fn start(&self) -> Result<(), String> {
-        let result = self.run_action("start", &[], None)?;
+        let result = self.change_state("start", &[], None)?;
         if result.succeeded() { Ok(()) } else { Err(self.failure("start", &result)) }
     }
 
@@ -326,7 +344,7 @@ impl Part for Ocf {
         // Some agents divide this time between a clean and a forced stop.
         let timeout = self.reported_stop_timeout(limit).as_millis().to_string();
         let left = limit.saturating_sub(now() - began);
-        let result = self.run_action("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
+        let result = self.change_state("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
         let is_refused =
             matches!(exit_code(&result), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
         self.stop_was_interrupted.set(exit_code(&result).is_none());
@@ -340,6 +358,7 @@ impl Part for Ocf {
     }
 
     fn probe(&self, within: Duration) -> PartState {
+        self.pace.iter().for_each(Pace::forget);
         match self.monitor("0", Some(within)) {
             Ok(result) => {
                 healthy_state(&result).unwrap_or_else(|| PartState::Unclear(self.failure("monitor", &result)))
@@ -348,9 +367,15 @@ impl Part for Ocf {
         }
     }
 
+    fn status(&self) -> PartState {
+        self.pace.as_ref().map_or_else(|| self.monitored_state(), |pace| pace.status(|| self.monitored_state()))
+    }
+}
+
+impl Ocf {
     /// Runs a regular monitor first, in which agents tolerate a service that is being reloaded. An error there may only
     /// mean that this node lacks the resource's disk, so a probe follows.
-    fn status(&self) -> PartState {
+    fn monitored_state(&self) -> PartState {
         let result = match self.monitor(MONITOR_INTERVAL, None) {
             Ok(result) => result,
             Err(why) => return PartState::Unclear(why),

@@ -6,6 +6,7 @@ use std::process::Command;
 use rustix::process::setsid;
 
 use super::account::{Account, USER_VARIABLE};
+use super::context::Context;
 use super::mark::{self, MARK_VARIABLE};
 use super::record::RecordFile;
 use super::unrecorded::RECORD_VARIABLE;
@@ -28,7 +29,11 @@ pub fn launch(mut args: impl Iterator<Item = String>) -> String {
             {
                 return format!("cannot run {program} as {user}: {why}");
             }
-            let error = Command::new(&program)
+            let mut command = Command::new(&program);
+            if let Err(why) = Context::inherited().enter(&mut command) {
+                return why;
+            }
+            let error = command
                 .args(args)
                 .env(MARK_VARIABLE, mark::variable(&main))
                 .env(RECORD_VARIABLE, &record_file.record)

@@ -3,6 +3,7 @@
 //! session and marks.
 //!
 //! - `launch`: the last steps before `exec`
+//! - `context`: its user, directory and environment
 //! - `record`: the state file, and finding the program's live processes
 //! - `mark`: the marks that all its descendants inherit
 //! - `lost`: finding the program when the state file is missing
@@ -21,12 +22,14 @@ use crate::program::{now, sleep};
 use crate::watch::{Trigger, Watch};
 use crate::{Part, PartState, container};
 pub use account::Account;
+pub use context::Context;
 pub use launch::launch;
 use output::LogFile;
 use record::{ProcessRecord, RecordFile};
 pub use server::Server;
 
 mod account;
+mod context;
 pub mod launch;
 mod mark;
 mod output;
@@ -95,6 +98,7 @@ pub fn maintain_log(owner: Owner<'_>) -> Result<(), String> {
 /// A program that stays in the foreground.
 pub struct Process {
     argv: Vec<String>,
+    context: Context,
     launcher: Launcher,
     record_file: RecordFile,
     output: LogFile,
@@ -104,7 +108,19 @@ impl Process {
     /// `argv`: the program's path and arguments.
     #[must_use]
     pub fn new(argv: Vec<String>, owner: Owner<'_>, launcher: Launcher) -> Self {
-        Self { argv, launcher, record_file: RecordFile::of(owner), output: LogFile::of(owner) }
+        Self {
+            argv,
+            context: Context::default(),
+            launcher,
+            record_file: RecordFile::of(owner),
+            output: LogFile::of(owner),
+        }
+    }
+
+    /// Sets the user, directory and environment.
+    #[must_use]
+    pub fn with_context(self, context: Context) -> Self {
+        Self { context, ..self }
     }
 
     /// The program's path, for messages.
@@ -118,6 +134,7 @@ impl Process {
         command
             .args(self.record_file.to_args())
             .args(&self.argv)
+            .envs(self.context.variables())
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
@@ -204,11 +221,13 @@ impl Process {
 impl Part for Process {
     /// The program file is checked elsewhere, together with scripts.
     fn check(&self) -> Result<(), String> {
-        Ok(())
+        self.context.identity().map(drop)
     }
 
     fn warning(&self) -> Option<String> {
-        let client = container::detached_client(&self.argv.join(" "))?;
+        let Some(client) = container::detached_client(&self.argv.join(" ")) else {
+            return self.context.missing_directory();
+        };
         Some(format!(
             "the container keeps running when {client} is killed, and may then run on two nodes: use a unit with \
              ExecStop={client} stop NAME, or an exec script"

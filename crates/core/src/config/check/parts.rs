@@ -15,6 +15,11 @@ use super::super::syntax::Section;
 pub(super) fn check(file: &Section, problems: &mut Problems) {
     let mut owners: BTreeMap<(&'static str, String), &str> = BTreeMap::new();
     for resource in file.sections(Scope::Resource) {
+        for line in resource.node_sections.iter().flat_map(|own| &own.parts).filter(|line| line.part.is_address()) {
+            if !resource.damaged && !resource.parts.iter().any(|common| line.part.replaces(&common.part)) {
+                problems.report(line.value.clone(), &Problem::AddressOnOneNode);
+            }
+        }
         for line in &resource.parts {
             if let Part::Address { address, .. } = &line.part
                 && let Some(node) =

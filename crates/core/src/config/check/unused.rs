@@ -83,7 +83,7 @@ fn check_scripts(file: &Section, problems: &mut Problems) {
 
 fn check_fencing(file: &Section, problems: &mut Problems) {
     let has_fence = |section: &Section| section.with_nodes().any(|section| section.setting(Name::Fence).is_some());
-    if has_fence(file) {
+    if has_fence(file) || !file.fence_agents.is_empty() {
         return;
     }
     // `dump` writes the defaults, and its output must read without warnings.

@@ -73,7 +73,8 @@ fn section_of<'a>(parent: &'a Section, node: &str) -> Option<&'a Section> {
     parent.node_sections.iter().find(|own| own.name == node).or_else(|| parent.node_sections.iter().find(is_similar))
 }
 
-fn data_nodes(file: &Section, section: &Section) -> Vec<String> {
+/// The nodes that are not witnesses.
+pub(super) fn data_nodes(file: &Section, section: &Section) -> Vec<String> {
     let eligible = cluster::eligible_nodes(&file.node_lines, section);
     let has_data = |node: &&str| {
         let layers = Layers([section_of(section, node), Some(section), section_of(file, node), Some(file)]);

@@ -17,7 +17,7 @@ use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY, Resource};
+use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
@@ -77,6 +77,7 @@ pub(super) struct Draft {
     nodes: Vec<String>,
     lines: Vec<DraftNodeLine>,
     top: Settings,
+    fence_agents: Vec<FenceAgent>,
     on: Vec<Settings>,
     resources: Vec<DraftResource>,
 }
@@ -115,7 +116,12 @@ impl Draft {
         if !lines.is_empty() && (0..wanted.common.len()).all(|at| fails_back(&lines, wanted, at)) {
             top.set(Name::Failback, "on".to_owned());
         }
-        Self { on: on(), nodes, lines, top, resources }
+        let mut on = on();
+        for (own, config) in on.iter_mut().zip(&wanted.nodes) {
+            config.witness_instance.iter().for_each(|name| own.set(Name::WitnessInstance, quote(name).into_owned()));
+        }
+        let fence_agents = wanted.nodes.first().map(|config| config.fence_agents.clone()).unwrap_or_default();
+        Self { nodes, lines, top, fence_agents, on, resources }
     }
 
     pub(super) const fn has_lines(&self) -> bool {
@@ -124,7 +130,7 @@ impl Draft {
 
     /// Writes the keys, at the top level if every resource has one.
     pub(super) fn write_keys(&mut self, wanted: &ResolvedCluster) {
-        let keys: Vec<Option<&Key>> = wanted.common.iter().map(|resource| resource.key.as_ref()).collect();
+        let keys: Vec<_> = wanted.common.iter().map(|of| Some((of.key.as_ref()?, of.secret_file.as_deref()))).collect();
         let common = keys.first().copied().flatten().filter(|_| keys.iter().all(Option::is_some));
         if let Some(key) = common {
             self.top.set_key(key);
@@ -266,12 +272,13 @@ impl Draft {
         let mut parts: Vec<Zeroizing<String>> = Vec::new();
         let mut write = |text: String| parts.push(text.into());
         let (secrets, settings): (Vec<_>, Vec<_>) =
-            self.top.sorted().partition(|(name, _)| matches!(name, Name::Secret | Name::Key));
+            self.top.sorted().partition(|(name, _)| matches!(name, Name::Secret | Name::Key | Name::SecretFile));
         secrets.into_iter().for_each(|(name, value)| write(line("", name, &shown(name, value, masked))));
         for line in &self.lines {
             let keyword = if line.is_witness { "witness" } else { "node" };
             write(format!("{keyword} {} {}\n", quote(&line.name), line.address));
         }
+        self.fence_agents.iter().for_each(|agent| write(agent.line(masked) + "\n"));
         settings.into_iter().for_each(|(name, value)| write(line("", name, value)));
         for (node, settings) in self.nodes.iter().zip(&self.on).filter(|(_, settings)| !settings.0.is_empty()) {
             write_section(&mut write, "", node, settings, Vec::new());
@@ -304,7 +311,10 @@ impl Settings {
         self.0.push((name, value.into()));
     }
 
-    fn set_key(&mut self, key: &Key) {
+    fn set_key(&mut self, (key, file): (&Key, Option<&str>)) {
+        if let Some(path) = file {
+            return self.set(Name::SecretFile, quote(path).into_owned());
+        }
         // The secret came from a text, so it is valid UTF-8.
         let secret = Zeroizing::new(in_quotes(core::str::from_utf8(key.secret.as_bytes()).unwrap_or_default()));
         let (name, text) = if key.algorithm == DEFAULT_ALGORITHM {

@@ -90,7 +90,7 @@ pub fn short(files: &ConfigFiles) -> Result<ShortConfig, ShortenError> {
     let wanted = ResolvedCluster::of(&file, &names);
     let with_lines = addresses::lines(&file, &wanted).map(|lines| Draft::new(&wanted, lines));
     for draft in with_lines.into_iter().chain([Draft::new(&wanted, Vec::new())]) {
-        if let Some(short) = write(draft, &wanted, &names) {
+        if let Some(short) = write(draft, &wanted, &names, files) {
             return Ok(short);
         }
     }
@@ -98,20 +98,20 @@ pub fn short(files: &ConfigFiles) -> Result<ShortConfig, ShortenError> {
 }
 
 /// Completes a draft; `None` if the result is not equivalent to `wanted`.
-fn write(mut draft: Draft, wanted: &ResolvedCluster, names: &[NodeName]) -> Option<ShortConfig> {
+fn write(mut draft: Draft, wanted: &ResolvedCluster, names: &[NodeName], input: &ConfigFiles) -> Option<ShortConfig> {
     draft.write_keys(wanted);
-    draft.write_daemon(wanted, &read(&draft, names));
+    draft.write_daemon(wanted, &read(&draft, names, input));
     let is_dependent = |name: Name| DEPENDENT.iter().any(|round| round.contains(&name));
     let has_value = |name: Name| !matches!(name, Name::Nodes | Name::Failback | Name::Secret | Name::Key | Name::On);
     let of_resource = PARAMETERS.iter().filter(|parameter| parameter.is_allowed(Scope::Resource));
     let others: Vec<Name> =
         of_resource.map(|parameter| parameter.name).filter(|name| has_value(*name) && !is_dependent(*name)).collect();
     for round in [others.as_slice()].into_iter().chain(DEPENDENT) {
-        let found = read(&draft, names);
+        let found = read(&draft, names, input);
         round.iter().for_each(|name| draft.write_setting(*name, wanted, &found));
     }
     let text = draft.text(false);
-    let files = ConfigFiles::new("", text.clone());
+    let files = input.with_text(text.clone());
     let is_same = names
         .iter()
         .zip(&wanted.nodes)
@@ -123,8 +123,8 @@ fn write(mut draft: Draft, wanted: &ResolvedCluster, names: &[NodeName]) -> Opti
     })
 }
 
-fn read(draft: &Draft, names: &[NodeName]) -> ResolvedCluster {
-    ResolvedCluster::of(&tree(&ConfigFiles::new("", draft.text(false))), names)
+fn read(draft: &Draft, names: &[NodeName], input: &ConfigFiles) -> ResolvedCluster {
+    ResolvedCluster::of(&tree(&input.with_text(draft.text(false))), names)
 }
 
 /// Whether both configurations are equivalent on this node, and nodes using them would report no difference to each

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::super::diagnostic::MAX_SHOWN;
+use super::super::fence_agent::FenceAgent;
 use super::super::lexer::Lexeme;
-use super::super::limits::MAX_PARTS;
+use super::super::limits::{MAX_ADDRESSES, MAX_PARTS};
 use super::super::mask;
 use super::super::params::Parameter;
 use super::super::problem::Problem;
@@ -41,7 +42,7 @@ impl Parser<'_, '_> {
         let end = spans.last().map_or(keyword.span.clone(), Clone::clone);
         self.warn_if_part_is_cut(&end);
         match program::parse_part(parameter.name, &words) {
-            Ok(_) if self.current().parts.len() == MAX_PARTS => {
+            Ok(part) if !self.has_room_for(&part) => {
                 self.problems.report(keyword.span.clone(), &Problem::TooManyParts);
             }
             Ok(part) => {
@@ -56,6 +57,29 @@ impl Parser<'_, '_> {
                 self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem);
                 self.current().damaged = true;
             }
+        }
+    }
+
+    fn has_room_for(&mut self, part: &Part) -> bool {
+        let alike = self.current().parts.iter().filter(|line| line.part.is_address() == part.is_address());
+        alike.count() < if part.is_address() { MAX_ADDRESSES } else { MAX_PARTS }
+    }
+
+    /// Parses a `fence_agent` line, which has the same kind of words as a part.
+    pub(super) fn fence_agent(&mut self, keyword: &Token) {
+        let Some((words, spans)) = self.words_of_line(keyword) else {
+            self.current().damaged = true;
+            return;
+        };
+        // Any option may hold a password.
+        if let Some((_, span)) = words.iter().zip(&spans).find(|(word, _)| word.contains('=')) {
+            self.problems.hide_line(span.start);
+        }
+        let end = spans.last().unwrap_or(&keyword.span).clone();
+        self.warn_if_part_is_cut(&end);
+        match FenceAgent::parse(&words) {
+            Ok(agent) => self.current().fence_agents.push((agent, spans.first().cloned().unwrap_or(end))),
+            Err((at, problem)) => self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
         }
     }
 

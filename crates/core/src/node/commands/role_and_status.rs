@@ -80,6 +80,9 @@ impl Daemon {
         if supervisor.is_paused() {
             return Err(ErrorCode::Paused);
         }
+        if settings.is_vote_only && matches!(role, Role::Primary | Role::Secondary) {
+            return Err(ErrorCode::Invalid);
+        }
         let before = supervisor.role();
         let command = alloc::format!("role {role}{}", if force { " --force" } else { "" });
         step.log_command(Some(&settings.name), &command, &auth.client);

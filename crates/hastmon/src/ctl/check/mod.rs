@@ -2,6 +2,7 @@
 //! failover behaviour. Changes nothing.
 
 mod control;
+mod fence_agents;
 mod files;
 mod hardware;
 mod network;
@@ -118,7 +119,7 @@ pub(crate) fn check(
         let own = resource.own_name(&config.node);
         checked.check_scripts(resource, &locations);
         parts::check(resource, own, &locations, &mut checked.found);
-        if run {
+        if run && !resource.is_vote_only {
             checked.run_status(resource, own, &locations);
         }
         let (nodes, address_lists) = nodes.get(&resource.name).cloned().unwrap_or_default();
@@ -135,6 +136,7 @@ pub(crate) fn check(
     if !checked.daemon_answers && control.is_none() {
         control::look(&config.control, &config.statedir, &mut checked.found);
     }
+    fence_agents::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);
     network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
     Ok((config, checked))
@@ -173,8 +175,11 @@ impl CheckReport {
     }
 
     fn check_scripts(&mut self, resource: &Resource, locations: &SourceLocations) {
-        let optional = [("fence", &resource.fence), ("notify", &resource.notify)];
-        let optional = optional.iter().filter_map(|(what, path)| Some((*what, path.as_deref()?)));
+        let optional = [
+            ("fence", resource.fence_script().filter(|_| !resource.is_vote_only)),
+            ("notify", resource.notify.as_deref()),
+        ];
+        let optional = optional.iter().filter_map(|(what, path)| Some((*what, (*path)?)));
         let exec = resource.exec.scripts().map(|path| ("exec", path));
         for (what, path) in exec.chain(optional) {
             let line = prefix(locations.path(&resource.name, what, path));

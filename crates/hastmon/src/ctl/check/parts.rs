@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::config::{Part, Program, Resource, SourceLocations};
+use hastmon_core::config::{Part, ProcessLine, Program, Resource, SourceLocations};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_parts::sequence::Named;
@@ -47,6 +47,15 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
             found.warning(format!("{text}, unless an earlier part provides it"));
         } else {
             found.error(text);
+        }
+    }
+    for (_, named) in parts.iter().zip(&named).filter(|(part, _)| matches!(part, Part::Process(_))) {
+        if let Err(why) = named.part.check() {
+            found.error(format!(
+                "{}{name}: {}, on {node}: {why}",
+                prefix(locations.part(name, &named.name)),
+                named.name
+            ));
         }
     }
     check_advice(resource, &named, locations, found);
@@ -102,7 +111,10 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
         match part {
             Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. } => return,
             Part::Process(words) => {
-                let program = words.first().filter(|path| Path::new(path).exists() || !parts::is_on_any(parts, path));
+                let program = ProcessLine::of(words)
+                    .command
+                    .first()
+                    .filter(|path| Path::new(path).exists() || !parts::is_on_any(parts, path));
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }

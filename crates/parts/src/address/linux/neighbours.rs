@@ -35,14 +35,26 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// Announces the address to all neighbours. Does nothing on a link without neighbours.
 pub(in super::super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
+    announce_with(&mut None, link, ip)
+}
+
+/// Announces several addresses, even if some fail. They share a packet socket, because closing one takes about 10 ms.
+pub(in super::super) fn announce_all(all: &[(&Link, IpAddr)]) -> io::Result<()> {
+    let mut socket = None;
+    let results: Vec<_> = all.iter().map(|(link, ip)| announce_with(&mut socket, link, *ip)).collect();
+    results.into_iter().collect()
+}
+
+fn announce_with(shared: &mut Option<OwnedFd>, link: &Link, ip: IpAddr) -> io::Result<()> {
     let Some(mac) = mac_of(link) else { return Ok(()) };
     match ip {
         IpAddr::V4(ip) => {
             // Without a protocol, the socket receives nothing and is created at once.
-            let socket = arp_socket(None)?;
+            let socket = shared.take().map_or_else(|| arp_socket(None), Ok)?;
             // Some devices act only on a request, others only on a reply.
             send_frame(&socket, link, &arp(REQUEST, mac, ip, [0; 6], ip))?;
             send_frame(&socket, link, &arp(REPLY, mac, ip, mac, ip))?;
+            *shared = Some(socket);
         }
         IpAddr::V6(ip) => {
             // Set the router flag if we forward: neighbours drop their routes through a known router that advertises
