@@ -22,6 +22,7 @@ pub mod readiness;
 pub mod reason;
 pub mod report;
 pub mod resource;
+pub mod restriction;
 pub mod role;
 mod scheduler;
 #[cfg(test)]

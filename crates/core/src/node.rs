@@ -35,7 +35,7 @@ mod shutdown;
 mod step;
 
 pub use crate::io::action::{Action, LinkError, LinkParams, StatusProbe};
-pub use crate::io::caller::{Client, Operator};
+pub use crate::io::caller::{Client, NEEDS_SECRET, Operator, RemoteOperator};
 pub use crate::io::ids::{ConnId, LinkId, WorkerId};
 pub use crate::io::input::{Input, StatusResult};
 use crate::transport::inbound::InboundLinks;
@@ -174,6 +174,9 @@ impl Daemon {
             Input::Timer => {}
             Input::Message { conn, client, message, unix_now_s, random } => {
                 self.on_message(step, conn, client, &message, unix_now_s, random);
+            }
+            Input::RemoteRequest { conn, from, message, unix_now_s } => {
+                self.on_remote_request(step, conn, &from, &message, unix_now_s);
             }
             Input::Hello { conn, client, message } => self.on_hello(step, conn, client, &message),
             Input::PeerMessage(conn, message) => self.on_peer_message(step, conn, &message),

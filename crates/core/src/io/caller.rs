@@ -1,5 +1,6 @@
 //! Identifies the clients of the daemon and verifies their credentials.
 
+use alloc::string::String;
 use core::net::SocketAddr;
 
 use crate::config::Key;
@@ -13,6 +14,29 @@ pub struct Operator {
     pub uid: u32,
     /// The process ID, if the operating system provides it.
     pub pid: Option<u32>,
+}
+
+/// The refusal of a command that would change another node without authentication.
+pub const NEEDS_SECRET: &str =
+    "a command that changes another node needs the same `secret` in the configuration of all nodes";
+
+/// An operator whose request has come through the daemon of another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteOperator {
+    /// The user name that the other node reports.
+    pub by: String,
+    /// The other node.
+    pub node: String,
+    /// The resource whose key and addresses have admitted the connection.
+    pub resource: String,
+    /// Whether the connection is authenticated by a secret, and not only by its address.
+    pub has_secret: bool,
+}
+
+impl core::fmt::Display for RemoteOperator {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "{} on {}", self.by, self.node)
+    }
 }
 
 /// The sender of a request.

@@ -8,7 +8,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::action::LinkError;
-use super::caller::Client;
+use super::caller::{Client, RemoteOperator};
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Config, SecretMatch};
 use crate::health::ProbeOutcome;
@@ -38,6 +38,17 @@ pub enum Input {
         unix_now_s: u64,
         /// Random bytes, in case a token is needed.
         random: [u8; 16],
+    },
+    /// A request of an operator on another node, which has proved its key if there is one.
+    RemoteRequest {
+        /// The connection for the reply.
+        conn: ConnId,
+        /// The operator.
+        from: Box<RemoteOperator>,
+        /// The request.
+        message: List,
+        /// The time of day in seconds since 1970.
+        unix_now_s: u64,
     },
     /// The first message of a protocol 1 connection from a peer.
     Hello {

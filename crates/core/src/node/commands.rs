@@ -1,6 +1,7 @@
 //! Dispatches requests that get a single reply. Only local operators may send them, except in legacy mode.
 
 pub(super) mod pause;
+mod remote;
 mod remote_status;
 pub(super) mod role_and_status;
 

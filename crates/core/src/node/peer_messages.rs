@@ -120,6 +120,10 @@ impl Daemon {
         };
         // A new link may come from a restarted daemon, which is no longer shutting down.
         self.common.shared_fence.note_heard(step.now, &link.node, (round == 1).then_some(false));
+        match self.connections.last_heard.get_mut(&link.node) {
+            Some(at) => *at = step.now,
+            None => _ = self.connections.last_heard.insert(link.node.clone(), step.now),
+        }
         let mut answer = Bundle { round, ..Bundle::default() };
         for number in repeated {
             let outcome = self.repeat_heartbeat(step, conn, number).unwrap_or(RepeatOutcome::Changed);

@@ -23,6 +23,8 @@ pub(crate) struct InboundLinks {
     pub(crate) sessions: HashMap<ConnId, InboundSession>,
     pub(crate) links: BTreeMap<ConnId, InboundLink>,
     pub(crate) unknown_calls: UnknownCalls,
+    /// When each node last sent a message over a link. For display only.
+    pub(crate) last_heard: BTreeMap<String, Instant>,
     count: u64,
 }
 

@@ -13,6 +13,7 @@ use super::probes::{probe, with_probe};
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
+use crate::restriction::Restrictions;
 use crate::types::{Role, State};
 
 /// Maximum number of items read from one list in a message. There are never this many nodes or settings.
@@ -166,6 +167,8 @@ pub struct StatusDetail {
     pub lateness: Option<Duration>,
     /// If the resource is paused: the node on which the pause was requested, by whom, since when and for how long.
     pub pause: Option<(String, PauseDetails)>,
+    /// The stop of the resource and the drained nodes.
+    pub restrictions: Restrictions,
     /// The node on which the paused resource must be renamed first.
     pub renames_first: Option<String>,
     /// The primary to which votes are pinned, and their number.
@@ -274,6 +277,9 @@ impl StatusDetail {
         ] {
             list = list.with_some(text, |list, text| list.with_str(&name(field), text));
         }
+        if !self.restrictions.is_empty() {
+            list = list.with_str(&name("restrictions"), &self.restrictions.to_text());
+        }
         if let Some((_, paused)) = &self.pause {
             list = list.with_u64(&name("paused_since"), paused.since_unix_s);
         }
@@ -376,6 +382,7 @@ impl StatusDetail {
                 let since_unix_s = fields.u64(&name("paused_since")).unwrap_or_default();
                 (node, PauseDetails { by, since_unix_s, left: span("paused_left_us") })
             }),
+            restrictions: Restrictions::from_text(&text("restrictions").unwrap_or_default()),
             pinned_votes: text("kept_for").zip(count("kept")),
             is_lease_pinned: fields.flag(&name("is_kept")),
             is_vote_pinned: fields.flag(&name("is_bound_kept")),
@@ -505,6 +512,7 @@ mod tests {
                         error: Some("no carrier".into()),
                     },
                 )]),
+                restrictions: Restrictions::from_text("restriction\tb\t1\tfalse\t2\ta\troot"),
                 pause: pause.0,
                 pinned_votes: pause.1,
                 is_lease_pinned: pause.2,

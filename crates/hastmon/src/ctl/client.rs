@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_CONTROL};
+use hastmon_core::types::ErrorCode;
 use hastmon_core::wire::MissingField;
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, Version};
 use hastmon_core::wire::nv::List;
@@ -14,6 +15,7 @@ use hastmon_core::wire::reply::{AboutReply, Entry, Reply, ResourceStatus, Status
 use hastmon_core::wire::request::{Request, Via};
 
 use crate::cli::CtlArgs;
+use crate::cluster::call::{CallError, Relay};
 use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::upgrade::service::how_to_start;
 use crate::history::since;
@@ -70,6 +72,8 @@ pub(crate) enum ControlError {
     Write { path: PathBuf, source: io::Error },
     #[error("{0}")]
     Refused(String),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error("{0}")]
     System(#[from] io::Error),
 }
@@ -80,6 +84,8 @@ impl ControlError {
             Self::Load(error) => error.exit_code(),
             Self::Exists { .. } | Self::SameFile { .. } | Self::Refused(_) => sysexits::REFUSED,
             Self::InvalidTime(_) | Self::NoTerminal | Self::NoHosts => sysexits::USAGE,
+            Self::Call(CallError::TooOld(_) | CallError::Refused(_)) => sysexits::REFUSED,
+            Self::Call(CallError::Unreachable(_) | CallError::Lost(_)) => sysexits::OSERR,
             Self::NotEquivalent => sysexits::SOFTWARE,
             Self::Write { .. } => sysexits::CANTCREAT,
             Self::History { .. } => sysexits::NOINPUT,
@@ -240,6 +246,32 @@ pub(crate) fn query_within<T>(
     decode: fn(&List) -> Result<T, MissingField>,
     timeout: Option<Duration>,
 ) -> Result<T, ControlError> {
+    exchange(path, &request.encode(Via::ControlSocket), decode, timeout)
+}
+
+/// Sends a call or an encoded request to the local daemon, or through it to the daemon of `node`.
+pub(crate) fn call(control: &Path, node: Option<&str>, message: &List, timeout: Duration) -> Result<List, CallError> {
+    let relay = node.map(|to| Relay { to: to.to_string(), by: operator(), timeout, message: message.clone() }.encode());
+    // The daemon enforces the timeout of a relayed request, once for connecting and once for the reply.
+    let timeout = if relay.is_some() { timeout * 2 + REPLY_TIMEOUT } else { timeout };
+    let reply = exchange(control, relay.as_ref().unwrap_or(message), |reply| Ok(reply.clone()), Some(timeout));
+    let reply = reply.map_err(|error| match error {
+        ControlError::NoAnswer { .. } => CallError::Lost(error.to_string()),
+        _ => CallError::Unreachable(error.to_string()),
+    })?;
+    match CallError::decode(&reply) {
+        Some(error) => Err(error),
+        None if reply.i16("error") == Some(ErrorCode::NotImplemented.to_wire()) => Err(CallError::too_old("this node")),
+        None => Ok(reply),
+    }
+}
+
+fn exchange<T>(
+    path: &Path,
+    request: &List,
+    decode: fn(&List) -> Result<T, MissingField>,
+    timeout: Option<Duration>,
+) -> Result<T, ControlError> {
     let began = clock::now();
     loop {
         let wait = RESTART_TIMEOUT.saturating_sub(clock::now().since(began));
@@ -277,7 +309,7 @@ pub(crate) fn end_daemon(path: &Path, request: &Request, time: Duration) -> Resu
 
 /// Connects and sends a request, without waiting for a restart.
 fn send(path: &Path, request: &Request, timeout: Option<Duration>) -> Result<UnixStream, ControlError> {
-    write_request(connect(path, Duration::ZERO)?, path, request, timeout)
+    write_request(connect(path, Duration::ZERO)?, path, &request.encode(Via::ControlSocket), timeout)
 }
 
 /// Connects to the daemon. Retries for up to `wait` if it has died, meaning that its socket exists but nobody
@@ -307,13 +339,13 @@ fn connect(path: &Path, wait: Duration) -> Result<UnixStream, ControlError> {
 fn write_request(
     mut stream: UnixStream,
     path: &Path,
-    request: &Request,
+    request: &List,
     timeout: Option<Duration>,
 ) -> Result<UnixStream, ControlError> {
     let no_answer = |why: String| ControlError::NoAnswer { path: path.into(), why };
     stream.set_read_timeout(timeout)?;
     stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-    let message = frame::encode(Version::V0, &request.encode(Via::ControlSocket), CONTROL_LIMIT);
+    let message = frame::encode(Version::V0, request, CONTROL_LIMIT);
     let message = message.map_err(|error| no_answer(error.to_string()))?;
     stream.write_all(&message).map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => ControlError::Unread { path: path.into() },

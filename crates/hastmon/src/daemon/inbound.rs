@@ -1,6 +1,7 @@
 //! Inbound connections, from the network and on the control socket. Each gets one request read and answered, and
 //! connections of peers stay open. The core decides what a client is allowed.
 
+mod calls;
 mod connection;
 mod limits;
 mod listeners;
@@ -57,6 +58,8 @@ pub(super) struct InboundConnections {
     last_id: u64,
     /// The connections whose request is being handled by the core.
     open: HashMap<ConnId, PendingRequest>,
+    /// The calls whose request is being handled by the core.
+    calls: HashMap<ConnId, oneshot::Sender<List>>,
     /// The established connections of protocol 1.
     links: HashMap<ConnId, LinkTask>,
     pub(super) closing: ClosingLinks,
@@ -75,6 +78,7 @@ impl InboundConnections {
         Self {
             last_id: 0,
             open: HashMap::new(),
+            calls: HashMap::new(),
             links: HashMap::new(),
             closing: ClosingLinks::default(),
             joined: MultipathAcceptor::new(CLIENT_TIMEOUT),
@@ -204,6 +208,9 @@ impl InboundConnections {
     }
 
     pub(super) fn reply(&mut self, conn: ConnId, message: List, keep: bool) {
+        if let Some(call) = self.calls.remove(&conn) {
+            return drop(call.send(message));
+        }
         let Some(PendingRequest { mut stream, slot, hello }) = self.open.remove(&conn) else { return };
         if keep {
             // This reply is a few bytes on a new connection. If they do not fit, the peer is misbehaving.
@@ -229,6 +236,7 @@ impl InboundConnections {
     }
 
     pub(super) fn close(&mut self, conn: ConnId) {
+        self.calls.remove(&conn);
         self.open.remove(&conn);
         self.links.remove(&conn).into_iter().for_each(|link| self.closing.add(link));
         self.forget(conn);

@@ -1,6 +1,7 @@
 //! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::node::Daemon`], and
 //! executes the resulting actions. Makes no decisions itself.
 
+mod calls;
 mod control_socket;
 mod events;
 mod feeder;
@@ -59,6 +60,7 @@ pub use self::startup::main;
 use self::status_runner::StatusClient;
 use self::votes::VoteStore;
 use self::workers::Workers;
+use crate::cluster::call::Call;
 use crate::config_file::{ConfigSource, LoadError};
 use crate::net::resolver::{REFRESH_INTERVAL, Resolver};
 use crate::os::alarm::Alarm;
@@ -83,6 +85,8 @@ enum LoopEvent {
     Accepted(inbound::Accepted),
     /// The first message of a connection, or why there is none.
     FirstMessage(inbound::FirstMessage),
+    /// A request from another node.
+    Call(Box<Call>),
     /// A worker's report, with the time at which it was made.
     WorkerReport(WorkerId, Instant, WorkerReport),
     /// An event that a worker has logged.
@@ -355,8 +359,13 @@ impl Shell {
                 let _ = collector.send(self.events.metrics(daemon));
                 None
             }
-            LoopEvent::Accepted(accepted) => self.inbound.accept(daemon, accepted),
-            LoopEvent::FirstMessage(heard) => self.inbound.to_input(heard),
+            LoopEvent::Accepted(accepted) => {
+                self.inbound.accept(daemon, accepted).and_then(|input| self.take_call(daemon, input))
+            }
+            LoopEvent::FirstMessage(heard) => {
+                self.inbound.to_input(heard).and_then(|input| self.take_call(daemon, input))
+            }
+            LoopEvent::Call(call) => self.route_call(daemon, *call),
             LoopEvent::Loaded(outcome) => Some(self.reload_input(daemon, outcome)),
         }
     }

@@ -1,0 +1,292 @@
+//! Merges the reports of the nodes into one view. A node's own report counts first; for a node that could not be asked,
+//! the view has what the other nodes hear from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hastmon_core::restriction::{Restriction, Restrictions};
+use hastmon_core::types::{Role, State};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
+
+use super::call::CallError;
+use super::report::{NodeFacts, NodeReport, ResourceFacts};
+use super::view::{
+    ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ResourceView, SCHEMA, Severity,
+};
+
+/// A node without a report.
+pub(super) struct Unasked {
+    pub(super) name: String,
+    pub(super) addresses: Vec<String>,
+    pub(super) error: CallError,
+}
+
+/// The reports about one resource, this node's first.
+struct Reports<'a> {
+    name: &'a str,
+    of_nodes: Vec<(&'a StatusDetail, &'a ResourceFacts)>,
+    restrictions: Restrictions,
+}
+
+pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unasked: &[Unasked]) -> ClusterView {
+    let reports: Vec<&NodeReport> = [own].into_iter().chain(others).collect();
+    let all = by_resource(&reports);
+    let mut seen = BTreeSet::new();
+    let names = all.iter().flat_map(Reports::node_names).chain([&own.facts.name]).filter(|name| seen.insert(*name));
+    let nodes: Vec<NodeView> = names.map(|name| node_view(name, &own.facts, &reports, unasked, &all)).collect();
+    let resources: Vec<ResourceView> = all.iter().map(Reports::view).collect();
+
+    let mut problems: Vec<Problem> = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name)).collect();
+    for problem in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view)) {
+        match problems.iter_mut().find(|known| known.text == problem.text) {
+            Some(known) if known.resources.ends_with(&problem.resources) => {}
+            Some(known) => known.resources.extend(problem.resources),
+            None => problems.push(problem),
+        }
+    }
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.level));
+    let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
+    let summary = summary(&problems, &nodes, &resources);
+    ClusterView { schema: SCHEMA, node: own.facts.name.clone(), unix_ms, level, summary, problems, nodes, resources }
+}
+
+fn by_resource<'a>(reports: &[&'a NodeReport]) -> Vec<Reports<'a>> {
+    let (mut all, mut indexes) = (Vec::new(), BTreeMap::new());
+    for report in reports {
+        for entry in &report.statuses {
+            let detail = entry.outcome.as_ref().ok().and_then(|status| status.detail.as_ref());
+            let Some((detail, facts)) = detail.zip(report.facts.resources.get(&entry.resource)) else { continue };
+            let index = *indexes.entry(&entry.resource).or_insert_with(|| {
+                all.push(Reports { name: &entry.resource, of_nodes: Vec::new(), restrictions: Restrictions::NONE });
+                all.len() - 1
+            });
+            if let Some(known) = all.get_mut(index) {
+                known.of_nodes.push((detail, facts));
+                known.restrictions.merge(&detail.restrictions);
+            }
+        }
+    }
+    all
+}
+
+fn summary(problems: &[Problem], nodes: &[NodeView], resources: &[ResourceView]) -> String {
+    match problems {
+        [] => {
+            let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
+            format!("{} running, {} up", count(resources.len(), "resource"), count(nodes.len(), "node"))
+        }
+        [only] => only.to_string(),
+        [worst, _] => format!("{worst} (and 1 more problem)"),
+        [worst, more @ ..] => format!("{worst} (and {} more problems)", more.len()),
+    }
+}
+
+fn order(restriction: &Restriction) -> Order {
+    Order { by: restriction.by.clone(), node: restriction.node.clone(), since_unix_seconds: restriction.since_unix_s }
+}
+
+fn node_view(
+    name: &str,
+    own: &NodeFacts,
+    reports: &[&NodeReport],
+    unasked: &[Unasked],
+    all: &[Reports<'_>],
+) -> NodeView {
+    let facts = reports.iter().map(|report| &report.facts).find(|facts| facts.name == name);
+    let unasked = unasked.iter().find(|node| node.name == name);
+    let roles: Vec<Role> = all.iter().filter_map(|reports| reports.on(name)?.role).collect();
+    let is_old = unasked.is_some_and(|node| matches!(node.error, CallError::TooOld(_)));
+    let up = facts.is_some() || is_old || !roles.is_empty();
+    let silent_for = reports.iter().filter_map(|report| report.facts.heard.get(name)).min().filter(|_| !up);
+    let mut differences = all.iter().filter_map(|reports| reports.by(&own.name)).flat_map(|own| &own.differences);
+    let addresses = facts.map(|facts| &facts.addresses).or(unasked.map(|node| &node.addresses));
+    NodeView {
+        name: name.to_string(),
+        addresses: addresses.cloned().unwrap_or_default(),
+        http: facts.and_then(|facts| facts.http.clone()),
+        witness: (!roles.is_empty()).then(|| roles.iter().all(|role| *role == Role::Witness)),
+        up,
+        error: unasked.map(|node| node.error.to_string()),
+        silent_seconds: silent_for.map(Duration::as_secs_f64),
+        drained: all.iter().find_map(|reports| reports.restrictions.drain_of(name)).map(order),
+        version: facts.map(|facts| facts.version.clone()),
+        same_configuration: match facts {
+            Some(facts) => Some(has_settings_of(facts, own) && has_settings_of(own, facts)),
+            None => differences.any(|difference| difference.node == name).then_some(false),
+        },
+        links: links_of(name, all),
+    }
+}
+
+/// Whether `node` has every resource that `other` expects there, with the same cluster-wide settings.
+fn has_settings_of(node: &NodeFacts, other: &NodeFacts) -> bool {
+    other.resources.iter().filter(|(_, expected)| expected.nodes.contains(&node.name)).all(|(name, expected)| {
+        node.resources.get(name).is_some_and(|found| found.shared.differences(&expected.shared).next().is_none())
+    })
+}
+
+fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
+    let mut links: BTreeMap<&str, (bool, BTreeSet<&String>)> = BTreeMap::new();
+    for detail in all.iter().filter_map(|reports| reports.by(name)) {
+        for other in detail.nodes.iter().filter(|other| other.node != name) {
+            links.entry(&other.node).or_default().0 |= other.role.is_some();
+        }
+        for lost in &detail.lost_paths {
+            links.entry(&lost.node).or_default().1.insert(&lost.address);
+        }
+    }
+    let links = links.into_iter();
+    links
+        .map(|(to, (up, lost))| LinkView { to: to.into(), up, lost_addresses: lost.into_iter().cloned().collect() })
+        .collect()
+}
+
+fn node_problems(node: &NodeView, me: &str) -> Vec<Problem> {
+    let name = &node.name;
+    let drained = node.drained.as_ref().map(|Order { by, node, .. }| {
+        (format!("{name} is drained by {by} on {node}"), Some(format!("hastmonctl undrain {name}")))
+    });
+    let differs = (node.same_configuration == Some(false)).then(|| {
+        let text =
+            format!("the configurations of {name} and {me} differ: apply the current one from the node that has it");
+        (text, Some("hastmonctl apply".to_string()))
+    });
+    let all = [node.error.clone().map(|error| (error, None)), differs, drained].into_iter().flatten();
+    all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
+}
+
+impl<'a> Reports<'a> {
+    fn details(&self) -> impl Iterator<Item = &'a StatusDetail> {
+        self.of_nodes.iter().map(|(detail, _)| *detail)
+    }
+
+    fn node_names(&self) -> &'a [String] {
+        self.of_nodes.first().map_or(&[], |(_, facts)| &facts.nodes)
+    }
+
+    /// The report that `node` has made.
+    fn by(&self, node: &str) -> Option<&'a StatusDetail> {
+        self.details().find(|detail| detail.node == node)
+    }
+
+    /// The current role and state on `node`, if any node knows them.
+    fn on(&self, node: &str) -> Option<&'a NodeDetail> {
+        let mut known = self.by(node).into_iter().chain(self.details()).flat_map(|detail| &detail.nodes);
+        known.find(|known| known.node == node && known.role.is_some())
+    }
+
+    fn placements(&self) -> impl Iterator<Item = &'a NodeDetail> {
+        self.node_names().iter().filter_map(|node| self.on(node))
+    }
+
+    fn running(&self) -> impl Iterator<Item = &'a str> {
+        let running = self.placements().filter(|on| (on.role, on.state) == (Some(Role::Primary), Some(State::Run)));
+        running.map(|on| on.node.as_str())
+    }
+
+    /// The best-informed report: that of the primary, or else of a node that reaches the most voters.
+    fn best(&self) -> Option<&'a StatusDetail> {
+        let rank = |detail: &&StatusDetail| {
+            let role = self.on(&detail.node).and_then(|on| on.role);
+            std::cmp::Reverse((detail.reachable, role == Some(Role::Primary), role == Some(Role::Secondary)))
+        };
+        self.running().find_map(|node| self.by(node)).or_else(|| self.details().min_by_key(rank))
+    }
+
+    fn health(&self) -> Health {
+        let is_in = |state| self.placements().any(|on| on.role != Some(Role::Witness) && on.state == Some(state));
+        let Some(best) = self.best() else { return Health::Unknown };
+        match self.running().count() {
+            1 if best.problems.iter().all(|problem| !problem.is_severe) => Health::Healthy,
+            1.. => Health::Failing,
+            0 if is_in(State::Starting) => Health::Starting,
+            0 if is_in(State::Stopping) => Health::Stopping,
+            0 if is_in(State::Failed) || best.is_location_uncertain => Health::Unknown,
+            0 if self.restrictions.stop().is_some() => Health::Stopped,
+            0 => Health::Down,
+        }
+    }
+
+    fn view(&self) -> ResourceView {
+        let runs_on = self.running().next();
+        let of_primary = self.of_nodes.iter().find(|(detail, _)| Some(detail.node.as_str()) == runs_on);
+        let age = of_primary.and_then(|(_, facts)| facts.role_age);
+        let ready = self.details().filter(|detail| detail.takeover_time.is_some());
+        let next = ready.min_by_key(|detail| (self.on(&detail.node).and_then(|on| on.priority), &detail.node));
+        let probes = self.details().flat_map(|detail| detail.probes.iter().filter(|(node, _)| *node == detail.node));
+        let placement = |node: &String| Placement {
+            node: node.clone(),
+            role: self.on(node).and_then(|on| on.role).map(|role| role.to_string()),
+            state: self.on(node).and_then(|on| on.state).map(|state| state.to_string()),
+        };
+        ResourceView {
+            name: self.name.to_string(),
+            health: self.health(),
+            runs_on: runs_on.map(ToString::to_string),
+            running_seconds: age.map(|(age, _)| age.as_secs_f64()),
+            running_longer: age.is_some_and(|(_, is_longer)| is_longer),
+            epoch: self.details().map(|detail| detail.epoch).max().unwrap_or_default(),
+            paused: self.best().and_then(|best| best.pause.clone()).map(|(node, paused)| Order {
+                by: paused.by,
+                node,
+                since_unix_seconds: paused.since_unix_s,
+            }),
+            stopped: self.restrictions.stop().map(order),
+            takeover_node: next.map(|detail| detail.node.clone()),
+            takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
+            no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
+            parts: of_primary.or(self.of_nodes.first()).map(|(_, facts)| facts.parts.clone()).unwrap_or_default(),
+            probes: probes
+                .map(|(node, report)| ProbeView {
+                    node: node.clone(),
+                    keyword: report.kind.to_string(),
+                    probe: report.name.clone(),
+                    state: report.state.to_string(),
+                })
+                .collect(),
+            replicas: Vec::new(),
+            nodes: self.node_names().iter().map(placement).collect(),
+        }
+    }
+
+    /// Returns `None` if a standby is up that has given no outlook.
+    fn why_no_takeover(&self) -> Option<String> {
+        let standbys = self.placements().filter(|on| on.role == Some(Role::Secondary));
+        let reasons = standbys.map(|on| Some(format!("{} {}", on.node, self.by(&on.node)?.takeover_outlook.as_ref()?)));
+        let reasons: Vec<String> = reasons.collect::<Option<_>>()?;
+        Some(if reasons.is_empty() { "no standby is in reach".to_string() } else { reasons.join("; ") })
+    }
+
+    /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
+    /// for a failed `stop`.
+    fn problems(&self, view: &ResourceView) -> Vec<Problem> {
+        let name = self.name;
+        let problem = |level, text: String, verb: &str| Problem {
+            level,
+            resources: vec![name.to_string()],
+            text,
+            command: Some(format!("hastmonctl {verb} {name}")),
+        };
+        let running: Vec<&str> = self.running().collect();
+        let headline = match view.health {
+            _ if running.len() > 1 => Some(format!("reported as running on {}", running.join(" and "))),
+            Health::Down => Some("not running".to_string()),
+            _ => None,
+        };
+        let mut problems = Vec::from_iter(headline.map(|text| problem(Severity::Critical, text, "explain")));
+        let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
+        for detail in self.details() {
+            let is_source = source.is_some_and(|source| source.node == detail.node);
+            for found in detail.problems.iter().filter(|found| is_source || found.kind == TroubleKind::StopFailed) {
+                let is_critical =
+                    found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
+                let level = if is_critical { Severity::Critical } else { Severity::Warning };
+                problems.push(problem(level, format!("{} (reported by {})", found.text, detail.node), "explain"));
+            }
+        }
+        if problems.is_empty() && view.health != Health::Healthy {
+            problems.push(problem(Severity::Critical, "not known to run".to_string(), "explain"));
+        }
+        problems
+    }
+}

@@ -1,0 +1,55 @@
+//! Collects the reports of all nodes for the cluster view.
+
+use std::time::Duration;
+
+use hastmon_core::node::Daemon;
+use hastmon_core::wire::nv::List;
+
+use super::call::{self, CallError};
+use super::merge::{Unasked, merge};
+use super::peer::{Peer, ask_all};
+use super::report::NodeReport;
+use super::view::ClusterView;
+use crate::net::resolver::Resolver;
+use crate::os::clock;
+
+/// This node's report and its peers, detached from the daemon's state.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    own: NodeReport,
+    peers: Vec<Peer>,
+}
+
+/// The replies to a survey. Merging them takes time with many resources, so it is a separate step.
+#[derive(Debug)]
+pub(crate) struct Replies {
+    own: NodeReport,
+    others: Vec<(Peer, Result<List, CallError>)>,
+}
+
+impl Survey {
+    pub(crate) fn new(daemon: &Daemon) -> Self {
+        Self { own: NodeReport::of(clock::now(), daemon), peers: Peer::of_daemon(daemon) }
+    }
+
+    /// Asks all nodes. `wait` is the time within which a node must accept the connection.
+    pub(crate) async fn ask(self, resolver: &Resolver, wait: Duration) -> Replies {
+        Replies { own: self.own, others: ask_all(self.peers, resolver, call::op(call::REPORT), wait).await }
+    }
+}
+
+impl Replies {
+    pub(crate) fn view(self) -> ClusterView {
+        let (mut reports, mut unasked) = (Vec::new(), Vec::new());
+        for (peer, reply) in self.others {
+            match reply.and_then(|reply| NodeReport::decode(&reply)) {
+                Ok(report) => reports.push(report),
+                Err(error) => {
+                    let addresses = peer.addresses.iter().map(ToString::to_string).collect();
+                    unasked.push(Unasked { name: peer.name, addresses, error });
+                }
+            }
+        }
+        merge(clock::unix_time_ms(clock::now()), &self.own, &reports, &unasked)
+    }
+}

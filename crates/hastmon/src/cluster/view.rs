@@ -1,0 +1,177 @@
+//! The state of the whole cluster, as `hastmonctl cluster --json` prints it. `None` (null) means unknown or not
+//! applicable. The field names are a released format, described in hastmonctl(8).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Incremented when a field is removed or changes its meaning.
+pub(crate) const SCHEMA: u32 = 1;
+
+/// The cluster, as one node has collected it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClusterView {
+    pub(crate) schema: u32,
+    /// The node that collected this view.
+    pub(crate) node: String,
+    /// When it did so, in milliseconds since 1970.
+    pub(crate) unix_ms: u64,
+    pub(crate) level: Severity,
+    /// One sentence that says whether anything is wrong.
+    pub(crate) summary: String,
+    /// The most severe problems come first.
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) nodes: Vec<NodeView>,
+    pub(crate) resources: Vec<ResourceView>,
+}
+
+/// How urgently an administrator is needed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Severity {
+    #[default]
+    Ok,
+    Warning,
+    Critical,
+}
+
+/// Something that is wrong.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Problem {
+    pub(crate) level: Severity,
+    /// The resources that share the problem; empty if it concerns a node.
+    pub(crate) resources: Vec<String>,
+    pub(crate) text: String,
+    /// A command that helps.
+    pub(crate) command: Option<String>,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.resources.as_slice() {
+            [] => f.write_str(&self.text),
+            few @ ([_] | [_, _] | [_, _, _]) => write!(f, "{}: {}", few.join(", "), self.text),
+            [first, more @ ..] => write!(f, "{first} and {} more: {}", more.len(), self.text),
+        }
+    }
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeView {
+    pub(crate) name: String,
+    /// The configured addresses, one for each network.
+    pub(crate) addresses: Vec<String>,
+    /// The address of its `http` line.
+    pub(crate) http: Option<String>,
+    /// Whether the node is a witness for all of its resources.
+    pub(crate) witness: Option<bool>,
+    /// Whether its daemon has answered, or is in contact with a node that has.
+    pub(crate) up: bool,
+    /// Why the node could not be asked.
+    pub(crate) error: Option<String>,
+    /// For a node that is not up: how long no node has had contact with it.
+    pub(crate) silent_seconds: Option<f64>,
+    pub(crate) drained: Option<Order>,
+    pub(crate) version: Option<String>,
+    /// Whether its cluster-wide settings are those of the collecting node.
+    pub(crate) same_configuration: Option<bool>,
+    /// Its contact with each other node; empty if it could not be asked.
+    pub(crate) links: Vec<LinkView>,
+}
+
+/// The contact of one node with another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LinkView {
+    pub(crate) to: String,
+    pub(crate) up: bool,
+    /// The addresses of `to` that do not work, if it has several.
+    pub(crate) lost_addresses: Vec<String>,
+}
+
+/// Who requested a drain, stop or pause.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Order {
+    pub(crate) by: String,
+    /// The node on which the command was run.
+    pub(crate) node: String,
+    pub(crate) since_unix_seconds: u64,
+}
+
+/// One resource.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ResourceView {
+    pub(crate) name: String,
+    pub(crate) health: Health,
+    pub(crate) runs_on: Option<String>,
+    /// How long it has run there, as far as the daemon of that node has seen.
+    pub(crate) running_seconds: Option<f64>,
+    /// The resource ran there before that daemon started.
+    pub(crate) running_longer: bool,
+    pub(crate) epoch: u64,
+    pub(crate) paused: Option<Order>,
+    pub(crate) stopped: Option<Order>,
+    /// The node that would take over, and the approximate failover time.
+    pub(crate) takeover_node: Option<String>,
+    pub(crate) takeover_seconds: Option<f64>,
+    /// Why no node would take over. If this and `takeover_node` are both `None`, it is unknown.
+    pub(crate) no_takeover: Option<String>,
+    /// The parts, without their arguments; empty for a script.
+    pub(crate) parts: Vec<String>,
+    pub(crate) probes: Vec<ProbeView>,
+    pub(crate) replicas: Vec<ReplicaView>,
+    /// The role and state on each node.
+    pub(crate) nodes: Vec<Placement>,
+}
+
+/// The condition of a resource in one word.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Health {
+    Healthy,
+    /// It runs, but a check fails or it has another severe problem.
+    Failing,
+    Starting,
+    Stopping,
+    /// An operator has stopped it.
+    Stopped,
+    Down,
+    /// It may run on a node that could not be asked.
+    #[default]
+    Unknown,
+}
+
+/// A `check` or `require` line on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ProbeView {
+    pub(crate) node: String,
+    pub(crate) keyword: String,
+    pub(crate) probe: String,
+    pub(crate) state: String,
+}
+
+/// One replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ReplicaView {
+    pub(crate) node: String,
+    pub(crate) state: String,
+    pub(crate) in_sync: bool,
+    pub(crate) lag_bytes: Option<u64>,
+}
+
+/// A resource on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Placement {
+    pub(crate) node: String,
+    pub(crate) role: Option<String>,
+    pub(crate) state: Option<String>,
+}
