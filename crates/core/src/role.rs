@@ -28,6 +28,7 @@ use crate::worker::protocol::WorkerRequest;
 use crate::worker::protocol::{Permit, WorkerCommand, WorkerEvent, WorkerReport};
 
 pub(crate) mod action;
+mod addresses;
 mod handover;
 mod hooks;
 pub(crate) mod setup;
@@ -81,6 +82,7 @@ pub struct RoleMachine {
     /// The legacy node whose failure made this node primary.
     replaces: Option<Address>,
     handover: Option<Handover>,
+    addresses: Option<Box<addresses::PendingAddresses>>,
     /// A requested switchover that has not begun yet: the time of the request, and the target node (`None` for the best
     /// one).
     pending_handover: Option<(Instant, Option<String>)>,
@@ -198,6 +200,7 @@ impl RoleMachine {
             steady_since: if sheds_load && runs.is_some() { Instant::default() } else { now },
             replaces,
             handover: None,
+            addresses: None,
             pending_handover: None,
             request_handover_until: None,
             await_connects_until: None,
@@ -355,7 +358,8 @@ impl RoleMachine {
         self.check_lease(now);
         while let Some(finished) = self.base.finished.pop_front() {
             self.base.update_backoff(now, &finished);
-            if self.base.shutdown.is_none() && !self.base.worker.is_stopping() {
+            if !self.on_addresses_changed(&finished) && self.base.shutdown.is_none() && !self.base.worker.is_stopping()
+            {
                 match &mut self.role_state {
                     RoleState::Primary(primary) => primary.on_finished(now, &mut self.base, &finished),
                     RoleState::Secondary(secondary) => secondary.on_finished(&mut self.base, &finished),
@@ -363,6 +367,7 @@ impl RoleMachine {
                 }
             }
         }
+        self.check_addresses();
         self.check_handover(now);
         self.check_handover_request(now);
         self.base.is_handing_over = self.handover.is_some() || self.pending_handover.is_some();

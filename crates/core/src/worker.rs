@@ -21,7 +21,7 @@ pub use protocol::{
 use runner::{Runner, RunnerStep};
 pub use setup::{OrderlyExit, WorkerSetup};
 
-use crate::config::{Resource, StopDefaults, StopFailure};
+use crate::config::{AddressChange, Resource, StopDefaults, StopFailure};
 use crate::event::Event;
 use crate::fence::hardware_watchdog::{self, StopDeadline};
 use crate::hooks::failures::part_faults;
@@ -51,6 +51,8 @@ pub struct Worker {
     setup: WorkerSetup,
     runner: Runner,
     policy: OrphanPolicy,
+    /// Set if the last requested `start` only changes addresses.
+    address_change: Option<Box<AddressChange>>,
     daemon: DaemonStatus,
     /// The worker exits as soon as nothing critical is in progress.
     should_exit: bool,
@@ -91,6 +93,7 @@ impl Worker {
             runner: Runner::new(&setup.resource),
             setup,
             policy: OrphanPolicy::default(),
+            address_change: None,
             daemon: DaemonStatus::Connected,
             should_exit: false,
             is_fencing: false,
@@ -169,12 +172,18 @@ impl Worker {
             started_by: StartedBy::of(self.resource()),
             state: self.policy.state,
             status: self.runner.status(),
+            changes_addresses: true,
         })
     }
 
     /// Takes the events that the daemon may have missed before it died, so that they can be added to the history.
     pub fn take_unconfirmed_events(&mut self) -> Vec<(Instant, Event)> {
         core::mem::take(&mut self.unconfirmed_events)
+    }
+
+    /// The change that a run of `hook` makes instead of starting all parts, if any.
+    pub fn address_change(&self, hook: Hook) -> Option<&AddressChange> {
+        self.address_change.as_deref().filter(|_| hook == Hook::Start)
     }
 
     /// The current permit.
@@ -246,7 +255,14 @@ impl Worker {
         for command in request.commands {
             match command {
                 WorkerCommand::Close(_) if is_stopped_for_good => self.report.events.push(WorkerEvent::Closed),
-                WorkerCommand::Run(hook, reason) => self.runner.run(now, hook, reason),
+                WorkerCommand::Run(hook, reason) => {
+                    self.address_change.take_if(|_| hook == Hook::Start);
+                    self.runner.run(now, hook, reason);
+                }
+                WorkerCommand::ChangeAddresses(change) => {
+                    self.address_change = Some(change);
+                    self.runner.run(now, Hook::Start, "the addresses have changed".into());
+                }
                 WorkerCommand::Stop(reason) => self.runner.stop(now, reason),
                 WorkerCommand::Close(reason) => self.runner.close(now, reason),
                 WorkerCommand::SetUrgent => self.runner.set_urgent(),

@@ -67,6 +67,11 @@ impl Journal {
         self.0.as_deref()
     }
 
+    /// Discards what is recorded.
+    pub fn remove(&self) {
+        let _ = self.path().map(fs::remove_file);
+    }
+
     /// `None` if nothing is recorded.
     pub(crate) fn read(&self) -> Option<Condition> {
         let text = fs::read_to_string(self.path()?).ok()?;

@@ -9,6 +9,8 @@
 //! - `program`: the parts of a resource, or the script that runs it;
 //! - `probe`, `probe_line` and `url`: the `check` and `require` lines of a resource;
 //! - `mask`: finds passwords in the arguments of a part;
+//! - `masked_text`: a text with its secrets masked, for a diff;
+//! - `address_change`: compares the addresses of two definitions of a resource;
 //! - `secret`: classifies the text that follows a secret on its line;
 //! - `habits`: hints for syntax that comes from other formats;
 //! - `check`: checks of the tree that do not depend on the node;
@@ -26,6 +28,7 @@
 //! This module does no I/O: it never opens a file, reads the host name or resolves an address.
 
 mod address;
+mod address_change;
 mod check;
 mod cluster;
 mod control_sockets;
@@ -41,6 +44,7 @@ mod limits;
 mod line;
 mod locations;
 mod mask;
+mod masked_text;
 #[cfg(test)]
 mod misread_tests;
 #[cfg(test)]
@@ -78,6 +82,7 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
+pub use address_change::AddressChange;
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use fence_agent::FenceAgent;
@@ -86,6 +91,7 @@ pub use format::{is_one_line, quote as word};
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
+pub use masked_text::masked_text;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
 pub use process_line::ProcessLine;

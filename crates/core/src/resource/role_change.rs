@@ -6,7 +6,7 @@ use super::context::Context;
 use super::failover::start_slot::StartSlot;
 use super::steady::RESTART_GRACE;
 use super::{Supervisor, WorkerProcess};
-use crate::config::Resource;
+use crate::config::{AddressChange, Program, Resource};
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::started_by::StartedBy;
 use crate::lease::Grant;
@@ -76,7 +76,7 @@ impl Supervisor {
     fn adopt(
         &mut self,
         cx: &mut Context<'_>,
-        WaitingWorker { permit, snapshot, started_by, status: activity, state, .. }: WaitingWorker,
+        WaitingWorker { permit, snapshot, started_by, status: activity, state, changes_addresses, .. }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;
         (self.carryover.force, self.carryover.adopted) = (snapshot.is_forced, Some((activity, state)));
@@ -94,6 +94,7 @@ impl Supervisor {
         lease.claim.observe_epoch(epoch.unwrap_or_default());
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
+        self.current.has_fixed_addresses = !changes_addresses;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
         self.resume_checks(state, snapshot.checks);
         if state == State::Run {
@@ -107,7 +108,8 @@ impl Supervisor {
     /// Replaces the running script if the configuration has a different one, unless the resource is paused.
     pub(super) fn replace_program_unless_paused(&mut self, cx: &mut Context<'_>) {
         if !self.is_paused() && self.old_program.take().is_some() {
-            self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
+            let restart = !self.keeps_running_with(&self.settings.exec);
+            self.event(cx, Event::Reconfigured { restart, after_pause: false });
             self.replace_program(cx);
         }
     }
@@ -196,10 +198,34 @@ impl Supervisor {
 
     /// Whether these settings would restart the resource that runs here.
     pub(crate) fn is_restarted_by(&self, settings: &Resource) -> bool {
-        self.runs_here() && !self.leaving && !self.is_paused() && *self.program() != settings.exec
+        self.runs_here()
+            && !self.leaving
+            && !self.is_paused()
+            && *self.program() != settings.exec
+            && !self.keeps_running_with(&settings.exec)
     }
 
-    /// Applies new settings. Only a changed script restarts the resource.
+    /// Whether the resource runs here and can change to `exec` without a restart, because only addresses differ.
+    fn keeps_running_with(&self, exec: &Program) -> bool {
+        let runs = self.current.machine.as_ref().is_some_and(|machine| machine.base.state == State::Run);
+        let is_able = self.active_worker().is_some() && !self.current.has_fixed_addresses;
+        self.role == Role::Primary && runs && is_able && AddressChange::between(&self.current.runs.exec, exec).is_some()
+    }
+
+    /// Records the parts that the worker has during and after a change of addresses, and restarts the resource if the
+    /// change has failed.
+    fn follow_address_change(&mut self, cx: &mut Context<'_>) {
+        let Some(machine) = &self.current.machine else { return };
+        if self.current.runs.exec != machine.base.resource.exec {
+            self.current.runs = StartedBy::of(&machine.base.resource);
+        }
+        if machine.has_failed_address_change() && self.active_worker().is_some() && !self.is_paused() {
+            self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
+            self.restart_resource(cx, "its addresses could not be changed while it was running");
+        }
+    }
+
+    /// Applies new settings. Only a changed script, or a changed part other than an address, restarts the resource.
     pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource) {
         if outgrows_pair(self.settings.nodes.len(), settings.nodes.len()) {
             self.carryover.peer_voters.announce(Voters::of(&settings).digest());
@@ -234,6 +260,7 @@ impl Supervisor {
         if restart && self.is_paused() {
             self.keep_old_program(cx, runs);
         } else {
+            let restart = restart && !self.keeps_running_with(&self.settings.exec);
             self.event(cx, Event::Reconfigured { restart, after_pause: false });
         }
         if restart {
@@ -298,14 +325,19 @@ impl Supervisor {
 
     /// Switches to the new script once a resource that could not be stopped earlier has stopped.
     pub(super) fn finish_program_change(&mut self, cx: &mut Context<'_>) {
+        self.follow_address_change(cx);
         let is_stopped = self.state() == Some(State::Stopped);
         if self.is_stuck_on_old_program() && self.role == Role::Secondary && is_stopped {
             self.replace_program(cx);
         }
     }
 
-    /// Stops the resource with the script that started it, and starts it with the configured one.
+    /// Stops the resource with the script that started it, and starts it with the configured one. If only
+    /// addresses differ, the other parts keep running.
     pub(super) fn replace_program(&mut self, cx: &mut Context<'_>) {
+        if self.keeps_running_with(&self.settings.exec) {
+            return self.reconfigure_role(cx);
+        }
         self.restart_resource(cx, "the configuration has a new exec");
     }
 

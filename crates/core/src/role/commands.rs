@@ -171,8 +171,8 @@ impl RoleMachine {
         self.base.worker.send(WorkerCommand::Reconfigure(for_worker(&self.base.resource)));
     }
 
-    /// Applies a new configuration with the same `exec`.
-    pub fn reconfigure(&mut self, resource: Box<Resource>) {
+    /// Passes a configuration to the worker, the quorum and the role. Nothing is started or stopped.
+    pub(super) fn set_resource(&mut self, resource: Box<Resource>) {
         let old = core::mem::replace(&mut self.base.resource, resource);
         self.send_config();
         self.with_quorum(|quorum, now, base| quorum.reconfigure(now, base, &old));

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Resource;
+use crate::config::{AddressChange, Resource};
 use crate::health::CheckHistory;
 use crate::hooks::started_by::StartedBy;
 use crate::hooks::{FinishedHook, Hook, Reason};
@@ -61,8 +61,10 @@ pub enum WorkerCommand {
     /// Monitor the resource and report a change. The value is whether the resource runs, as `status` has just reported.
     #[serde(rename = "Watch")]
     Monitor(bool),
-    /// Apply a new configuration. It has the same `exec`, and no key.
+    /// Apply a new configuration. It has no key, and the same `exec` unless addresses are being changed.
     Reconfigure(Box<Resource>),
+    /// Run a `start` that only removes and adds these addresses. Workers of earlier releases do not know this command.
+    ChangeAddresses(Box<AddressChange>),
     /// Exit, and leave the resource as it is.
     #[serde(rename = "Leave")]
     Exit,
@@ -125,6 +127,9 @@ pub struct WaitingWorker {
     /// What the worker is doing.
     #[serde(rename = "is")]
     pub status: WorkerActivity,
+    /// The worker knows [`WorkerCommand::ChangeAddresses`].
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub changes_addresses: bool,
 }
 
 /// A message from a worker to its daemon.

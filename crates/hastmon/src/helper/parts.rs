@@ -1,6 +1,7 @@
 //! The helper process that applies a hook to the parts of a resource. It takes the place of a user's script, with the
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
+pub(crate) mod addresses;
 mod options;
 mod stopping;
 
@@ -325,7 +326,8 @@ fn act(
 ) -> u8 {
     let print = |line: &String| println!("{}", without_secrets(written, line));
     let failed: Vec<String> = if event == Hook::Start.name() {
-        sequence::start(parts, within).err().into_iter().collect()
+        let changed = addresses::requested().map(|change| addresses::change(&change, parts, within));
+        changed.unwrap_or_else(|| sequence::start(parts, within)).err().into_iter().collect()
     } else if event == Hook::Stop.name() {
         stopping::stop(parts, within, options).err().unwrap_or_default()
     } else if event == Hook::Kill.name() {

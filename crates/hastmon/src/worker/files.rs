@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use hastmon_core::hooks::HookTimeouts;
+use hastmon_core::hooks::started_by::StartedBy;
 use hastmon_core::worker::Worker;
 
 use super::orphan::HookRunFile;
@@ -21,9 +21,9 @@ pub(super) struct WorkerFiles {
     /// The lock; `None` if this worker has none and so cannot be found.
     lock: Option<Pidfile>,
     run_file: Option<Rc<HookRunFile>>,
-    /// Whether the state file says that the resource may run, and with which timeouts; `None` if it is as the previous
-    /// worker left it.
-    saved: Option<(bool, HookTimeouts)>,
+    /// Whether the state file says that the resource may run, and with which parts and timeouts; `None` if it is as
+    /// the previous worker left it.
+    saved: Option<(bool, StartedBy)>,
     /// The state file was removed to free disk space for the socket.
     lacks_state_file: bool,
 }
@@ -42,8 +42,8 @@ impl WorkerFiles {
     #[inline(never)]
     pub(super) fn save_state(&mut self, worker: &Worker) {
         let Some(may_run) = worker.may_leave_running() else { return };
-        let due = (may_run, HookTimeouts::of(worker.resource()));
-        let has_changed = self.saved.replace(due) != Some(due);
+        let due = (may_run, StartedBy::of(worker.resource()));
+        let has_changed = self.saved.replace(due) != self.saved;
         match (has_changed, may_run) {
             (false, _) => {}
             (true, false) => self.lock().into_iter().for_each(leftover::remove),

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use super::InputSender;
 use super::aborted_start::AbortedStarts;
 use super::orphan::{HookRunFile, MARK};
-use crate::helper::parts::StopOptions;
+use crate::helper::parts::{StopOptions, addresses};
 use crate::os::realtime::Starter;
 use crate::os::{heap, process, reboot};
 use crate::script::fence;
@@ -261,6 +261,7 @@ impl HookProcesses {
         command
             .args(call.hook.arguments(&resource.name))
             .envs(worker.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
+            .envs(worker.address_change(call.hook).map(addresses::variable))
             .env(MARK, mark.unwrap_or_default())
             // The worker's own standard input is `/dev/null`, which saves opening it for each run.
             .stdin(Stdio::inherit())

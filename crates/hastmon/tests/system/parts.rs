@@ -101,6 +101,58 @@ fn lost_part_is_restarted_alone_and_a_switchover_moves_all_parts() {
     assert!(lab.log_text("a").contains("does not run"), "the log names the part that was lost");
 }
 
+/// Replaces a text in the configuration, and reloads all nodes. Returns the output on node a.
+fn edit(lab: &Lab, old: &str, new: &str) -> String {
+    lab.write_config(&fs::read_to_string(lab.config()).unwrap().replace(old, new));
+    let [a, ..] = ["a", "b", "w"].map(|node| lab.ctl(node, &["reload"]));
+    assert_eq!(a.code, 0, "{a:?}");
+    a.stdout
+}
+
+fn wait_for_floating(lab: &Lab, node: &str, wanted: &[&str]) {
+    wait_for(&format!("{node} has {wanted:?}"), || {
+        addresses(lab, node).iter().filter(|address| address.starts_with("10.77.0.10")).eq(wanted)
+    });
+}
+
+#[test]
+fn reload_changes_addresses_without_touching_the_other_parts() {
+    let Some(lab) = cluster("# none") else { return };
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_status("a", "primary", "run");
+    lab.start("b");
+    let (one, two) = ("address 10.77.0.100/24", "address 10.77.0.101/24");
+    assert!(!edit(&lab, "# none", one).contains("Restarts"));
+    wait_for_floating(&lab, "a", &[FLOATING]);
+    edit(&lab, one, &format!("{two}\n{one}"));
+    wait_for_floating(&lab, "a", &[FLOATING, "10.77.0.101"]);
+    assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
+    edit(&lab, one, "");
+    assert!(has_floating_address(&lab, "a"), "a pause postpones the change");
+    assert_eq!(lab.ctl("a", &["resume", "res"]).code, 0);
+    wait_for_floating(&lab, "a", &["10.77.0.101"]);
+    edit(&lab, two, "# none");
+    wait_for_floating(&lab, "a", &[]);
+    edit(&lab, "# none", one);
+    wait_for_floating(&lab, "a", &[FLOATING]);
+    assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
+    wait_for("it has moved", || lab.ctl("a", &["switchover", "res", "b"]).code == 0);
+    assert_eq!((has_floating_address(&lab, "a"), has_floating_address(&lab, "b")), (false, true));
+}
+
+#[test]
+fn worker_killed_while_it_changes_addresses_leaves_none_behind() {
+    let Some(lab) = cluster(&format!("address {FLOATING}/24")) else { return };
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_status("a", "primary", "run");
+    let worker = lab.res("a").worker.unwrap();
+    crate::support::process::freeze(worker);
+    edit(&lab, FLOATING, "10.77.0.101");
+    crate::support::process::signal(worker, Signal::KILL);
+    wait_for_floating(&lab, "a", &["10.77.0.101"]);
+    lab.wait_status("a", "primary", "run");
+}
+
 /// Gives a host an address in the service's subnet. Without one, the host has no interface for the floating address.
 fn join_subnet(lab: &Lab, node: &str, number: u8) {
     let address = format!("10.88.0.{number}/24");

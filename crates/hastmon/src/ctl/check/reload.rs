@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use hastmon_core::config::{Config, Resource};
+use hastmon_core::config::{AddressChange, Config, Resource};
 use hastmon_core::pause::renamed_too_early;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
@@ -47,6 +47,8 @@ pub(super) fn check(file: &str, config: &Config, entries: &[Entry<ResourceStatus
         }
         match stop_cause(edited, status) {
             Some(StopCause::Removed) => found.warning(removed_warning(file, name, renamed)),
+            Some(StopCause::Changed { .. })
+                if edited.is_some_and(|new| AddressChange::is_enough(&status.exec, &new.exec)) => {}
             Some(StopCause::Changed { is_paused }) => found.warning(changed_warning(file, name, is_paused)),
             None => why_not_rename(name, status, renamed).into_iter().for_each(|why| found.error(why)),
         }
