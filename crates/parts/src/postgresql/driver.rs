@@ -79,7 +79,8 @@ impl Driver {
             self.follower = None;
             return self.on_writable(goal, postmaster);
         }
-        if *goal == Goal::Stop {
+        // In the role init, an operator may run the server by hand.
+        if *goal == Goal::Stop && !postmaster.as_ref().is_some_and(|postmaster| postmaster.is_foreign) {
             self.rebuilder.forget_failures();
             if !self.launcher.stop(&self.instance)? || postmaster.is_some() {
                 return Ok(report(CopyState::Preparing, "shutting down"));

@@ -102,9 +102,11 @@ impl Launcher {
     }
 }
 
-/// Kills all processes of the server. Returns whether there were none.
+/// Kills the processes of a server that hastmon has started. Returns whether no process uses the data any more.
 pub(super) fn kill_remains(instance: &Instance) -> Result<bool, String> {
     let left = processes::of_server(instance)?;
-    processes::signal(&left, Signal::KILL);
+    if !left.is_empty() {
+        processes::signal(&processes::reading(&instance.server_input())?, Signal::KILL);
+    }
     Ok(left.is_empty())
 }

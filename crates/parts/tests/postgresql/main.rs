@@ -168,6 +168,7 @@ fn running_server_is_taken_over_and_never_starts_writable_again() {
     a.reach(Goal::Observe, CopyState::Down);
     until(&mut [&mut a], |a| a.shell("pg_ctl -s -l log start || echo failed").is_empty());
     assert_eq!(a.sql("SELECT pg_is_in_recovery()"), "t");
+    a.part.stop(LIMIT).unwrap();
     a.lead_alone();
 
     let old = a.report.copy;
