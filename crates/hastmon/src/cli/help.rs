@@ -235,8 +235,9 @@ hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]";
 
 pub(super) const SETUP_USAGE: &str = "\
 hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
-               [--process COMMAND] [--exec PATH] [--resource NAME]
-               [--witness NAME=ADDR] [--fence PATH] [NAME=ADDR...]";
+               [--process COMMAND] [--exec PATH] [--postgresql DIR]
+               [--resource NAME] [--witness NAME=ADDR] [--fence PATH]
+               [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
 Writes one configuration for all hosts, with a new secret, checks it, and shows

@@ -73,10 +73,14 @@ pub struct SetupArgs {
     pub fence: Option<String>,
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
+    #[arg(default_value_if("postgresql", clap::builder::ArgPredicate::IsPresent, "db"))]
     pub resource: String,
     /// Floating address of the resource
     #[arg(long = "address", value_name = "ADDR/PREFIX")]
     pub addresses: Vec<String>,
+    /// PostgreSQL data directory to replicate
+    #[arg(long, value_name = "DIR")]
+    pub postgresql: Option<String>,
     /// systemd unit to run
     #[arg(long, value_name = "NAME")]
     pub unit: Option<String>,

@@ -18,7 +18,7 @@ _hastmonctl() {
         *:-c|*:--config|*:-n|*:--node)
             [ $((i + 1)) -lt "$COMP_CWORD" ] && options+=("$word" "${COMP_WORDS[i+1]}")
             ((i++)) ;;
-        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--address|*:--fence|*:--witness|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
+        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--postgresql|*:--address|*:--fence|*:--witness|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
         *:-*) ;;
         *) if [ -z "$command" ]; then command=$word; else ((count++)); fi ;;
         esac
@@ -41,7 +41,7 @@ _hastmonctl() {
             history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow' ;;
             check) choice+=' --run --json' ;;
             dump) choice+=' --short -o --output' ;;
-            setup) choice+=' --witness --fence --address --unit --process --exec --check --require --resource' ;;
+            setup) choice+=' --witness --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
             test-exec) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac

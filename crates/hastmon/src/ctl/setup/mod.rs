@@ -81,7 +81,10 @@ fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
         let _ = writeln!(text, "fence   {}", config::word(fence));
     }
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
-    let _ = writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
+    if wanted.postgresql.is_none() {
+        let _ =
+            writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
+    }
     let (comment, parts) = match [parts(wanted), probes(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
@@ -108,7 +111,7 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         .iter()
         .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
-    addresses.chain(others).collect()
+    addresses.chain(wanted.postgresql.iter().map(line("postgresql"))).chain(others).collect()
 }
 
 /// The `check` and `require` lines of the resource.
@@ -182,6 +185,9 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
+        _ if wanted.postgresql.is_some() => {
+            "1. Keep the database on one node. On the others, stop PostgreSQL and empty its data directory.".to_string()
+        }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
         (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
         _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
@@ -245,6 +251,13 @@ mod tests {
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
         let found = outcome.config.unwrap().resources.remove(0).exec.to_string();
         assert_eq!(found, "address 192.0.2.10/24; address 2001:db8::10/64; unit \"getty@1\"");
+    }
+
+    #[test]
+    fn database_is_replicated() {
+        let wanted = SetupArgs { postgresql: Some("/srv/my db".to_string()), ..wanted(None) };
+        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
+        assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), "postgresql \"/srv/my db\"");
     }
 
     #[test]
