@@ -515,6 +515,8 @@ impl LegacyDaemonHarness {
                 | Action::CancelFence { .. }
                 | Action::StartProbe(_)
                 | Action::StopProbe(_)
+                | Action::SetCopyGoal(_)
+                | Action::EndCopy(_)
                 | Action::AdoptWorker(..)
                 | Action::CancelStatus(_) => panic!("{action:?} in legacy mode"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),

@@ -63,6 +63,7 @@ mod figures {
             shared: None,
             pause: None,
             pinned_votes: 0,
+            replica: None,
         }
     }
 

@@ -42,6 +42,16 @@ pub(crate) struct HostFacts {
     pub(crate) is_worker_silent: bool,
     /// An operator has asked for `role primary` here.
     pub(crate) by_operator: bool,
+    pub(crate) copy: CopyFacts,
+}
+
+/// The state of this node's copy of replicated data, from `resource/replication/promotion.rs`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CopyFacts {
+    /// Why this node must not become or remain primary.
+    pub(crate) bar: Option<String>,
+    /// Why `start` must wait.
+    pub(crate) wait: Option<String>,
 }
 
 /// The inputs of the test that come from the resource's script in the current role.
@@ -71,6 +81,9 @@ pub(crate) enum Eligibility {
 
 /// The test. Conditions that bar a node come first, so that a milder one cannot hide them.
 pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
+    if let Some(why) = &host.copy.bar {
+        return Eligibility::Barred(Reason::new(NoTakeover::Data, why));
+    }
     if let Some(why) = script.not_ready {
         let why = Reason::new(NoTakeover::NotReady, why);
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.

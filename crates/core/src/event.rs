@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use hastmon_replica::CopyState;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
@@ -134,6 +135,34 @@ pub enum Event {
         why: String,
         /// The number of such restarts since the resource was last healthy for a longer time.
         restarts: u32,
+    },
+    /// The state of this node's copy of replicated data has changed.
+    #[error("the copy of the data on this node is now {state}{}", .detail.as_ref().map_or_else(String::new, |text| [": ", text].concat()))]
+    CopyChanged {
+        /// The new state.
+        state: CopyState,
+        /// Progress, or the problem.
+        detail: Option<String>,
+    },
+    /// The primary's server has failed, and no replica can take over.
+    #[error("{why}; no replica can take over, so it is restarted on this node")]
+    CopyRestart {
+        /// The failure.
+        why: String,
+    },
+    /// A quorum has recorded a new in-sync set.
+    #[error("the in-sync copies are now: {}", .nodes.join(", "))]
+    InSyncChanged {
+        /// The nodes of the members.
+        nodes: Vec<String>,
+        /// This ends the situation that [`OnlyCopy`](Self::OnlyCopy) warned of.
+        ends_warning: bool,
+    },
+    /// The primary has had no working in-sync replica for some seconds.
+    #[error("this node has the only in-sync copy of the data: {}", if *.blocks_writes { "writes wait until a replica is back (replication strict)" } else { "if it fails, no other node will take over" })]
+    OnlyCopy {
+        /// Writes are not acknowledged meanwhile.
+        blocks_writes: bool,
     },
     /// A unit of systemd has left the configuration and has stopped, and hastmon has removed its drop-ins.
     #[error("released unit {unit}: it is no longer in the configuration, and systemctl can start it again")]

@@ -196,6 +196,9 @@ impl Daemon {
             Input::ProbeOutcome { resource, id, outcome } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_probe_outcome(cx, id, outcome));
             }
+            Input::CopyReport { resource, id, report } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_copy_report(cx, id, report));
+            }
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }

@@ -1,6 +1,7 @@
 //! The reasons why a node could not vote or take over if the primary failed, as reported to its peers. Each node
 //! determines its own (`resource/failover/outlook.rs`).
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
@@ -8,6 +9,7 @@ use core::fmt;
 use crate::health::ProbeReport;
 use crate::lease::Refusal;
 use crate::reason::{Kind, Reason};
+use crate::replication::ReplicaStatus;
 
 /// The maximum length, in characters, of a reason received from a peer. The text ends up in logs and on terminals.
 pub(crate) const MAX_REASON_CHARS: usize = 300;
@@ -62,6 +64,8 @@ pub enum NoTakeover {
     StartsFailed,
     /// Its worker does not respond.
     WorkerSilent,
+    /// Its copy of replicated data may not be promoted.
+    Data,
     /// Any other reason.
     #[default]
     Other,
@@ -71,7 +75,7 @@ impl NoTakeover {
     /// Whether this is a result of the eligibility test. The other kinds do not keep an operator from a switchover.
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
-            Self::NotReady | Self::BrokenScript | Self::WorkerSilent => true,
+            Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data => true,
             Self::StartsFailed | Self::Other => false,
         }
     }
@@ -84,7 +88,7 @@ impl Kind for NoTakeover {
             Self::BrokenScript => ("its script does not work", ": ", ""),
             Self::StartsFailed => ("its starts have failed", " (", ")"),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
-            Self::Other => ("", "", ""),
+            Self::Data | Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }
     }
@@ -114,6 +118,8 @@ pub struct Readiness {
     pub probes: Vec<ProbeReport>,
     /// A check has failed on the node recently.
     pub check_failed: bool,
+    /// The node's copy and in-sync set, if the resource is replicated.
+    pub replica: Option<Box<ReplicaStatus>>,
 }
 
 impl Readiness {

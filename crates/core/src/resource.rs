@@ -31,6 +31,7 @@ mod pause;
 mod peer_messages;
 mod query;
 pub mod recovery;
+mod replication;
 mod role_change;
 mod steady;
 mod switchover;
@@ -51,6 +52,7 @@ use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
 use lease_slot::LeaseSlot;
 use pause::PauseState;
+use replication::Replicas;
 use switchover::progress::Switchover;
 use worker::current::CurrentWorker;
 use worker::exit::WorkerExits;
@@ -99,6 +101,8 @@ pub struct Supervisor {
     complaints: Complaints,
     /// The probes of `check` and `require`.
     health: Health,
+    /// The copies of the data, if the resource is replicated.
+    replicas: Option<Box<Replicas>>,
 
     switchover: Option<Switchover>,
     /// This node handed the resource over, and no node has been heard to run it since. Taking it back is part of the
@@ -160,6 +164,7 @@ impl Supervisor {
             failback: Failback::default(),
             complaints: Complaints::default(),
             health: Health::default(),
+            replicas: None,
             switchover: None,
             handed_over: false,
             requested_by: None,
@@ -259,7 +264,13 @@ impl Supervisor {
         let peers = self.inbound.next_deadline(&self.settings);
         let switchover = self.switchover.as_ref().map(Switchover::deadline);
         let handshake = self.legacy.as_deref().and_then(LegacyState::deadline);
-        let of_worker = [worker, self.role_deadline(), self.stuck_at(), self.replace_at()];
+        let of_worker = [
+            worker,
+            self.role_deadline(),
+            self.stuck_at(),
+            self.replace_at(),
+            self.replicas.as_deref().and_then(Replicas::deadline),
+        ];
         let of_others =
             [primary, peers, handshake, self.detector.next_check, self.next_complaint_at(), self.fence_deadline()];
         let of_steps = [switchover, self.inbound.pause().ends(), self.start_slot.deadline(), self.health.deadline()];
@@ -291,6 +302,7 @@ impl Supervisor {
         self.check_witness(cx);
         self.check_pause(cx);
         self.check_health(cx);
+        self.check_replication(cx);
         self.apply_witness_change(cx);
         self.check_primary_silence(cx);
         self.check_fencing(cx);

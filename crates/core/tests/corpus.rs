@@ -242,7 +242,16 @@ fn peer_messages() -> Vec<(&'static str, List)> {
     let holder = "c".to_string();
     let beat = |seq, request| {
         let (state, voters) = (State::Stopped, 7);
-        PeerMessage::Heartbeat { seq, state, voters, vote_request: request, shared: None, pause: None, pinned_votes: 0 }
+        PeerMessage::Heartbeat {
+            seq,
+            state,
+            voters,
+            vote_request: request,
+            shared: None,
+            pause: None,
+            pinned_votes: 0,
+            replica: None,
+        }
     };
     vec![
         ("hello", hello.encode()),

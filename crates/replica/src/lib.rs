@@ -120,6 +120,7 @@ pub enum Rebuild {
 
 /// The state of a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum CopyState {
     /// The node has no data yet, or only the remains of an interrupted rebuild.
     Empty,
@@ -140,7 +141,44 @@ pub enum CopyState {
     Failed,
 }
 
+impl fmt::Display for CopyState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 impl CopyState {
+    /// All states.
+    pub const ALL: [Self; 8] = [
+        Self::Empty,
+        Self::Down,
+        Self::Preparing,
+        Self::Standby,
+        Self::Streaming,
+        Self::Diverged,
+        Self::Writable,
+        Self::Failed,
+    ];
+
+    /// The name in messages, `status` and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::Down => "down",
+            Self::Preparing => "preparing",
+            Self::Standby => "standby",
+            Self::Streaming => "streaming",
+            Self::Diverged => "diverged",
+            Self::Writable => "writable",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// The state with this name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| state.as_str() == name)
+    }
+
     /// Whether `start` would succeed promptly.
     pub const fn is_promotable(self) -> bool {
         matches!(self, Self::Standby | Self::Streaming | Self::Diverged | Self::Writable)

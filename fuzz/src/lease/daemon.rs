@@ -167,6 +167,7 @@ impl LeaseDaemonHarness {
                     shared: None,
                     pause: None,
                     pinned_votes: 0,
+                    replica: None,
                 }
             }
             4 => PeerMessage::Complaint { released: input.flag() },

@@ -71,6 +71,12 @@ pub enum StaysSecondary {
     /// This node fails the eligibility test, and another one passes it.
     #[error("this node is not eligible, and another one is")]
     Ineligible,
+    /// This node's copy of replicated data may not be promoted.
+    #[error("its copy of the data cannot be promoted")]
+    Data,
+    /// Another replica goes first.
+    #[error("another replica has more data")]
+    BetterCopy,
 }
 
 /// Why a primary gives up its role.
@@ -99,6 +105,9 @@ pub enum GiveUpReason {
     /// This node alone is cut off from the network of the resource's address.
     #[error("{0}")]
     NetworkLost(String),
+    /// The server of a replicating part has died or hangs, and a replica is ready.
+    #[error("{0}")]
+    CopyFailed(String),
     /// A check fails on this node, and another node is ready.
     #[error("{why}; moving the resource to {to}")]
     CheckFailed {

@@ -1,5 +1,7 @@
 //! Classifies each event: its severity, whether it triggers `notify`, and its rate-limit category.
 
+use hastmon_replica::CopyState;
+
 use super::Event;
 use super::classes::{FloodKind, Level};
 use super::reasons::{GiveUpReason, RoleReason};
@@ -41,6 +43,10 @@ impl Event {
                 | Self::ProbeFailed { .. }
                 | Self::ProbePassed { .. }
                 | Self::CheckRestart { .. }
+                | Self::CopyChanged { state: CopyState::Failed, .. }
+                | Self::CopyRestart { .. }
+                | Self::InSyncChanged { ends_warning: true, .. }
+                | Self::OnlyCopy { .. }
                 | Self::StartsInVain { .. }
                 | Self::CannotTakeOver { .. }
                 | Self::RunsNowhere { .. }
@@ -93,6 +99,9 @@ impl Event {
             }
             Self::ProbeFailed { .. } | Self::CheckRestart { .. } => Level::Warning,
             Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
+            Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
+            Self::CopyRestart { .. } | Self::OnlyCopy { .. } => Level::Warning,
+            Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,

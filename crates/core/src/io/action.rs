@@ -15,6 +15,7 @@ use crate::io::session::SessionId;
 use crate::lease::record::VoteRecord;
 use crate::legacy::action::LegacyAction;
 use crate::pause::PauseRecord;
+use crate::replication::CopyOrder;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::nv::List;
@@ -95,6 +96,11 @@ pub enum Action {
     StartProbe(Box<ProbeRun>),
     /// Stops running the probe with this ID.
     StopProbe(u64),
+    /// Sets the goal for this node's copy of replicated data, and starts its helper process if there is none. Reports
+    /// arrive as [`Input::CopyReport`](crate::node::Input::CopyReport).
+    SetCopyGoal(Box<CopyOrder>),
+    /// Ends the helper process of this resource once it has stopped the standby.
+    EndCopy(String),
     /// Starts a worker process.
     StartWorker {
         /// The ID of the new worker.

@@ -16,6 +16,7 @@ use crate::hooks::Exit;
 use crate::io::path_health;
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::legacy::LegacyInput;
+use crate::replication::Report;
 use crate::time::Duration;
 use crate::wire::nv::List;
 use crate::worker::exit::WorkerExit;
@@ -108,6 +109,15 @@ pub enum Input {
         id: u64,
         /// The result.
         outcome: ProbeOutcome,
+    },
+    /// The state of this node's copy of replicated data.
+    CopyReport {
+        /// The name of the resource.
+        resource: String,
+        /// The ID of the order under which the report was made.
+        id: u64,
+        /// The report.
+        report: Report,
     },
     /// The result of writing a pause record.
     PauseRecorded {

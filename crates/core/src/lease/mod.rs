@@ -10,6 +10,7 @@
 
 pub mod claim;
 pub mod holder;
+pub mod in_sync;
 pub mod membership_change;
 pub mod peer_voter_sets;
 pub mod record;
@@ -263,6 +264,8 @@ pub enum Refusal {
     /// The voter's daemon is shutting down. It makes no new promises, but keeps those it has made.
     #[serde(rename = "Leaving")]
     ShuttingDown,
+    /// The candidate's copy of replicated data may lack acknowledged writes.
+    Data(in_sync::Veto),
 }
 
 impl Refusal {
@@ -294,6 +297,7 @@ impl Refusal {
             | Self::UnsureOfRecord { left }
             | Self::NeverVoted { left } => Some(*left),
             Self::Stale => Some(Duration::ZERO),
+            Self::Data(_) => None,
             Self::Pinned { .. } | Self::OtherVoters { .. } | Self::NotRecorded | Self::ShuttingDown => None,
         }
     }
@@ -315,6 +319,7 @@ impl fmt::Display for Refusal {
             Self::OtherVoters { ours } => write!(f, "its configuration has other nodes for the resource: {ours}"),
             Self::NotRecorded => f.write_str("it cannot write its vote to disk"),
             Self::ShuttingDown => f.write_str("it is being stopped"),
+            Self::Data(veto) => write!(f, "{veto}"),
         }?;
         match self.left() {
             Some(left) if !left.is_zero() => write!(f, " for another {}", HumanDuration(left)),

@@ -6,15 +6,17 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use hastmon_replica::{CopyId, Member};
 use sha2::{Digest, Sha256};
 
 use super::Voters;
+use super::in_sync::InSyncSet;
 use crate::config::{MAX_NAME_LEN, MAX_NODES};
 use crate::time::Duration;
 
-/// The maximum size of a record in bytes: the names of the voters and of the holder, each with a keyword, plus about
-/// 150 bytes for the fixed part.
-pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + 256;
+/// The maximum size of a record in bytes: one line each for the holder, the voters and the in-sync copies, plus about
+/// 250 bytes for the fixed part.
+pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 384;
 
 /// The first line, up to the version number.
 const TITLE: &str = "hastmon vote ";
@@ -45,6 +47,8 @@ pub struct VoteRecord {
     pub pinned: bool,
     /// Timed pause only: the vote stays pinned for this long, then bound for `hold`.
     pub pinned_for: Option<Duration>,
+    /// The in-sync set of a replicated resource. Earlier releases read a record that has one as damaged.
+    pub in_sync: Option<InSyncSet>,
 }
 
 /// Why a text is not a valid record. A vote may have been lost with it.
@@ -87,6 +91,7 @@ impl VoteRecord {
             // Writing to a String cannot fail. No name contains a line break.
             let _ = writeln!(text, "voter {voter}");
         }
+        text.extend(self.in_sync.as_ref().map(format_set));
         let checksum = checksum(&text);
         text.push_str(&checksum);
         text
@@ -119,6 +124,10 @@ impl VoteRecord {
                 (Some(Duration::from_millis(ms.parse().ok()?)), fields)
             }
         };
+        let (fields, in_sync) = match fields.find("\nin_sync ").and_then(|at| fields.split_at_checked(at + 1)) {
+            Some((fields, set)) => (fields, Some(parse_set(set)?)),
+            None => (fields, None),
+        };
         let (holder, voters) = fields.strip_prefix("holder ")?.split_once('\n')?;
         let voters: Option<Vec<String>> =
             voters.lines().map(|line| Some(line.strip_prefix("voter ")?.to_string())).collect();
@@ -129,9 +138,35 @@ impl VoteRecord {
             voters: Voters::new(voters?),
             pinned: pinned || pinned_for.is_some(),
             pinned_for,
+            in_sync,
         })
         .filter(|record| !record.holder.is_empty() || record.hold.is_zero())
     }
+}
+
+/// Formats `in_sync EPOCH VERSION FLOOR sync|async`, and a line `copy ID NODE` for each member.
+fn format_set(set: &InSyncSet) -> String {
+    let mode = if set.is_synchronous { "sync" } else { "async" };
+    let mut text = format!("in_sync {} {} {} {mode}\n", set.epoch, set.version, set.floor);
+    text.extend(set.members.iter().map(|member| format!("copy {} {}\n", member.copy, member.node)));
+    text
+}
+
+fn parse_set(text: &str) -> Option<InSyncSet> {
+    let (head, members) = text.split_once('\n')?;
+    let words: Vec<&str> = head.split(' ').collect();
+    let ["in_sync", epoch, version, floor, mode @ ("sync" | "async")] = *words.as_slice() else { return None };
+    let member = |line: &str| {
+        let (copy, node) = line.strip_prefix("copy ")?.split_once(' ')?;
+        Some(Member { node: node.to_string(), copy: CopyId(u64::from_str_radix(copy, 16).ok()?) })
+    };
+    Some(InSyncSet {
+        epoch: epoch.parse().ok()?,
+        version: version.parse().ok()?,
+        members: members.lines().map(member).collect::<Option<_>>()?,
+        is_synchronous: mode == "sync",
+        floor: floor.parse().ok()?,
+    })
 }
 
 /// The text without its last line, if that line is the correct checksum of the rest.
@@ -165,6 +200,7 @@ mod tests {
             voters,
             pinned: false,
             pinned_for: None,
+            in_sync: None,
         }
     }
 
@@ -270,7 +306,7 @@ mod tests {
         ) {
             let hold = Duration::from_millis(if holder.is_empty() { 0 } else { hold_ms.into() });
             let pinned_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
-            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for };
+            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, in_sync: None };
             prop_assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record));
         }
 
@@ -283,7 +319,7 @@ mod tests {
         fn no_record_exceeds_the_size_limit(holder in "[a-z]{255}", epoch: u64, hold_ms: u64) {
             let names = (0..MAX_NODES).map(|number| format!("{number:x>MAX_NAME_LEN$}"));
             let (hold, voters) = (Duration::from_millis(hold_ms), Voters::new(names));
-            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold) };
+            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold), in_sync: None };
             prop_assert!(record.to_text().len() <= MAX_TEXT_LEN);
         }
     }

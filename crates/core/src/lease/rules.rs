@@ -63,6 +63,22 @@ pub enum Rule {
     KeptMajority,
     /// Votes pinned for a timed pause support the lease only for a limited time.
     PauseEnds,
+    /// Only a member of the in-sync set is promoted.
+    OnlyMembers,
+    /// A member is one copy of the data, not whatever data its node has.
+    CopyIds,
+    /// A copy behind the floor is not promoted.
+    Floor,
+    /// A voter that has lost the in-sync set accepts it only from the holder.
+    LostSet,
+    /// A new primary acknowledges nothing until its first version of the set is committed.
+    FirstCommit,
+    /// Writes wait for a member until its removal is committed.
+    CommitRemoval,
+    /// A copy is added only after writes wait for it and it has caught up.
+    CatchUp,
+    /// With two voters, a node takes over alone only if its peer cannot have changed the set without it.
+    HeardPeer,
 }
 
 impl Rule {

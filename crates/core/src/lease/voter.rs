@@ -118,6 +118,7 @@ impl Vote {
             voters: voters.clone(),
             pinned: pin,
             pinned_for,
+            in_sync: None,
         }
     }
 
@@ -200,7 +201,7 @@ impl Voter {
             doubt: None,
             paused: None,
         };
-        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for }) =
+        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for, .. }) =
             found.filter(|_| !is_disabled(Rule::RecordBinds))
         {
             (voter.highest_epoch, voter.recorded) = (epoch, voters.digest());
@@ -221,7 +222,13 @@ impl Voter {
 
     /// The record to write if the active voter set is not on disk yet.
     pub fn unrecorded(&self, now: Instant) -> Option<VoteRecord> {
-        (self.recorded != self.voters.digest() && !self.voters.is_empty()).then(|| match &self.vote {
+        (self.recorded != self.voters.digest()).then(|| self.record(now))?
+    }
+
+    /// The record of the present state. `None` while a voter that has lost its record waits, because a restart would end
+    /// that wait.
+    pub fn record(&self, now: Instant) -> Option<VoteRecord> {
+        (!self.voters.is_empty()).then(|| match &self.vote {
             Some(vote) => vote.record(now, self.highest_epoch, &self.voters),
             None => {
                 let (holder, voters) = (String::new(), self.voters.clone());
@@ -232,6 +239,7 @@ impl Voter {
                     voters,
                     pinned: false,
                     pinned_for: None,
+                    in_sync: None,
                 }
             }
         })
@@ -619,6 +627,7 @@ impl Voter {
             voters,
             pinned: false,
             pinned_for: None,
+            in_sync: None,
         })
     }
 

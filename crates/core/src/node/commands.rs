@@ -3,6 +3,7 @@
 pub(super) mod pause;
 mod remote;
 mod remote_status;
+mod replica;
 pub(super) mod role_and_status;
 
 use alloc::string::ToString;
@@ -63,6 +64,7 @@ impl Daemon {
             | Request::Leave
             | Request::Switchover { .. }
             | Request::Explain { .. }
+            | Request::Replica { .. }
             | Request::Pause { .. }
             | Request::Resume { .. }) => self.on_local_request(step, conn, &auth, request),
         }
@@ -95,6 +97,9 @@ impl Daemon {
                     None => Err(alloc::format!("there is no resource {resource} on this node")),
                 };
                 step.reply(conn, ExplainReply(explained).encode());
+            }
+            Request::Replica { resource, command } if client.is_local() => {
+                self.on_replica_command(step, conn, &client, &resource, command)
             }
             Request::About if client.is_local() => {
                 let can_leave = self.protocol == PeerProtocol::Lease;

@@ -35,6 +35,8 @@ pub(crate) struct Explanation {
     pub(crate) script: Vec<String>,
     /// The states of the health probes, and what a failure leads to.
     pub(crate) probes: Vec<String>,
+    /// The copies of replicated data, and which of them may take over.
+    pub(crate) data: Vec<String>,
 }
 
 impl Explanation {
@@ -69,6 +71,7 @@ impl Explanation {
             ("Paused", self.paused),
             ("Why", self.why),
             ("Health", self.probes),
+            ("Data", self.data),
             ("Protection", self.protection),
             ("What would change that", self.change),
             ("What the script said last", self.script),
@@ -145,7 +148,8 @@ pub(crate) fn explain(
     }
     let script = explainer.script_failures();
     let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
-    Explanation { paused: explainer.paused(), why, protection: explainer.protection(), change, script, probes }
+    let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail);
+    Explanation { data, paused: explainer.paused(), why, protection: explainer.protection(), change, script, probes }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as

@@ -8,5 +8,6 @@ pub mod headline;
 mod location;
 mod probes;
 mod redundancy;
+pub mod replication;
 pub mod status;
 pub mod test_exec;

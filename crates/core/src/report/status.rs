@@ -15,8 +15,8 @@ use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
 use crate::report::location::{Location, locate};
-use crate::report::probes;
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
+use crate::report::{probes, replication};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::time::{Duration, Instant};
@@ -83,6 +83,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.script_failures = supervisor.failures(now).map(Failure::with_last_line).collect();
     detail.part_problems = part_problems(now, supervisor);
     detail.probes = probes::collect(supervisor);
+    detail.replication = replication::collect(now, supervisor);
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
@@ -318,6 +319,7 @@ fn collect_problems(
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
     problems.extend(probes::problems(detail));
+    problems.extend(replication::problems(supervisor, detail));
     problems.extend(location_problems(now, supervisor, detail, location));
     let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     if let Some(times) = detail.recent_exits {
@@ -409,7 +411,7 @@ fn redundancy_problems(
     let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     let standby = outlook::takeover_outlook(now, supervisor);
     let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
-    if obstacle == Some(NoTakeover::NotReady) && detail.runs_on.is_none() {
+    if matches!(obstacle, Some(NoTakeover::NotReady | NoTakeover::Data)) && detail.runs_on.is_none() {
         detail.takeover_outlook.iter().for_each(|standby| add(true, standby.clone()));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
@@ -500,6 +502,9 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
     }
     if let Some(why) = &detail.waiting_for {
         line("waits", why.clone());
+    }
+    if let Some(data) = &detail.replication {
+        data.copies.iter().for_each(|copy| line("copy", copy.describe(data.is_synchronous)));
     }
     detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
     detail.script_failures.iter().for_each(|failure| line("script", failure.clone()));

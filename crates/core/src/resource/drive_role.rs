@@ -15,7 +15,7 @@ use crate::role::{self, LegacyAction, RoleMachine, RoleSetup, SessionEvent, Sess
 use crate::time::Instant;
 use crate::transport::outbound::LinkTiming;
 use crate::types::{Role, State};
-use crate::wire::peer::{Hello, PROTOCOLS};
+use crate::wire::peer::{Hello, PROTOCOLS, PeerMessage};
 use crate::wire::{VERSION, tag};
 use crate::worker::WorkerSetup;
 use crate::worker::protocol::WorkerReport;
@@ -76,7 +76,10 @@ impl Supervisor {
     }
 
     /// Handles an event of a session that this node opened.
-    pub(crate) fn on_session(&mut self, cx: &mut Context<'_>, session: SessionId, event: SessionEvent) {
+    pub(crate) fn on_session(&mut self, cx: &mut Context<'_>, session: SessionId, mut event: SessionEvent) {
+        if let SessionEvent::Reply(reply) = &mut event {
+            self.screen_reply(cx.now, session, reply);
+        }
         if let (Some(steady), Some(machine)) = (&mut self.current.steady, &mut self.current.machine) {
             if machine.absorb_failed_connect(session, &event) {
                 return;
@@ -150,7 +153,12 @@ impl Supervisor {
             role::Action::WorkerRequest(brief) => cx.out.push(Action::SendToWorker(id, brief)),
             role::Action::Deadline(until) => cx.out.push(Action::Deadline(id, until)),
             role::Action::Connect(session, address) => self.open_session(cx, id, session, address),
-            role::Action::Send(session, message) => cx.common.links.send((id, session), &message),
+            role::Action::Send(session, mut message) => {
+                if let PeerMessage::Heartbeat { replica, .. } = &mut message {
+                    *replica = self.replica_status(cx.now);
+                }
+                cx.common.links.send((id, session), &message);
+            }
             role::Action::Disconnect(session) => cx.common.links.close((id, session)),
             role::Action::RequestVote(request) => self.on_own_vote_request(cx, id, &request),
             role::Action::Release(release) => self.on_own_release(cx, &release),

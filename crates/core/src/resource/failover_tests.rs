@@ -254,6 +254,7 @@ fn lease_is_not_yielded_to_an_older_version_with_other_voters() {
             shared: None,
             pause: None,
             pinned_votes: 0,
+            replica: None,
         },
     );
     assert_eq!(bench.role(), Role::Primary);

@@ -13,6 +13,8 @@ use crate::event::Event;
 use crate::fence::Fence;
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
+use crate::lease::in_sync::Veto;
+use crate::lease::in_sync::voter::InSyncVoter;
 use crate::lease::record::VoteRecord;
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::timing::terms;
@@ -27,6 +29,7 @@ use crate::types::{Role, State};
 use crate::wire::bundle::RepeatOutcome;
 use crate::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 
+mod in_sync;
 mod membership;
 mod peer;
 mod query;
@@ -49,6 +52,8 @@ pub(crate) struct LocalStatus {
     pub(crate) waits_for_slot: bool,
     /// The resource runs here because an operator forced it.
     pub(crate) is_forced: bool,
+    /// Why the vote that is being requested must be refused because of the in-sync set.
+    pub(crate) veto: Option<Veto>,
 }
 
 /// The sender of a vote request.
@@ -91,6 +96,9 @@ pub(crate) struct Inbound {
     me: String,
     /// `None` until the vote record has been looked up.
     voter: Option<Voter>,
+    in_sync: InSyncVoter,
+    /// A floor that has risen is not written before this time.
+    write_floor_at: Instant,
     /// The daemon is shutting down, or the resource was removed from the configuration.
     is_leaving: bool,
     /// The values are boxed because there are few of them, and a `BTreeMap` node reserves space for eleven entries.
@@ -340,7 +348,7 @@ impl Inbound {
         let is_idle = matches!(&message, PeerMessage::Heartbeat { state, vote_request, .. } if peer.is_idle(*state, vote_request.as_ref()));
         self.fence.on_heard(cx.now, &node, is_idle && !is_pinned);
         match message {
-            PeerMessage::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes } => {
+            PeerMessage::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes, .. } => {
                 self.fence.set_has_left(&node, false);
                 let again = PeerMessage::Heartbeat {
                     seq,
@@ -350,6 +358,7 @@ impl Inbound {
                     shared: None,
                     pause: pause.clone(),
                     pinned_votes,
+                    replica: None,
                 };
                 peer.last_heartbeat = Some(again);
                 // The settings are usually equal to ours, so share the allocation.
@@ -514,7 +523,7 @@ impl Inbound {
         vote_reply: Option<VoteReply>,
         local: LocalStatus,
     ) -> HeartbeatReply {
-        let LocalStatus { role, state, waits_for_slot, is_forced } = local;
+        let LocalStatus { role, state, waits_for_slot, is_forced, .. } = local;
         let bound = self.bound(now);
         HeartbeatReply {
             seq,

@@ -287,6 +287,7 @@ fn every_message_is_handled_in_every_role_and_stage() {
             shared: None,
             pause: None,
             pinned_votes: u32::MAX,
+            replica: None,
         }
     };
     let messages = [
@@ -300,6 +301,7 @@ fn every_message_is_handled_in_every_role_and_stage() {
             shared: None,
             pause: None,
             pinned_votes: 0,
+            replica: None,
         },
         PeerMessage::Complaint { released: false },
         PeerMessage::Complaint { released: true },

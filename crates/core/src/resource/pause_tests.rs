@@ -277,6 +277,7 @@ fn highest_pause_version_wins_whichever_node_sends_it() {
         shared: None,
         pause: Some(pause),
         pinned_votes: 0,
+        replica: None,
     };
     bench.peer_sends(b, &beat(2, pause_of(1, "A", false, None)));
     assert!(bench.line("paused").is_some(), "of one version that of the higher name holds");
@@ -431,8 +432,15 @@ fn one_of_two_announces_its_shutdown_unless_a_third_voter_is_active() {
         let mut bench = DaemonBench::without_record(lease_config(&["b"], "", ""));
         let voters = Voters::new(nodes.iter().copied().map(String::from));
         bench.on("b", |b| (b.reply.voters, b.reply.active_voters) = (voters.digest(), voters.digest()));
-        let vote =
-            VoteRecord { holder: "c".to_string(), epoch: 2, hold: s(0), voters, pinned: false, pinned_for: None };
+        let vote = VoteRecord {
+            holder: "c".to_string(),
+            epoch: 2,
+            hold: s(0),
+            voters,
+            pinned: false,
+            pinned_for: None,
+            in_sync: None,
+        };
         bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });
         bench.set_role(Role::Secondary);
         bench.take();

@@ -37,6 +37,7 @@ impl Supervisor {
             state: known.unwrap_or(unknown),
             waits_for_slot: self.waits_for_slot(),
             is_forced: self.runs_by_force(),
+            veto: None,
         }
     }
 
@@ -152,6 +153,7 @@ impl Supervisor {
             // This peer may be considered unreachable here, so connect back to it.
             self.on_peer_changed(cx, false);
         }
+        let veto = self.screen_heartbeat(cx.now, conn, &message);
         let readiness = outlook::readiness(cx.now, self);
         self.inbound.set_readiness(readiness);
         // Apply the pause first, because the reply reports this node's pause state.
@@ -161,7 +163,7 @@ impl Supervisor {
         if let PeerMessage::Heartbeat { vote_request: Some(ask), voters, .. } = &message {
             self.carryover.on_vote_request(&self.settings, ask, *voters);
         }
-        let local = self.local_status();
+        let local = LocalStatus { veto, ..self.local_status() };
         let event = self.inbound.on_message(cx, conn, &self.settings, message, local);
         // The peer may now have the same configuration as this node.
         if let Some(lease) = self.current.quorum() {
@@ -233,7 +235,7 @@ impl Supervisor {
 
     /// Handles the role machine's request for this node's own vote.
     pub(crate) fn on_own_vote_request(&mut self, cx: &mut Context<'_>, id: WorkerId, ask: &VoteRequest) {
-        let local = self.local_status();
+        let local = LocalStatus { veto: self.veto(ask, self.replica_status(cx.now).as_deref()), ..self.local_status() };
         self.inbound.on_vote_request(cx, &self.settings, Requester::Worker(id), ask, local);
         self.deliver_own_replies(cx);
     }

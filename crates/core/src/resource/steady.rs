@@ -80,6 +80,10 @@ struct PendingStatus {
 impl Supervisor {
     /// Whether steady mode is allowed: nothing is in progress that the role machine does not know about.
     fn may_be_steady(&self, now: Instant) -> bool {
+        // The heartbeats of a replicated resource carry log positions, so they are not repeats.
+        if self.settings.replication.is_some() {
+            return false;
+        }
         let is_busy = self.leaving || self.switchover.is_some() || self.requested_by.is_some();
         // With two nodes and fencing, the holder must be the first to notice a partition.
         let must_watch =

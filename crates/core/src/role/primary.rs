@@ -201,6 +201,10 @@ impl Primary {
 
     /// A node that got the role without an election takes the eligibility test before its first `start`.
     fn why_withdraw(&self, base: &RoleShared, quorum: &Quorum) -> Option<GiveUpReason> {
+        // A copy of replicated data can change at any time, so it is tested again and again.
+        if let Some(why) = &base.host.copy.bar {
+            return Some(GiveUpReason::Ineligible(why.clone()));
+        }
         // A holder that was asked for the lease and keeps running has declined, and the test may be long ago.
         let has_passed = base.has_passed_test && quorum.last_primary_reply().is_none();
         if self.is_incumbent || has_passed || !self.wants_start {
@@ -480,7 +484,7 @@ impl Primary {
             Some(_) if base.host.awaits_requirements && !self.is_incumbent => {
                 Some("a requirement has not been tested yet".to_string())
             }
-            Some(quorum) => self.why_wait_for_peer(now, base, quorum),
+            Some(quorum) => base.host.copy.wait.clone().or_else(|| self.why_wait_for_peer(now, base, quorum)),
         };
         match wait {
             Some(why) => StartDecision::Waits(why),

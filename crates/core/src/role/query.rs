@@ -50,6 +50,11 @@ impl RoleMachine {
         self.role() == Role::Primary && self.base.shutdown.is_none() && self.base.worker.is_open()
     }
 
+    /// Whether the worker is starting or stopping the resource, or is about to.
+    pub(crate) fn is_starting_or_stopping(&self) -> bool {
+        self.base.worker.is_stopping() || self.base.worker.hooks().any(|hook| hook == Hook::Start || hook.is_stop())
+    }
+
     /// Whether this is an active primary whose parts are up, so that the checks can be run.
     pub(crate) fn has_parts_up(&self) -> bool {
         let is_up = matches!(&self.role_state, RoleState::Primary(primary) if primary.has_parts_up());

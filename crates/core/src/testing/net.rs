@@ -184,8 +184,15 @@ impl Net {
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
-                let new =
-                    VoteRecord { holder: String::new(), epoch: 0, hold: s(0), voters, pinned: false, pinned_for: None };
+                let new = VoteRecord {
+                    holder: String::new(),
+                    epoch: 0,
+                    hold: s(0),
+                    voters,
+                    pinned: false,
+                    pinned_for: None,
+                    in_sync: None,
+                };
                 let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));
                 Input::VoteRecordLoaded { resource: resource.clone(), found }
             }

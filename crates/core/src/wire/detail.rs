@@ -10,9 +10,11 @@ use core::time::Duration;
 
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
+use super::replication;
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
+use crate::replication::ReplicationDetail;
 use crate::restriction::Restrictions;
 use crate::types::{Role, State};
 
@@ -203,6 +205,8 @@ pub struct StatusDetail {
     pub recent_exits: Option<u32>,
     /// The probes of this node and of the nodes that it reaches, each with its node.
     pub probes: Vec<(String, ProbeReport)>,
+    /// The copies of the data, if the resource is replicated.
+    pub replication: Option<ReplicationDetail>,
 }
 
 impl NodeDetail {
@@ -292,6 +296,7 @@ impl StatusDetail {
             list = list.with_u8(&name(field), u8::from(flag));
         }
         self.append_lists(list, i)
+            .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
 
     fn append_lists(&self, mut list: List, i: usize) -> List {
@@ -391,6 +396,7 @@ impl StatusDetail {
             hardware_watchdog: span("reset_us").map(Ok).or_else(|| text("no_reset").map(Err)),
             may_fail: count("may_fail"),
             recent_exits: count("ended"),
+            replication: replication::detail(fields, i),
             node_problems,
             not_listening,
             script_failures: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
@@ -541,6 +547,7 @@ mod tests {
                 lateness: lists.3,
                 nodes: lists.4.0,
                 lost_paths: lists.4.1,
+                replication: None,
             }
         })
     }

@@ -17,6 +17,7 @@ pub mod nv;
 pub mod peer;
 mod probes;
 pub mod remote_status;
+mod replication;
 pub mod reply;
 pub mod request;
 pub mod sentences;

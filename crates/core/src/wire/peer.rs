@@ -6,12 +6,14 @@
 //! module defines the format, not when to send.
 
 use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::MissingField;
 use super::nv::{List, nth};
 use super::probes::{probe, with_probe};
+use super::replication;
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
 use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_SHARED, SharedSettings};
 use crate::fence::missed::MissedNode;
@@ -19,6 +21,7 @@ use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
 use crate::readiness::{Readiness, sanitize};
 use crate::reason::Reason;
+use crate::replication::ReplicaStatus;
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -92,6 +95,8 @@ pub enum PeerMessage {
         pause: Option<Pause>,
         /// The number of votes pinned to the sender.
         pinned_votes: u32,
+        /// The sender's copy and in-sync set, if the resource is replicated.
+        replica: Option<Box<ReplicaStatus>>,
     },
     /// A complaint from a witness.
     Complaint {
@@ -237,7 +242,7 @@ impl PeerMessage {
     /// Encodes the message.
     pub fn encode(&self) -> List {
         match self {
-            Self::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes } => {
+            Self::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes, replica } => {
                 let list = List::new()
                     .with_u8("cmd", CMD_HEARTBEAT)
                     .with_u64("seq", *seq)
@@ -246,6 +251,7 @@ impl PeerMessage {
                     .with_some(Some(*pinned_votes).filter(|pinned| *pinned > 0), |list, pinned| {
                         list.with_u64("votes_kept", pinned.into())
                     })
+                    .with_some(replica.as_deref(), replication::with_status)
                     .with_some(pause.as_ref(), with_pause);
                 let pairs = shared.iter().flat_map(SharedSettings::iter).enumerate();
                 let list = pairs.fold(list, |list, (at, (name, value))| {
@@ -293,6 +299,7 @@ impl PeerMessage {
                 shared: shared(list),
                 pause: pause(list)?,
                 pinned_votes: list.u64("votes_kept").and_then(|pinned| pinned.try_into().ok()).unwrap_or_default(),
+                replica: replication::status(list),
             }),
             CMD_COMPLAINT => Ok(Self::Complaint { released: list.flag("released") }),
             CMD_RELEASE if list.str("of").is_some() => {
@@ -354,6 +361,7 @@ impl HeartbeatReply {
             .with_flag("needs_primary", self.readiness.needs_primary)
             .with_some(self.missing_peers.as_deref(), with_missed);
         with_readiness(list, &self.readiness)
+            .with_some(self.readiness.replica.as_deref(), replication::with_status)
             .with_some(self.pause.as_ref(), with_pause)
             .with_some(self.vote_reply.as_ref(), with_vote_reply)
     }
@@ -443,6 +451,7 @@ fn decode_readiness(list: &List) -> Readiness {
         script: list.str("script").map(sanitize),
         parts: list.str("parts").map(sanitize),
         trouble: list.str("trouble").map(sanitize),
+        replica: replication::status(list),
     }
 }
 

@@ -7,8 +7,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::nv::List;
+use super::nv::{List, nth};
 use super::v0_signature::Signature;
+use crate::replication::ReplicaCommand;
 use crate::time::Duration;
 use crate::types::{ErrorCode, Role};
 
@@ -30,6 +31,9 @@ const CMD_RESUME: u8 = 8;
 const CMD_EXPLAIN: u8 = 16;
 const CMD_ABOUT: u8 = 17;
 const CMD_LEAVE: u8 = 18;
+const CMD_IN_SYNC: u8 = 40;
+const CMD_RESTART_REPLICA: u8 = 41;
+const CMD_REBUILD_REPLICA: u8 = 42;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
 pub type Token = [u8; 16];
@@ -75,6 +79,14 @@ pub enum Request {
         resource: String,
         /// The target node; `None` selects the best node that is ready.
         to: Option<String>,
+    },
+    /// Acts on the replicated data of this node. The reply is a [`PauseReply`](super::reply::PauseReply) with one entry.
+    /// An extension, for the control socket only.
+    Replica {
+        /// The resource.
+        resource: String,
+        /// The command.
+        command: ReplicaCommand,
     },
     /// Asks why a resource runs where it does. An extension, for the control socket only.
     Explain {
@@ -181,6 +193,15 @@ impl Request {
                 encode_control(via, CMD_SWITCHOVER, None, core::slice::from_ref(resource))
                     .with_some(to.as_ref(), |list, node| list.with_str("node", node))
             }
+            Self::Replica { resource, command } => {
+                let (cmd, nodes): (u8, &[String]) = match command {
+                    ReplicaCommand::InSync(nodes) => (CMD_IN_SYNC, nodes),
+                    ReplicaCommand::Restart => (CMD_RESTART_REPLICA, &[]),
+                    ReplicaCommand::Rebuild => (CMD_REBUILD_REPLICA, &[]),
+                };
+                let list = encode_control(via, cmd, None, core::slice::from_ref(resource));
+                nodes.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("node", at), node))
+            }
             Self::Explain { resource } => encode_control(via, CMD_EXPLAIN, None, core::slice::from_ref(resource)),
             Self::Status { resources } => encode_control(via, CMD_STATUS, None, resources),
             Self::Reload => encode_control(via, CMD_RELOAD, None, &[]),
@@ -245,6 +266,12 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
             span: list.u64("span_ms").map(Duration::from_millis),
         },
         CMD_RESUME => Request::Resume { resources: decode_resources(list)? },
+        CMD_IN_SYNC => {
+            let nodes = list.numbered("node").into_iter().map(ToOwned::to_owned).collect();
+            Request::Replica { resource: resource()?, command: ReplicaCommand::InSync(nodes) }
+        }
+        CMD_RESTART_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Restart },
+        CMD_REBUILD_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Rebuild },
         CMD_EXPLAIN => Request::Explain { resource: resource()? },
         CMD_ABOUT => Request::About,
         CMD_LEAVE => Request::Leave,

@@ -36,6 +36,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
     Sentence { kind: NoTakeover::BrokenScript, head: "its script does not work", open: ": ", close: "" },
     Sentence { kind: NoTakeover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
     Sentence { kind: NoTakeover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
+    Sentence { kind: NoTakeover::Data, head: "replicated data", open: ": ", close: "" },
 ];
 
 /// In a status reply: a trouble about a `stop` that failed on this node.

@@ -42,7 +42,9 @@ impl Leftover {
             Program::Script(path) if gone.contains(&path) => return None,
             Program::Script(_) => self.started_by.exec,
             Program::Parts(mut parts) => {
-                parts.retain(|part| !matches!(part, Part::Exec(path) if gone.contains(path)));
+                parts.retain(
+                    |part| !matches!(part, Part::Exec(path) | Part::ReplicatedExec(path) if gone.contains(path)),
+                );
                 (!parts.is_empty()).then_some(Program::Parts(parts))?
             }
         };

@@ -92,6 +92,7 @@ impl Flaw {
                     voters: voters(),
                     pinned: false,
                     pinned_for: None,
+                    in_sync: None,
                 }),
             )
         };
@@ -112,6 +113,7 @@ impl Flaw {
                     voters: voters(),
                     pinned,
                     pinned_for: request.pinned_for,
+                    in_sync: None,
                 };
                 *voter = Voter::new(now, voters(), Some(record));
             }
@@ -139,8 +141,15 @@ impl Flaw {
     pub(crate) fn after_release(flaw: Option<Self>, voter: &mut Voter, now: Instant) {
         if flaw == Some(Self::RenewsAfterRelease) {
             let (holder, epoch) = (String::new(), voter.highest_epoch());
-            let record =
-                VoteRecord { holder, epoch, hold: Duration::ZERO, voters: voters(), pinned: false, pinned_for: None };
+            let record = VoteRecord {
+                holder,
+                epoch,
+                hold: Duration::ZERO,
+                voters: voters(),
+                pinned: false,
+                pinned_for: None,
+                in_sync: None,
+            };
             *voter = Voter::new(now, voters(), Some(record));
         }
     }

@@ -438,6 +438,8 @@ impl Shell {
                 Action::CancelFence { resource, node } => self.fences.abort(resource, node),
                 Action::StartProbe(run) => self.probes.start(daemon, *run),
                 Action::StopProbe(id) => self.probes.stop(id),
+                // No part replicates yet.
+                Action::SetCopyGoal(_) | Action::EndCopy(_) => {}
                 Action::StartWorker { id, setup } => self.workers.start(id, setup),
                 Action::AdoptWorker(id, resource) => self.workers.adopt(id, &resource),
                 Action::SendToWorker(id, request) => self.workers.send_request(id, request),

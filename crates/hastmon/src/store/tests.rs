@@ -27,6 +27,7 @@ pub(super) fn record(epoch: u64) -> VoteRecord {
         voters,
         pinned: false,
         pinned_for: None,
+        in_sync: None,
     }
 }
 

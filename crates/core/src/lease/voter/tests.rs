@@ -47,7 +47,7 @@ fn release(node: &str, epoch: u64) -> Release {
 }
 
 fn record(holder: &str, epoch: u64, hold: Duration) -> VoteRecord {
-    VoteRecord { holder: holder.into(), epoch, hold, voters: abc(), pinned: false, pinned_for: None }
+    VoteRecord { holder: holder.into(), epoch, hold, voters: abc(), pinned: false, pinned_for: None, in_sync: None }
 }
 
 /// Sends a request to the voter, and confirms at once that its record is on disk.

@@ -389,6 +389,7 @@ fn difference_in_digested_settings_is_described_with_advice() {
             shared: Some(shared),
             pause: None,
             pinned_votes: 0,
+            replica: None,
         },
     );
     let troubles = status_problems(&bench).1;
@@ -496,6 +497,7 @@ fn peer_with_a_different_setting_is_named_until_it_matches() {
                 shared,
                 pause: None,
                 pinned_votes: 0,
+                replica: None,
             },
         );
     };

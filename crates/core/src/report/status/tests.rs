@@ -59,6 +59,7 @@ fn started(found: Option<(&str, u64)>) -> DaemonBench {
         voters,
         pinned: false,
         pinned_for: None,
+        in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(found.map(record)) });
     bench.set_role(Role::Secondary);

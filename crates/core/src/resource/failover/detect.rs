@@ -226,6 +226,13 @@ impl Supervisor {
         }
     }
 
+    /// Campaigns for a lease that became free while this node could not take over.
+    pub(in crate::resource) fn retry_free_lease(&mut self, cx: &mut Context<'_>) {
+        let reserved = self.inbound.voter().and_then(|voter| voter.reserved_for(cx.now));
+        let is_successor = reserved == Some(self.inbound.me());
+        self.detector.freed.take().into_iter().for_each(|(_, why)| self.on_freed(cx, why, is_successor));
+    }
+
     /// Whether the lease has just become free. The votes then count as free, whatever was last heard about them.
     pub(super) fn is_lease_free(&self, now: Instant) -> bool {
         self.detector.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < self.settings.heartbeat_interval)

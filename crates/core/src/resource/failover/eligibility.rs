@@ -115,9 +115,12 @@ impl Supervisor {
             network: self.carryover.network.fault.clone(),
             requirement: self.unmet_requirement().map(|unmet| unmet.to_string()),
             awaits_requirements: self.awaits_requirements(now),
-            is_checking: awaits_parts || self.carryover.network.is_in_doubt,
+            is_checking: awaits_parts
+                || (self.settings.replication.is_some() && self.copy_report().is_none())
+                || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
             by_operator: self.is_primary_by_operator(),
+            copy: self.copy_facts(now),
         }
     }
 
@@ -147,11 +150,14 @@ impl Supervisor {
             return Some(StaysSecondary::Changing);
         }
         if let Some(why) = self.eligibility(now).veto(|| self.quorum().is_some_and(Quorum::has_standby)) {
-            return Some(if why.kind == NoTakeover::NotReady {
-                StaysSecondary::NotReady
-            } else {
-                StaysSecondary::Ineligible
+            return Some(match why.kind {
+                NoTakeover::NotReady => StaysSecondary::NotReady,
+                NoTakeover::Data => StaysSecondary::Data,
+                _ => StaysSecondary::Ineligible,
             });
+        }
+        if self.has_better_copy_elsewhere(now) {
+            return Some(StaysSecondary::BetterCopy);
         }
         self.holds_off(now).filter(|_| !self.is_last_candidate(now)).map(StaysSecondary::HoldsOff)
     }

@@ -39,7 +39,9 @@ impl Supervisor {
         let holds = holds && !self.runs_by_force() && outlook::why_keep_lease(cx.now, self).is_none();
         let is_blocked =
             self.is_paused() || self.is_switching(cx.now) || self.failback.has_recently_failed(cx.now, &node);
-        if theirs <= ours && holds && !is_blocked {
+        // The node may not know yet that it has left the in-sync set.
+        let has_data = self.inbound.in_sync().newest().is_none_or(|set| set.member_on(&node).is_some());
+        if theirs <= ours && holds && has_data && !is_blocked {
             self.failback = Failback(Some((node.clone(), cx.now)));
             self.set_role(cx, Role::Secondary, RoleReason::YieldsTo { node, theirs, ours });
         }

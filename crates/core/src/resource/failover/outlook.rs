@@ -86,6 +86,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         check_failed: supervisor.has_check_failed(now),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
+        replica: supervisor.replica_status(now),
     }
 }
 

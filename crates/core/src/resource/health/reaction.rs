@@ -132,6 +132,11 @@ impl Supervisor {
         }
     }
 
+    /// Gives the `stop` that follows only a short time, because the service may hang.
+    pub(in crate::resource) fn kill_after_grace(&mut self, now: Instant) {
+        self.health.reaction.kill_at = Some(now + STOP_GRACE);
+    }
+
     /// Whether this node is a settled primary that may move or restart the resource.
     fn may_react(&self, now: Instant) -> bool {
         let is_active =

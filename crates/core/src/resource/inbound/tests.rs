@@ -137,7 +137,15 @@ fn vote_is_sent_only_after_its_record_is_on_disk() {
     assert_eq!((vote_reply(&bench, b), bench.records().len()), (None, 2));
     assert_eq!(
         bench.records()[0].1,
-        VoteRecord { holder: "b".to_string(), epoch: 1, hold: s(4), voters: abc(), pinned: false, pinned_for: None }
+        VoteRecord {
+            holder: "b".to_string(),
+            epoch: 1,
+            hold: s(4),
+            voters: abc(),
+            pinned: false,
+            pinned_for: None,
+            in_sync: None
+        }
     );
     for (id, _) in bench.records() {
         bench.recorded(id, Ok(()));
@@ -250,8 +258,15 @@ fn unreadable_record_is_retried_until_it_can_be_read() {
         assert!(matches!(vote_reply(&bench, b), Some(Some(Refusal::UnsureOfRecord { .. }))));
         assert_eq!(bench.records().len(), 0);
     }
-    let found =
-        VoteRecord { holder: "c".to_string(), epoch: 9, hold: s(4), voters: abc(), pinned: false, pinned_for: None };
+    let found = VoteRecord {
+        holder: "c".to_string(),
+        epoch: 9,
+        hold: s(4),
+        voters: abc(),
+        pinned: false,
+        pinned_for: None,
+        in_sync: None,
+    };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
     bench.take();
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
@@ -276,8 +291,15 @@ fn expired_vote_is_logged_as_free_before_the_next_one_is_given() {
 #[test]
 fn a_vote_found_on_disk_binds_for_its_whole_hold() {
     let mut bench = DaemonBench::without_record(lease_config(&["b", "c"], "", ""));
-    let found =
-        VoteRecord { holder: "c".to_string(), epoch: 9, hold: s(4), voters: abc(), pinned: false, pinned_for: None };
+    let found = VoteRecord {
+        holder: "c".to_string(),
+        epoch: 9,
+        hold: s(4),
+        voters: abc(),
+        pinned: false,
+        pinned_for: None,
+        in_sync: None,
+    };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
     ask(&mut bench, b, 2, "b", VoteKind::Vote, 10);
@@ -297,6 +319,7 @@ fn connect_with_voters(bench: &mut DaemonBench, node: &str, voters: &Voters) {
         shared: None,
         pause: None,
         pinned_votes: 0,
+        replica: None,
     };
     bench.peer_sends(conn, &beat);
 }
@@ -312,6 +335,7 @@ fn after_a_change(others: &[&str], active: &[(&str, &Voters)]) -> DaemonBench {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
     bench.on("b c d e", |other| other.is_mute = true);
@@ -356,6 +380,7 @@ fn node_alone_with_its_configured_voters_keeps_the_previous_set() {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(before)) });
     bench.set_role(Role::Secondary);
@@ -426,6 +451,7 @@ fn voter_set_is_recorded_even_if_the_node_has_never_voted() {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        in_sync: None,
     };
     assert_eq!(bench.records().into_iter().map(|(_, record)| record).collect::<Vec<_>>(), [first]);
 }

@@ -84,17 +84,18 @@ impl Inbound {
             local.is_forced && matches!(local.state, State::Run | State::Starting) && request.node != self.me;
         let runs_on = self.connected().find(blocks).map(|peer| &peer.node).or(runs_here.then_some(&self.me));
         let runs_on = runs_on.filter(|_| is_new).cloned();
-        let (reply, record, afterwards) = match &mut self.voter {
+        let (reply, record, afterwards) = match (&mut self.voter, local.veto) {
             // The vote record is still being read.
-            None => refuse(0, Refusal::UnsureOfRecord { left: settings.heartbeat_interval }),
-            Some(voter) if self.is_leaving && voter.bound(cx.now).is_none() => {
+            (None, _) => refuse(0, Refusal::UnsureOfRecord { left: settings.heartbeat_interval }),
+            (Some(voter), _) if self.is_leaving && voter.bound(cx.now).is_none() => {
                 refuse(voter.highest_epoch(), Refusal::ShuttingDown)
             }
-            Some(voter) if runs_on.is_some() => {
+            (Some(voter), _) if runs_on.is_some() => {
                 let (holder, left) = (runs_on.unwrap_or_default(), settings.heartbeat_interval * PRIMARY_SILENT_BEATS);
                 refuse(voter.highest_epoch(), Refusal::Bound { holder, left })
             }
-            Some(voter) => {
+            (Some(voter), Some(veto)) => refuse(voter.highest_epoch(), Refusal::Data(veto)),
+            (Some(voter), _) => {
                 let step = voter.on_request(cx.now, &pin_if_required(settings, request, &self.me));
                 (
                     VoteReply { pinned: step.reply.pinned && request.pinned, ..step.reply },

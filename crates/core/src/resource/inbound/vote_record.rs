@@ -7,6 +7,7 @@ use super::{Inbound, LocalStatus, PendingVoteReply};
 use crate::config::Resource;
 use crate::event::Event;
 use crate::io::action::Action;
+use crate::lease::in_sync::voter::InSyncVoter;
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::timing::terms;
@@ -57,6 +58,7 @@ impl Inbound {
             self.fence.on_voted(&record.holder, record.epoch, record.hold);
             self.startup_vote = Some((record.holder.clone(), record.epoch));
         }
+        self.in_sync = InSyncVoter::new(found.as_ref().ok().and_then(|record| record.as_ref()?.in_sync.clone()));
         self.voter = Some(match found {
             Ok(Some(record)) => Voter::new(cx.now, voters, Some(record)).in_doubt(cx.now, terms(settings).hold()),
             Ok(None) => Voter::new_or_lost(cx.now, voters, terms(settings).hold()),
@@ -102,6 +104,7 @@ impl Inbound {
     }
 
     pub(super) fn write_record(&mut self, cx: &mut Context<'_>, settings: &Resource, record: VoteRecord) -> u64 {
+        let record = VoteRecord { in_sync: self.in_sync.newest().cloned(), ..record };
         let id = cx.new_id();
         self.writing.push((id, record.clone()));
         cx.out.push(Action::RecordVote { id, resource: settings.name.clone(), record });
@@ -121,6 +124,7 @@ impl Inbound {
         let written = self.writing.extract_if(.., |(written, _)| *written <= id).filter(|(written, _)| *written == id);
         if let (Some((_, record)), Some(voter), Ok(())) = (written.last(), &mut self.voter, &result) {
             voter.recorded(&record);
+            self.in_sync.on_recorded(record.in_sync);
             let vote = (record.holder, record.epoch);
             // The record of a released vote has a hold of zero.
             if !record.hold.is_zero() && self.logged_vote.as_ref() != Some(&vote) {

@@ -127,8 +127,16 @@ impl QuorumPeer {
                 .or(Some((voters, *seq)));
             let shared = (!core::mem::replace(&mut self.has_shared_config, true)).then(|| base.resource.shared.clone());
             let (state, pause) = (base.state, base.pause.message(now));
-            let message =
-                PeerMessage::Heartbeat { seq: *seq, state, voters, vote_request: request, shared, pause, pinned_votes };
+            let message = PeerMessage::Heartbeat {
+                seq: *seq,
+                state,
+                voters,
+                vote_request: request,
+                shared,
+                pause,
+                pinned_votes,
+                replica: None,
+            };
             base.act(Action::Send(*id, message));
         }
     }

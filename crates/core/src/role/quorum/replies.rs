@@ -6,6 +6,7 @@ use super::Quorum;
 use super::peer::QuorumPeer;
 use crate::config::{Address, Resource};
 use crate::fence::{MissReports, PeerObservation};
+use crate::io::session::SessionId;
 use crate::pause::Pause;
 use crate::readiness::{NoTakeover, Readiness};
 use crate::reason::{NoContact, Reason};
@@ -26,6 +27,11 @@ impl Quorum {
     /// The configured addresses of the nodes in reach.
     pub(crate) fn connected_addresses(&self) -> impl Iterator<Item = &Address> {
         self.peers.iter().filter(|peer| peer.reply.is_some()).map(|peer| &peer.address)
+    }
+
+    /// The peer at the other end of a session.
+    pub(crate) fn node_of(&self, session: SessionId) -> Option<&str> {
+        self.peers.iter().find(|peer| peer.has_session(session))?.node.as_deref()
     }
 
     pub(crate) fn reply_of(&self, node: &str) -> Option<&HeartbeatReply> {

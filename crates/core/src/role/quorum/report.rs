@@ -10,6 +10,7 @@ use crate::eligibility::is_eligible_peer;
 use crate::io::session::RemoteReport;
 use crate::lease::Refusal;
 use crate::readiness::{NoTakeover, Readiness};
+use crate::replication::CopyState;
 use crate::role::shared::RoleShared;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -64,7 +65,7 @@ impl Quorum {
     }
 
     /// Whether a peer is still being connected, or has just become secondary and is checking whether the resource runs
-    /// there.
+    /// there, or its replica is starting or catching up.
     pub(crate) fn may_be_ready_soon(&self, node: &str) -> bool {
         let Some(reply) = self.reply_of(node) else {
             let may_be_it = |peer: &&QuorumPeer| peer.node.as_deref().is_none_or(|named| named == node);
@@ -72,9 +73,13 @@ impl Quorum {
                 |peer: &QuorumPeer| !matches!(peer.session, PeerSession::Down) && peer.unreachable.why().is_none();
             return self.lease.claim.voters().contains(node) && self.peers.iter().filter(may_be_it).any(is_connecting);
         };
-        reply.role == Role::Secondary
-            && matches!(reply.state, State::Unknown | State::Stopping)
-            && reply.readiness.script.is_none()
+        let is_checking = matches!(reply.state, State::Unknown | State::Stopping) && reply.readiness.script.is_none();
+        let is_catching_up = reply.readiness.replica.as_ref().is_some_and(|replica| match replica.state() {
+            Some(CopyState::Streaming) => reply.readiness.has(NoTakeover::Data),
+            Some(CopyState::Empty | CopyState::Diverged | CopyState::Failed) => false,
+            _ => true,
+        });
+        reply.role == Role::Secondary && (is_checking || is_catching_up)
     }
 
     /// Why `node` cannot take over the resource now. `None` if it can.
@@ -105,7 +110,10 @@ impl Quorum {
             {
                 Some(format!("{node} cannot run it: {why}"))
             }
-            Some(_) => None,
+            Some(reply) => {
+                let state = reply.readiness.replica.as_ref()?.state().filter(|state| *state != CopyState::Streaming)?;
+                Some(format!("the replica on {node} is not receiving data from this node ({state})"))
+            }
         }
     }
 

@@ -133,8 +133,16 @@ impl DaemonBench {
 
     pub(crate) fn beat(&mut self, conn: ConnId, seq: u64, state: State, vote_request: Option<VoteRequest>) {
         let voters = Voters::new(["a", "b", "c"].map(String::from)).digest();
-        let message =
-            PeerMessage::Heartbeat { seq, state, voters, vote_request, shared: None, pause: None, pinned_votes: 0 };
+        let message = PeerMessage::Heartbeat {
+            seq,
+            state,
+            voters,
+            vote_request,
+            shared: None,
+            pause: None,
+            pinned_votes: 0,
+            replica: None,
+        };
         self.peer_sends(conn, &message);
     }
 

@@ -88,7 +88,8 @@ fn any_peer_message() -> impl Strategy<Value = PeerMessage> {
                 vote_request,
                 shared,
                 pause,
-                pinned_votes
+                pinned_votes,
+                replica: None
             }),
         any::<bool>().prop_map(|released| PeerMessage::Complaint { released }),
         any_release().prop_map(PeerMessage::Release),

@@ -82,6 +82,8 @@ pub(super) fn with_vote_reply(list: List, reply: &VoteReply) -> List {
         Some(Refusal::OtherVoters { ours }) => with_voters(list.with_u8("verdict", OTHER_VOTERS), ours),
         Some(Refusal::NotRecorded) => list.with_u8("verdict", NOT_RECORDED),
         Some(Refusal::ShuttingDown) => list.with_u8("verdict", SHUTTING_DOWN),
+        // Earlier releases read this as a failure to record the vote, which also has no known end.
+        Some(Refusal::Data(veto)) => list.with_u8("verdict", NOT_RECORDED).with_str("veto", veto.into()),
     }
 }
 
@@ -96,7 +98,9 @@ pub(super) fn decode_vote_reply(list: &List, kind: u8) -> Result<VoteReply, Miss
         WAITS => Some(Refusal::UnsureOfRecord { left: left()? }),
         STALE => Some(Refusal::Stale),
         OTHER_VOTERS => Some(Refusal::OtherVoters { ours: decode_voters(list) }),
-        NOT_RECORDED => Some(Refusal::NotRecorded),
+        NOT_RECORDED => {
+            Some(list.str("veto").and_then(|name| name.parse().ok()).map_or(Refusal::NotRecorded, Refusal::Data))
+        }
         SHUTTING_DOWN => Some(Refusal::ShuttingDown),
         _ => return Err(MissingField::field("verdict")),
     };

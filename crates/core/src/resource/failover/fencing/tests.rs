@@ -29,7 +29,15 @@ fn peer_shutdown_announcement_is_ignored_while_three_voters_are_active() {
         let mut bench = DaemonBench::without_record(crate::testing::lease::lease_config(&["b"], "", ""));
         let voters = Voters::new(in_force.iter().map(ToString::to_string));
         bench.on("b", |b| (b.reply.voters, b.reply.active_voters) = (voters.digest(), voters.digest()));
-        let record = VoteRecord { holder: "a".into(), epoch: 3, hold: s(0), voters, pinned: false, pinned_for: None };
+        let record = VoteRecord {
+            holder: "a".into(),
+            epoch: 3,
+            hold: s(0),
+            voters,
+            pinned: false,
+            pinned_for: None,
+            in_sync: None,
+        };
         bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
         bench.set_role(Role::Secondary);
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
@@ -159,6 +167,7 @@ fn peer_is_fenced_only_after_it_confirms_the_same_two_voters() {
                 shared: None,
                 pause: None,
                 pinned_votes: 0,
+                replica: None,
             },
         );
         let outlook = takeover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();

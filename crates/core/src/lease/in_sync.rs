@@ -1,0 +1,94 @@
+//! The in-sync set: the copies of a replicated resource's data that have every acknowledged write. The voters record it
+//! with their votes, and only a member may become primary.
+//!
+//! [`voter`] has the rules for storing the set and judging a candidate, and [`holder`] those for changing it.
+//! `docs/replication.md` states them, with the argument for their safety.
+
+pub mod holder;
+pub mod voter;
+
+use alloc::vec::Vec;
+
+use hastmon_replica::{CopyId, Member};
+use serde::{Deserialize, Serialize};
+
+use super::rules::{Rule, is_disabled};
+
+/// One version of the in-sync set.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct InSyncSet {
+    /// The epoch of the holder that wrote it.
+    pub epoch: u64,
+    /// Increases within an epoch. Zero while the node of the first start is the only one that has ever been a member.
+    pub version: u64,
+    /// The members, sorted. The holder is always one.
+    pub members: Vec<Member>,
+    /// Whether writes wait for the members. Otherwise the set only lists the copies within `max_lag`.
+    pub is_synchronous: bool,
+    /// A log offset that every member has reached. It rises without a new version.
+    pub floor: u64,
+}
+
+impl InSyncSet {
+    /// The value by which versions are ordered.
+    pub const fn id(&self) -> (u64, u64) {
+        (self.epoch, self.version)
+    }
+
+    /// The member on this node, if it has one.
+    pub fn member_on(&self, node: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == node)
+    }
+
+    /// Checks whether a node's copy, with its log offset, may be promoted according to this version.
+    ///
+    /// # Errors
+    /// Returns why the copy may lack acknowledged writes.
+    pub fn admits(&self, node: &str, copy: CopyId, offset: u64) -> Result<(), Veto> {
+        match self.member_on(node) {
+            None if !is_disabled(Rule::OnlyMembers) => Err(Veto::NotMember),
+            Some(member) if member.copy != copy && !is_disabled(Rule::CopyIds) => Err(Veto::OtherCopy),
+            _ if offset < self.floor && !is_disabled(Rule::Floor) => Err(Veto::BehindFloor),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Why a voter refuses a candidate for a replicated resource. The names are sent to other nodes.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Hash,
+    Serialize,
+    Deserialize,
+    thiserror::Error,
+    strum::IntoStaticStr,
+    strum::EnumString,
+)]
+#[strum(serialize_all = "snake_case")]
+pub enum Veto {
+    /// The candidate is not a member.
+    #[error("the candidate is not in the in-sync set")]
+    NotMember,
+    /// The member was an earlier copy on the candidate's node.
+    #[error("the candidate's data was replaced since it was in sync")]
+    OtherCopy,
+    /// The copy has less data than it once had.
+    #[error("the candidate's data is older than it was before, like a restored backup")]
+    BehindFloor,
+    /// The candidate reports no copy or no position.
+    #[error("the candidate's copy of the data is not ready")]
+    NoCopy,
+    /// The voter knows a newer version than the candidate.
+    #[error("it knows a newer in-sync set")]
+    NewerSet,
+    /// The voter has no set, so it cannot judge.
+    #[error("it has no record of the in-sync set, and waits for a primary to send it")]
+    NoSet,
+    /// One of the two nodes does not treat the resource as replicated.
+    #[error("only one of the two nodes has replication configured, or runs a version that supports it")]
+    Unsupported,
+}

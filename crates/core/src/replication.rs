@@ -1,0 +1,112 @@
+//! The values that describe replicated data outside the resource's state machine: orders for the helper process, the
+//! status that nodes exchange, and operators' requests. `resource/replication.rs` makes the decisions.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub use hastmon_replica::{CopyId, CopyState, Goal, Member, Position, Report};
+
+use crate::config::Resource;
+use crate::lease::in_sync::InSyncSet;
+use crate::lease::in_sync::voter::Candidate;
+use crate::time::Duration;
+
+/// A goal for this node's copy.
+#[derive(Clone, Debug)]
+pub struct CopyOrder {
+    /// Identifies the reports that were made under this goal.
+    pub id: u64,
+    /// The goal.
+    pub goal: Goal,
+    /// The resource, with the replicating part that is in use.
+    pub settings: Resource,
+    /// This node's name in the resource.
+    pub node: String,
+}
+
+/// One node's copy and in-sync set. Every heartbeat and every reply of a replicated resource carries it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaStatus {
+    /// The copy, without [`Report::leader`]. `None` on a witness, and before the helper's first report.
+    pub report: Option<Report>,
+    /// How many bytes the copy is behind the primary's last known position.
+    pub lag: Option<u64>,
+    /// The in-sync set on the node's disk.
+    pub set: Option<InSyncSet>,
+    /// For each node outside `set`, how long ago it was removed, if that is known.
+    pub removed: Vec<(String, Duration)>,
+    /// The node to which this node's vote is bound.
+    pub votes_for: Option<String>,
+    /// The epoch of the node's lease, while its copy is writable and may be followed.
+    pub leads: Option<u64>,
+    /// The node has read its vote record, so a missing `set` means that it has none.
+    pub has_read_record: bool,
+    /// The node holds the lease, so `set` is at least as new as the last committed version.
+    pub is_holder: bool,
+    /// The node has committed `set`, and no change is in progress.
+    pub is_settled: bool,
+    /// See [`Candidate::is_first_start`].
+    pub is_first_start: bool,
+    /// With two voters: the node takes its peer to be off, so it may change the set alone.
+    pub is_alone: bool,
+    /// An operator wants the copy cloned again, so it must leave the set.
+    pub wants_rebuild: bool,
+}
+
+impl ReplicaStatus {
+    pub(crate) fn state(&self) -> Option<CopyState> {
+        Some(self.report.as_ref()?.state)
+    }
+
+    pub(crate) fn copy(&self) -> Option<CopyId> {
+        self.report.as_ref()?.copy
+    }
+
+    pub(crate) fn position(&self) -> Option<Position> {
+        self.report.as_ref()?.position
+    }
+
+    pub(crate) fn as_candidate<'a>(&'a self, node: &'a str) -> Candidate<'a> {
+        let copy = self.copy().zip(self.position().map(|position| position.offset));
+        Candidate { node, copy, set: self.set.as_ref(), is_first_start: self.is_first_start }
+    }
+}
+
+/// A request of an operator or a script about the replicated data on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaCommand {
+    /// Makes the in-sync set consist of this primary and these nodes.
+    InSync(Vec<String>),
+    /// Stops the standby and starts it again.
+    Restart,
+    /// Replaces the standby's data with a new clone.
+    Rebuild,
+}
+
+/// One data node's copy, as shown to the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyDetail {
+    /// The node's name.
+    pub node: String,
+    /// The copy's state. `None` if the node is not heard.
+    pub state: Option<CopyState>,
+    /// Progress or a problem.
+    pub detail: Option<String>,
+    /// Whether the in-sync set allows this copy to be promoted. With `replication async`: it is within `max_lag`.
+    pub is_in_sync: bool,
+    /// How many bytes the copy is behind the primary.
+    pub lag: Option<u64>,
+    /// For a copy that is not in sync: for how long it has been missing writes, if that is known.
+    pub missing_for: Option<Duration>,
+}
+
+/// The replication of a resource, as shown to the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationDetail {
+    /// Whether writes wait for the in-sync copies.
+    pub is_synchronous: bool,
+    /// The data nodes, in the order of the configuration.
+    pub copies: Vec<CopyDetail>,
+    /// The data that `role primary --force` on this node would or might lose, in whole sentences.
+    pub force_warning: String,
+}

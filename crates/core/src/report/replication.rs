@@ -1,0 +1,152 @@
+//! Describes the copies of replicated data on all nodes, for `status` and `explain`.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::config::ReplicationMode;
+use crate::pause::TimeOfDay;
+use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
+use crate::resource::Supervisor;
+use crate::time::Instant;
+use crate::wire::detail::{StatusDetail, StatusProblem};
+
+/// Formats a number of bytes for people, such as "1.5 MB".
+pub fn human_bytes(bytes: u64) -> String {
+    match [(1 << 30, "GB"), (1 << 20, "MB"), (1 << 10, "kB")].into_iter().find(|(size, _)| bytes >= *size) {
+        Some((size, unit)) => format!("{}.{} {unit}", bytes / size, bytes % size * 10 / size),
+        None => format!("{bytes} B"),
+    }
+}
+
+impl CopyDetail {
+    /// Describes the copy, for example "b: streaming, in sync, lag 0 B".
+    pub fn describe(&self, is_synchronous: bool) -> String {
+        let membership = match (self.is_in_sync, is_synchronous) {
+            (true, _) if self.state == Some(CopyState::Writable) => "",
+            (true, true) => ", in sync",
+            (true, false) => ", within max_lag",
+            (false, true) => ", NOT in sync",
+            (false, false) => ", NOT within max_lag",
+        };
+        let lag = self.lag.map_or(String::new(), |lag| format!(", lag {}", human_bytes(lag)));
+        let detail = self.detail.as_ref().map_or(String::new(), |detail| format!(" ({detail})"));
+        format!("{}: {}{membership}{lag}{detail}", self.node, self.state.map_or("not heard", CopyState::as_str))
+    }
+}
+
+/// The copies on all data nodes. `None` if the resource is not replicated.
+pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetail> {
+    let own = supervisor.replica_status(now)?;
+    let (me, set) = (supervisor.inbound().me(), supervisor.inbound().in_sync().newest());
+    let copy = |node: &str| {
+        let status = if node == me { Some(&*own) } else { supervisor.shown_status(now, node) };
+        let report = status.and_then(|status| status.report.as_ref());
+        let is_member = set.and_then(|set| set.member_on(node)).is_some_and(|member| {
+            report.is_none_or(|report| {
+                report.state != CopyState::Empty && report.copy.is_none_or(|copy| copy == member.copy)
+            })
+        });
+        // Only the position of a standby without a primary is final. Any other may be older than the floor.
+        let position = report.filter(|report| report.state == CopyState::Standby).and_then(|report| report.position);
+        CopyDetail {
+            node: node.to_string(),
+            state: report.map(|report| report.state),
+            detail: report.and_then(|report| report.detail.clone()),
+            is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
+            lag: status.and_then(|status| status.lag),
+            missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
+        }
+    };
+    let copies: Vec<CopyDetail> = supervisor.data_nodes().map(copy).collect();
+    let force_warning = force_warning(supervisor, &copies);
+    Some(ReplicationDetail { is_synchronous: supervisor.is_synchronous(), copies, force_warning })
+}
+
+fn in_sync_nodes(copies: &[CopyDetail]) -> Vec<&str> {
+    copies.iter().filter(|copy| copy.is_in_sync).map(|copy| copy.node.as_str()).collect()
+}
+
+fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
+    let (me, set) = (supervisor.inbound().me(), supervisor.inbound().in_sync().newest());
+    let own = copies.iter().find(|copy| copy.node == me);
+    let loss = match (own, set) {
+        (None, _) => return format!("{me} has no copy of the data, so it cannot become primary."),
+        (_, None) => format!("{me} has no record of which copies are in sync, so it may lack any number of writes."),
+        (Some(own), _) if own.is_in_sync => {
+            format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
+        }
+        (Some(own), Some(set)) => {
+            let position = supervisor.copy_report().and_then(|report| report.position);
+            let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
+            let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", human_bytes(bytes)));
+            let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
+                seconds @ ..120 => format!(" of the last {seconds} seconds"),
+                seconds => format!(" of the last {} minutes", seconds.div_ceil(60)),
+            });
+            format!("{me} is NOT in sync: it is missing writes{when}{amount}.")
+        }
+    };
+    format!("{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.")
+}
+
+fn is_strict(supervisor: &Supervisor) -> bool {
+    supervisor.settings().replication.as_ref().is_some_and(|replication| replication.mode == ReplicationMode::Strict)
+}
+
+pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+    let Some(ReplicationDetail { copies, .. }) = &detail.replication else { return Vec::new() };
+    let failed = copies.iter().filter(|copy| copy.state == Some(CopyState::Failed)).map(|copy| {
+        let why = copy.detail.as_deref().unwrap_or("no reason is known");
+        StatusProblem::new(detail.runs_on.is_none(), format!("the copy on {} has failed: {why}", copy.node))
+    });
+    let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
+    let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
+    let summary = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
+        (Some(_), _) if is_strict(supervisor) && !has_replica => {
+            Some((true, "writes wait: no replica is known to be streaming (replication strict)".to_string()))
+        }
+        (Some(_), [only]) if copies.len() > 1 => Some((false, format!("{only} has the only in-sync copy of the data"))),
+        (Some(_), _) => {
+            (!has_replica && copies.len() > 1).then(|| (false, "no replica is known to be streaming".into()))
+        }
+        (None, _) if copies.iter().all(|copy| copy.state == Some(CopyState::Empty)) => {
+            Some((true, "no node has any data: create or restore the database on one node".to_string()))
+        }
+        (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
+        (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
+    };
+    failed.chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, text))).collect()
+}
+
+/// The sentences of `explain`: the state of each copy, and which copies may take over.
+pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+    let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
+    let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
+    if supervisor.inbound().in_sync().newest().is_none() {
+        sentences
+            .push("This node has no in-sync set yet. A first start needs all nodes, and uses the newest data.".into());
+        return sentences;
+    }
+    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync) {
+        let since =
+            missing_for.map(|span| format!(" made since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
+        sentences.push(format!("{node} is missing writes{}, so it may not take over.", since.unwrap_or_default()));
+    }
+    sentences.push(String::from(match is_synchronous {
+        true if is_strict(supervisor) => {
+            "Each write waits for all in-sync copies. Without a replica, writes block (replication strict)."
+        }
+        true => "Each write waits for all in-sync copies. A lost replica is removed from them, and writes continue.",
+        false => "Writes do not wait for replicas, so a failover can lose the last ones (replication async).",
+    }));
+    if detail.runs_on.is_none()
+        && !copies.iter().any(|copy| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed))
+    {
+        sentences.push(format!(
+            "No in-sync copy is available. Bring one back if you can. To accept the loss of writes instead, run this on the node with the best data: hastmonctl role --force primary {}",
+            supervisor.settings().name
+        ));
+    }
+    sentences
+}

@@ -1,0 +1,43 @@
+//! Keeps the in-sync set of a replicated resource in this node's vote record.
+
+use super::Inbound;
+use crate::config::Resource;
+use crate::lease::in_sync::InSyncSet;
+use crate::lease::in_sync::voter::InSyncVoter;
+use crate::resource::context::Context;
+use crate::time::Duration;
+
+/// A floor that has risen is written this often. It rises all the time on a busy database, and the one on disk matters
+/// only after all nodes have restarted.
+const FLOOR_WRITE_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Inbound {
+    /// The in-sync set as this node knows it.
+    pub(crate) const fn in_sync(&self) -> &InSyncVoter {
+        &self.in_sync
+    }
+
+    /// Adopts a version of the set if it is newer. Does nothing before the vote record has been read.
+    pub(crate) fn learn_set(&mut self, set: &InSyncSet, is_from_holder: bool) {
+        if let Some(voter) = &mut self.voter {
+            // The next holder's versions must be newer than this one.
+            voter.observe_epoch(set.epoch);
+            self.in_sync.learn(set, is_from_holder);
+        }
+    }
+
+    /// Writes the set if it has changed. Renewals do not wait for that, so a full disk costs no lease.
+    pub(crate) fn record_set(&mut self, cx: &mut Context<'_>, settings: &Resource) {
+        if settings.replication.is_none() {
+            self.in_sync.forget();
+        }
+        let is_due = !self.in_sync.is_version_recorded() || cx.now >= self.write_floor_at;
+        if self.in_sync.is_recorded() || !is_due || !self.writing.is_empty() || cx.now < self.retry_write_at {
+            return;
+        }
+        if let Some(record) = self.voter.as_ref().and_then(|voter| voter.record(cx.now)) {
+            self.write_floor_at = cx.now + FLOOR_WRITE_INTERVAL;
+            self.write_record(cx, settings, record);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The requests of operators and scripts about replicated data: `in-sync`, `replica restart` and `replica rebuild`.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::config::ReplicationMode;
+use crate::io::action::Action;
+use crate::io::ids::ConnId;
+use crate::replication::{CopyState, Goal, Member, ReplicaCommand};
+use crate::resource::{Context, Supervisor};
+use crate::time::{Duration, Instant};
+use crate::types::Role;
+use crate::wire::reply::PauseReply;
+
+/// A command that has not finished after this time fails. One of two hosts may first have to fence the other.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// A script may see a replica streaming before the replica's daemon has reported that. It gets this many heartbeats.
+const REPORT_BEATS: u32 = 4;
+
+type Outcome = Result<String, String>;
+
+/// A command that waits for its reply.
+#[derive(Debug)]
+pub(super) struct PendingCommand {
+    conn: ConnId,
+    command: ReplicaCommand,
+    began: Instant,
+}
+
+impl PendingCommand {
+    pub(super) fn is_restart(&self) -> bool {
+        self.command == ReplicaCommand::Restart
+    }
+
+    pub(super) fn reply(self, cx: &mut Context<'_>, outcome: Outcome) {
+        let message = PauseReply { entries: [outcome].into() }.encode();
+        cx.out.push(Action::Reply { conn: self.conn, message, keep: false });
+    }
+}
+
+impl Supervisor {
+    /// Accepts a command. It replaces one that is still waiting, whose script may have been killed.
+    pub(crate) fn on_replica_command(&mut self, cx: &mut Context<'_>, conn: ConnId, command: ReplicaCommand) {
+        let pending = PendingCommand { conn, command, began: cx.now };
+        if let Err(why) = self.may_run(&pending.command) {
+            return pending.reply(cx, Err(why));
+        }
+        if let Some(earlier) = self.replicas.as_mut().and_then(|replicas| replicas.command.replace(pending)) {
+            earlier.reply(cx, Err("a later command has replaced this one".into()));
+        }
+    }
+
+    fn may_run(&self, command: &ReplicaCommand) -> Result<(), String> {
+        let (name, me) = (&self.settings.name, self.inbound.me());
+        if self.replicas.is_none() || self.managed_part().is_none() || self.leaving {
+            return Err(format!("this node manages no replicated data for {name}"));
+        }
+        let ReplicaCommand::InSync(nodes) = command else {
+            return match self.role {
+                _ if self.is_paused() => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
+                Role::Secondary => Ok(()),
+                Role::Primary => Err(format!("this node is the primary; first run: hastmonctl switchover {name}")),
+                role => Err(format!("this node has the role {role}, and runs no replica")),
+            };
+        };
+        if !self.is_set_managed_by_script() {
+            return Err(format!(
+                "hastmon maintains the in-sync set of {name}; only a script with synchronous replication changes it"
+            ));
+        }
+        if let Some(unknown) = nodes.iter().find(|node| self.data_nodes().all(|known| known != *node)) {
+            let known: Vec<&str> = self.data_nodes().collect();
+            return Err(format!("{} is not a data node of {name}: {}", unknown.escape_debug(), known.join(" ")));
+        }
+        if self.replication_mode() == Some(ReplicationMode::Strict) && nodes.iter().all(|node| node == me) {
+            return Err("with `replication strict`, the primary must not be the only in-sync copy".into());
+        }
+        if self.role == Role::Primary { Ok(()) } else { Err("only the primary can change the in-sync set".into()) }
+    }
+
+    /// Advances the waiting command, and replies when it has finished.
+    pub(super) fn check_replica_command(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        let pending = self.replicas.as_ref()?.command.as_ref()?;
+        let (command, waited) = (pending.command.clone(), cx.now.since(pending.began));
+        let outcome = match (self.may_run(&command), command) {
+            (Err(why), _) => Err(why),
+            _ if waited >= COMMAND_TIMEOUT => Err(format!(
+                "not finished after {COMMAND_TIMEOUT:?}, but it may still take effect; see hastmonctl explain {}",
+                self.settings.name
+            )),
+            (_, ReplicaCommand::InSync(nodes)) => self.set_in_sync(cx.now, &nodes, waited)?,
+            (_, ReplicaCommand::Rebuild) => self.begin_rebuild(cx.now),
+            (_, ReplicaCommand::Restart) => {
+                let report =
+                    self.replicas.as_ref().filter(|replicas| replicas.goal() == Some(&Goal::Stop))?.current_report()?;
+                matches!(report.state, CopyState::Down | CopyState::Empty)
+                    .then(|| Ok("the replica has stopped and is starting again".into()))?
+            }
+        };
+        self.replicas.as_mut()?.command.take().map(|pending| pending.reply(cx, outcome))
+    }
+
+    fn begin_rebuild(&mut self, now: Instant) -> Outcome {
+        let (primary, _) = self.leader(now).ok_or("no primary is running, so there is nothing to clone from")?;
+        let message = format!("the replica will be cloned again from {primary}; hastmonctl status shows the progress");
+        let copy = self.copy_report().and_then(|report| report.copy);
+        let copy = copy.ok_or("this node has no complete copy; hastmonctl status shows what it is doing")?;
+        self.replicas.iter_mut().for_each(|replicas| replicas.rebuild = Some(copy));
+        Ok(message)
+    }
+
+    /// Proposes the set that a script asks for. Returns the outcome once that set is committed.
+    fn set_in_sync(&mut self, now: Instant, nodes: &[String], waited: Duration) -> Option<Outcome> {
+        let holder = &self.lead()?.holder;
+        let known = self.inbound.in_sync().newest().filter(|set| set.is_synchronous);
+        let mut wanted: Vec<Member> = Vec::new();
+        for node in
+            self.data_nodes().filter(|node| *node != holder.me().node && nodes.iter().any(|named| named == node))
+        {
+            let member =
+                known.and_then(|set| set.member_on(node)).filter(|_| !(holder.is_new() && self.runs_by_force()));
+            match member.cloned().or_else(|| self.streaming_copy(now, node, known.map_or(0, |set| set.floor))) {
+                Some(member) => wanted.push(member),
+                None if waited < self.settings.heartbeat_interval * REPORT_BEATS => return None,
+                None => return Some(Err(format!("{node} does not report a copy that is streaming and up to date"))),
+            }
+        }
+        let is_done =
+            |members: &[Member]| members.len() == wanted.len() + 1 && wanted.iter().all(|one| members.contains(one));
+        if let Some(set) = holder.settled().filter(|set| set.is_synchronous && is_done(&set.members)) {
+            let nodes: Vec<&str> = set.members.iter().map(|member| member.node.as_str()).collect();
+            return Some(Ok(format!("in sync: {}", nodes.join(" "))));
+        }
+        self.propose_set(now, wanted);
+        None
+    }
+}

@@ -1,0 +1,238 @@
+//! Decides whether this node's copy may be promoted, and whether another copy should go first.
+//!
+//! The voters check the in-sync set again, each with its own record. The check here keeps a node from campaigning
+//! without a chance, and covers a holder whose copy has changed since the election.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::eligibility::{CopyFacts, is_eligible_peer};
+use crate::lease::in_sync::voter::is_first_start;
+use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::rules::{Rule, is_disabled};
+use crate::replication::{CopyState, Report};
+use crate::resource::Supervisor;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+
+/// After the primary is lost, replicas get this long to report their final positions.
+const FINAL_POSITION_WAIT: Duration = Duration::from_millis(500);
+/// A more advanced replica gets this many heartbeats to win, beyond the time in which votes can still be bound.
+const HEAD_START_BEATS: u32 = 3;
+/// Asynchronous replication: a holder waits this long for a node that has more data but is not ready to take over.
+const MORE_DATA_WAIT: Duration = Duration::from_secs(30);
+
+/// Why a copy cannot be promoted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The answer is expected in a moment.
+    Pending(String),
+    /// The copy may become ready without a primary.
+    Unready(String),
+    /// The copy lacks data, or may lack it.
+    Unfit(String),
+}
+
+fn describe_veto(veto: Veto, set: &InSyncSet) -> String {
+    match veto {
+        Veto::OtherCopy => "its data was replaced since it was last in sync".into(),
+        Veto::BehindFloor if set.is_synchronous => "its data has gone back in time, like a restored backup".into(),
+        _ if set.is_synchronous => "its copy of the data is not in sync".into(),
+        _ => "its copy of the data is not known to be within max_lag".into(),
+    }
+}
+
+fn is_admitted(set: &InSyncSet, node: &str, report: &Report) -> bool {
+    report.copy.zip(report.position).is_some_and(|(copy, at)| set.admits(node, copy, at.offset).is_ok())
+}
+
+impl Supervisor {
+    /// Checks whether this node's copy may be promoted now.
+    pub(super) fn check_copy(&self, now: Instant) -> Result<(), Obstacle> {
+        let report = self.copy_report().filter(|_| self.inbound.voter().is_some());
+        let report =
+            report.ok_or_else(|| Obstacle::Pending("its copy of the data has not been examined yet".into()))?;
+        if report.state == CopyState::Empty {
+            return Err(Obstacle::Unfit("it has no copy of the data yet".into()));
+        }
+        let ready = report.copy.zip(report.position).filter(|_| report.state.is_promotable());
+        let (copy, position) =
+            ready.ok_or_else(|| Obstacle::Unready(format!("its copy of the data is not ready ({})", report.state)))?;
+        let is_running = self.holds_lease(now) && report.state == CopyState::Writable;
+        let set = match self.inbound.in_sync().newest() {
+            _ if self.runs_by_force() => return Ok(()),
+            None if is_running => return Ok(()),
+            None => return self.check_first_start(now).map_err(Obstacle::Unfit),
+            Some(set) => set,
+        };
+        match set.admits(self.inbound.me(), copy, position.offset) {
+            Ok(()) if is_running => Ok(()),
+            Ok(()) if set.is_synchronous => self.check_absent_peer(now),
+            Ok(()) => self.check_final_position(now, set),
+            Err(_) if !set.is_synchronous && self.is_best_remaining(now, set) => Ok(()),
+            Err(veto) => Err(Obstacle::Unfit(describe_veto(veto, set))),
+        }
+    }
+
+    /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
+    fn check_absent_peer(&self, now: Instant) -> Result<(), Obstacle> {
+        let knows = self.replicas.as_ref().is_some_and(|replicas| replicas.knows_peers_set);
+        match self
+            .peer_known_off()
+            .filter(|peer| self.recent_status(now, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
+        {
+            Some(peer) if !knows && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
+                "{peer} may have accepted writes alone while this node was off; start {peer}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Asynchronous replication: a holder is not promoted while a reachable member has more data. A switchover therefore
+    /// loses nothing: if the target cannot get the rest, the resource returns to the old primary.
+    fn check_final_position(&self, now: Instant, set: &InSyncSet) -> Result<(), Obstacle> {
+        let Some((since, _)) = self.since.as_ref().filter(|_| self.role == Role::Primary && self.holds_lease(now))
+        else {
+            return Ok(());
+        };
+        let (own, waited) = (self.copy_report().and_then(|report| report.position), now.since(*since));
+        for (node, status) in self.recent_copies(now) {
+            let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
+            let has_more = report.position > own && report.state != CopyState::Failed;
+            if has_more && waited >= FINAL_POSITION_WAIT && self.is_eligible_node(node) {
+                return Err(Obstacle::Unfit(format!("{node} has writes that did not reach this node")));
+            }
+            let is_reached =
+                waited < FINAL_POSITION_WAIT || self.quorum().is_some_and(|quorum| quorum.is_connected(node));
+            if (has_more || report.state == CopyState::Writable) && is_reached && waited < MORE_DATA_WAIT {
+                return Err(Obstacle::Pending(format!("the last writes of {node} have not arrived yet")));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_eligible_node(&self, node: &str) -> bool {
+        self.quorum().and_then(|quorum| quorum.reply_of(node)).is_some_and(is_eligible_peer)
+    }
+
+    /// Asynchronous replication: whether no member is left, and this copy is the most advanced of all. This is the case
+    /// when all servers of a store in memory have restarted.
+    fn is_best_remaining(&self, now: Instant, set: &InSyncSet) -> bool {
+        let mut others = self.recent_copies(now).filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
+        !others.any(|(node, report)| is_admitted(set, node, report)) && self.check_most_advanced(now).is_ok()
+    }
+
+    /// Whether voters without a set may vote for this node.
+    pub(super) fn may_start_first(&self, now: Instant) -> bool {
+        match self.inbound.in_sync().newest() {
+            None => self.copy_report().is_some() && self.check_first_start(now).is_ok(),
+            // The first primary failed before its set reached a quorum.
+            Some(set) => set.version == 0 && self.check_no_earlier_primary(now).is_ok(),
+        }
+    }
+
+    fn check_first_start(&self, now: Instant) -> Result<(), String> {
+        self.check_no_earlier_primary(now).and_then(|()| self.check_most_advanced(now))
+    }
+
+    fn check_no_earlier_primary(&self, now: Instant) -> Result<(), String> {
+        let me = self.inbound.me();
+        let others = self.settings.nodes.iter().filter(|node| *node != me);
+        let heard = |node: &str| self.recent_status(now, node).filter(|status| status.has_read_record);
+        let sets = others.clone().filter_map(|node| heard(node)).map(|status| status.set.as_ref());
+        if !is_first_start(me, sets.chain([self.inbound.in_sync().newest()])) {
+            return Err("it has no record of which copies are in sync, and needs a primary to send it".into());
+        }
+        let missing: Vec<&str> = others.map(String::as_str).filter(|node| heard(node).is_none()).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "the first start needs all nodes, with replication in their configuration; waiting for {}",
+            missing.join(" and ")
+        ))
+    }
+
+    /// Checks that every other data node is heard, and has nothing that this copy lacks.
+    fn check_most_advanced(&self, now: Instant) -> Result<(), String> {
+        let me = self.inbound.me();
+        let (database, own) = self.copy_report().map_or((None, None), |own| (own.database.as_ref(), own.position));
+        for node in self.data_nodes().filter(|node| *node != me) {
+            let report = self.recent_status(now, node).and_then(|status| status.report.as_ref());
+            let report = report.ok_or_else(|| format!("the copy on {node} has not been examined yet"))?;
+            if report.state == CopyState::Empty {
+                continue;
+            }
+            let choose = "move the unwanted data out of the way on one of them";
+            if let Some((ours, theirs)) = database.zip(report.database.as_ref()).filter(|(ours, theirs)| ours != theirs)
+            {
+                return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}); {choose}"));
+            }
+            let Some((theirs, own)) = report.position.filter(|_| report.state.is_promotable()).zip(own) else {
+                return Err(format!("the copy on {node} cannot be compared yet ({})", report.state));
+            };
+            if theirs > own {
+                return Err(format!("{node} has newer data"));
+            }
+            if theirs.offset > own.offset && self.inbound.in_sync().newest().is_none() {
+                return Err(format!("the data on {me} and on {node} has been changed separately; {choose}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this secondary leaves the takeover to a more advanced replica. The wait is bounded, because that replica
+    /// may be unable to win. The target of a switchover does not wait.
+    pub(in crate::resource) fn has_better_copy_elsewhere(&self, now: Instant) -> bool {
+        let Some(replicas) = &self.replicas else { return false };
+        let (me, heartbeat) = (Some(self.inbound.me()), self.settings.heartbeat_interval);
+        let is_chosen = self.inbound.voter().and_then(|voter| voter.reserved_for(now)) == me
+            || self.inbound.bound(now).map(|bound| bound.holder) == me;
+        let limit = self.silent_at() + self.settings.lease + self.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
+        if is_chosen || now >= limit {
+            return false;
+        }
+        let is_early = replicas.led_at.is_some_and(|at| now.since(at) < FINAL_POSITION_WAIT);
+        let own = replicas.report().and_then(|report| report.position);
+        let mut rivals = self.data_nodes().filter(|node| self.is_eligible_node(node));
+        rivals.any(|node| {
+            let is_streaming = self.status_within(now, node, Duration::MAX).and_then(|status| status.state())
+                == Some(CopyState::Streaming);
+            (is_early && is_streaming) || self.recent_status(now, node).is_some_and(|status| status.position() > own)
+        })
+    }
+
+    /// The inputs of the eligibility test and of `start` that concern the data.
+    pub(in crate::resource) fn copy_facts(&self, now: Instant) -> CopyFacts {
+        if self.settings.replication.is_none() || self.role == Role::Witness {
+            return CopyFacts::default();
+        }
+        let checking = || CopyFacts { bar: None, wait: Some("its copy of the data is being checked".into()) };
+        if let Some((replicas, lead)) =
+            self.replicas.as_ref().and_then(|replicas| Some((replicas, replicas.lead.as_ref()?)))
+        {
+            // When `status` finds a part down, the last report may be from before the server died.
+            let is_confirmed = !lead.was_running
+                && self.state() != Some(State::Run)
+                && replicas.current_report().is_some_and(|report| lead.is_intact(report));
+            return if is_confirmed { CopyFacts::default() } else { checking() };
+        }
+        let is_primary = self.role == Role::Primary;
+        let (why, is_barred) = match self.check_copy(now) {
+            Ok(()) => return checking(),
+            // Before its first step, a new role machine does not show its lease, which may be forced.
+            Err(_) if is_primary && self.role_machine().is_none() => return checking(),
+            Err(Obstacle::Pending(why)) => (why, !is_primary),
+            Err(Obstacle::Unready(why)) => {
+                // A server that ran through a restart of the daemon may just have been slow to answer.
+                let may_leave = self.state() != Some(State::Run)
+                    || self.copy_report().is_some_and(|report| report.state == CopyState::Failed);
+                let has_alternative = self.quorum().is_some_and(|quorum| quorum.has_alternative());
+                (why, !is_primary || (may_leave && has_alternative && !self.runs_by_force()))
+            }
+            Err(Obstacle::Unfit(why)) => (why, true),
+        };
+        CopyFacts { bar: is_barred.then(|| why.clone()), wait: Some(why) }
+    }
+}

@@ -1,0 +1,311 @@
+//! Tests of replication with whole daemons and an ideal store. The simulator has the random faults.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use hastmon_replica::{LeaderReport, Rebuild};
+
+use crate::event::Event;
+use crate::hooks::Hook;
+use crate::lease::record::VoteRecord;
+use crate::node::{Action, Input};
+use crate::replication::{CopyId, CopyState, Goal, Position, ReplicaCommand, Report};
+use crate::report::explain::explain;
+use crate::testing::net::{A, B, C, Net};
+use crate::testing::{RESOURCE, ms};
+use crate::types::Role;
+use crate::wire::request::Request;
+
+const DATABASE: &str = "postgresql /data";
+
+#[derive(Clone, Debug, Default)]
+struct Store {
+    goal: Option<(u64, Goal)>,
+    copy: Option<CopyId>,
+    database: u8,
+    offset: u64,
+    /// Replication does not reach this store.
+    is_cut_off: bool,
+    is_down: bool,
+}
+
+struct Cluster {
+    net: Net,
+    file: String,
+    stores: [Store; 3],
+    /// How much of each node's action log has been read.
+    read: [usize; 3],
+    acknowledged: u64,
+}
+
+impl Cluster {
+    /// `third` is the keyword of node c. Only `first` has data.
+    fn starting(third: &str, lines: &str, first: usize) -> Self {
+        let nodes =
+            format!("secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2\n{third} c 10.0.0.3");
+        let file = format!("{nodes}\nresource {RESOURCE} {{\n{lines}\n}}");
+        let mut stores: [Store; 3] = Default::default();
+        stores[first].copy = Some(CopyId(1));
+        Self { net: Net::of([file.as_str(); 3]), file, stores, read: [0; 3], acknowledged: 0 }
+    }
+
+    fn running(third: &str, lines: &str) -> Self {
+        let mut cluster = Self::starting(third, lines, A);
+        cluster.run(15_000);
+        assert_eq!(cluster.primary(), Some(A), "{:?}", cluster.net.events(A));
+        cluster
+    }
+
+    fn primary(&self) -> Option<usize> {
+        [A, B, C].into_iter().find(|at| self.net.runs(*at, RESOURCE))
+    }
+
+    fn members(&self) -> Vec<&str> {
+        let set = self.net.resource(C, RESOURCE).inbound().in_sync().published();
+        set.iter().flat_map(|set| &set.members).map(|member| member.node.as_str()).collect()
+    }
+
+    fn streams(&self, at: usize) -> bool {
+        let store = &self.stores[at];
+        matches!(store.goal, Some((_, Goal::Follow { .. })))
+            && !store.is_cut_off
+            && !store.is_down
+            && self.primary().is_some()
+    }
+
+    /// Lets time pass while a client writes. Returns whether the last write was acknowledged.
+    fn run(&mut self, millis: u64) -> bool {
+        (0..millis / 50).fold(false, |_, _| {
+            self.net.wait(ms(50));
+            let is_acknowledged = self.write().is_some();
+            [A, B, C].into_iter().for_each(|at| _ = self.report(at));
+            is_acknowledged
+        })
+    }
+
+    fn write(&mut self) -> Option<()> {
+        let primary = self.primary()?;
+        self.stores[primary].offset += 1;
+        let Store { offset, goal, .. } = self.stores[primary].clone();
+        for at in [A, B, C].into_iter().filter(|at| self.streams(*at)).collect::<Vec<_>>() {
+            let store = &mut self.stores[at];
+            let Some((_, Goal::Follow { rebuild, .. })) = store.goal else { continue };
+            if store.copy.is_none_or(|copy| rebuild == Rebuild::Replace(copy)) {
+                store.copy = Some(CopyId(offset * 10 + at as u64));
+            }
+            store.offset = offset;
+        }
+        let Goal::Lead { wait_for, .. } = goal?.1 else { return None };
+        let has_it = |copy| self.stores.iter().any(|store| store.copy == Some(copy) && store.offset == offset);
+        wait_for?.iter().all(|member| has_it(member.copy)).then(|| self.acknowledged = offset)
+    }
+
+    fn report(&mut self, at: usize) -> Option<()> {
+        let log = &self.net.nodes[at].log;
+        for action in &log[core::mem::replace(&mut self.read[at], log.len())..] {
+            if let Action::SetCopyGoal(order) = action {
+                self.stores[at].goal = Some((order.id, order.goal.clone()));
+            }
+        }
+        let Store { goal, copy, database, offset, is_down, .. } = self.stores[at].clone();
+        let (id, goal) = goal?;
+        let state = match copy {
+            None => CopyState::Empty,
+            _ if is_down || goal == Goal::Stop => CopyState::Down,
+            _ if self.primary() == Some(at) => CopyState::Writable,
+            _ if self.streams(at) => CopyState::Streaming,
+            _ => CopyState::Standby,
+        };
+        let followers = [A, B, C].into_iter().filter(|at| self.streams(*at)).map(|at| &self.stores[at]);
+        let followers = followers.filter_map(|store| Some((store.copy?, store.offset))).collect();
+        let leader = Some(LeaderReport { followers, waits_since: Some(offset), floor: Some(self.acknowledged) });
+        let (database, position) = (Some(database.to_string()), Some(Position { generation: 0, offset }));
+        let report = Report { state, copy, database, position, leader, ..Report::default() };
+        self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report });
+        Some(())
+    }
+
+    fn crash_server(&mut self, at: usize) {
+        self.stores[at].is_down = true;
+        self.net.nodes[at].host.running.clear();
+    }
+
+    fn power_off(&mut self, at: usize) {
+        self.crash_server(at);
+        self.net.kill(at);
+    }
+
+    fn switch_over(&mut self, from: usize, to: &str) {
+        self.net.control(from, &Request::Switchover { resource: RESOURCE.into(), to: Some(to.into()) });
+    }
+
+    fn command(&mut self, at: usize, command: ReplicaCommand) {
+        self.net.control(at, &Request::Replica { resource: RESOURCE.into(), command });
+    }
+
+    #[track_caller]
+    fn assert_shows(&self, at: usize, text: &str) {
+        let explained = explain((self.net.now, 1_000_000), self.net.resource(at, RESOURCE), None);
+        let replies: Vec<_> =
+            self.net.nodes[at].log.iter().filter(|action| matches!(action, Action::Reply { .. })).collect();
+        let shown = format!("{:?}\n{explained:?}\n{replies:?}", self.net.detail(at, RESOURCE));
+        assert!(shown.contains(text), "{shown}");
+    }
+}
+
+#[test]
+fn first_start_uses_the_node_with_data_and_records_the_set() {
+    let mut cluster = Cluster::starting("witness", DATABASE, B);
+    assert!(cluster.run(15_000), "{:?}", cluster.net.events(B));
+    assert_eq!((cluster.primary(), cluster.members()), (Some(B), ["a", "b"].into()));
+    assert_eq!([A, B, C].map(|at| cluster.net.detail(at, RESOURCE).problems), [[], [], []]);
+    let mut records = cluster.net.nodes[C].log.iter().rev();
+    let record =
+        records.find_map(|action| if let Action::RecordVote { record, .. } = action { Some(record) } else { None });
+    let record = record.unwrap();
+    assert!(record.in_sync.is_some());
+    assert_eq!(VoteRecord::from_text(&record.to_text()).unwrap().in_sync, record.in_sync);
+}
+
+#[test]
+fn first_start_refuses_different_databases_and_waits_for_all_nodes() {
+    let mut cluster = Cluster::starting("witness", DATABASE, A);
+    (cluster.stores[B].copy, cluster.stores[B].database) = (Some(CopyId(2)), 7);
+    cluster.run(10_000);
+    cluster.assert_shows(A, "a and b hold different databases (0 and 7)");
+    cluster.power_off(B);
+    cluster.run(10_000);
+    cluster.assert_shows(A, "waiting for b");
+    assert_eq!(cluster.primary(), None);
+}
+
+#[test]
+fn replica_takes_over_at_once_when_the_server_dies() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.crash_server(A);
+    assert!(cluster.run(600), "{:?}", [A, B].map(|at| cluster.net.events(at)));
+    assert_eq!((cluster.primary(), cluster.members()), (Some(B), ["b"].into()));
+}
+
+#[test]
+fn only_copy_is_restarted_in_place() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.power_off(B);
+    assert!(cluster.run(3000));
+    cluster.crash_server(A);
+    cluster.run(5000);
+    cluster.stores[A].is_down = false;
+    assert!(cluster.run(2000), "{:?}", cluster.net.events(A));
+}
+
+#[test]
+fn replica_that_missed_writes_takes_over_only_by_force() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.stores[B].is_cut_off = true;
+    assert!(cluster.run(8000));
+    cluster.assert_shows(C, "a has the only in-sync copy");
+    assert!(
+        cluster.net.events(A).iter().any(|event| matches!(event, Event::OnlyCopy { .. }) && event.triggers_notify())
+    );
+    cluster.power_off(A);
+    cluster.net.set_role(B, Role::Primary);
+    cluster.run(20_000);
+    assert_eq!(cluster.primary(), None);
+    cluster.assert_shows(B, "b is missing writes made since");
+    cluster.net.control(B, &Request::SetRole { role: Role::Primary, resources: [RESOURCE.into()].into(), force: true });
+    assert!(cluster.run(5000), "{:?}", cluster.net.events(B));
+    assert_eq!(cluster.members(), ["b"]);
+    assert!(!cluster.net.resource(B, RESOURCE).runs_by_force());
+}
+
+#[test]
+fn restored_backup_is_not_promoted() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.power_off(A);
+    cluster.stores[B].offset = 1;
+    cluster.run(15_000);
+    assert_eq!(cluster.primary(), None);
+    cluster.assert_shows(B, "like a restored backup");
+}
+
+#[test]
+fn strict_mode_blocks_writes_and_keeps_the_last_replica_eligible() {
+    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication strict"));
+    cluster.stores[B].is_cut_off = true;
+    assert!(!cluster.run(10_000));
+    cluster.assert_shows(A, "writes wait");
+    cluster.power_off(A);
+    assert!(!cluster.run(10_000));
+    assert_eq!(cluster.primary(), Some(B));
+}
+
+#[test]
+fn most_advanced_replica_wins_despite_its_priority() {
+    let mut cluster = Cluster::running("node", &format!("{DATABASE}\nreplication async"));
+    cluster.stores[B].is_cut_off = true;
+    cluster.run(200);
+    cluster.crash_server(A);
+    assert!(cluster.run(2000), "{:?}", cluster.net.events(C));
+    assert_eq!(cluster.primary(), Some(C));
+}
+
+#[test]
+fn switchover_works_both_ways_and_stops_nothing_for_a_detached_replica() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.switch_over(A, "b");
+    assert!(cluster.run(600), "{:?}", cluster.net.events(B));
+    cluster.switch_over(B, "a");
+    assert!(cluster.run(4000));
+    assert_eq!(cluster.primary(), Some(A), "{:?}", cluster.net.events(B));
+    cluster.stores[B].is_cut_off = true;
+    cluster.run(100);
+    cluster.switch_over(A, "b");
+    assert!(cluster.run(40_000));
+    assert_eq!((cluster.primary(), cluster.net.calls(A, Hook::Stop)), (Some(A), 1));
+}
+
+#[test]
+fn asynchronous_switchover_returns_if_the_target_lacks_the_last_writes() {
+    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication async"));
+    cluster.stores[A].offset += 5;
+    cluster.stores[B].is_cut_off = true;
+    cluster.switch_over(A, "b");
+    assert!(cluster.run(8000), "{:?}", [A, B].map(|at| cluster.net.events(at)));
+    assert_eq!((cluster.net.calls(A, Hook::Start), cluster.net.calls(B, Hook::Start)), (2, 0));
+}
+
+#[test]
+fn restart_of_any_daemon_keeps_the_primary_and_the_set() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    for at in [A, B, C] {
+        cluster.net.kill(at);
+        cluster.net.start(at, &cluster.file);
+        assert!(cluster.run(5000));
+        assert_eq!((cluster.net.calls(A, Hook::Stop), cluster.members()), (0, ["a", "b"].into()));
+    }
+}
+
+#[test]
+fn replica_leaves_the_set_before_it_is_rebuilt() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    let old = cluster.stores[B].copy;
+    cluster.command(B, ReplicaCommand::Rebuild);
+    cluster.run(50);
+    assert_eq!((cluster.members(), cluster.stores[B].copy), (["a"].into(), old));
+    cluster.run(3000);
+    assert_eq!(cluster.members(), ["a", "b"]);
+    assert_ne!(cluster.stores[B].copy, old);
+}
+
+#[test]
+fn script_changes_the_set_and_gets_its_reply_after_the_commit() {
+    let mut cluster = Cluster::running("witness", "exec /r\nreplication sync");
+    assert_eq!(cluster.members(), ["a"]);
+    cluster.command(A, ReplicaCommand::InSync(["b".into()].into()));
+    assert_eq!(cluster.net.count(A, |action| matches!(action, Action::Reply { .. })), 0);
+    cluster.run(100);
+    cluster.assert_shows(A, "in sync: a b");
+    cluster.command(A, ReplicaCommand::InSync(["c".into()].into()));
+    cluster.assert_shows(A, "c is not a data node");
+}
