@@ -27,6 +27,7 @@ use crate::wire::reply::ReloadReply;
 
 mod admission;
 mod commands;
+mod fence_agents;
 mod legacy;
 mod peer_messages;
 mod reload;
@@ -212,6 +213,7 @@ impl Daemon {
             Input::WorkerDrained(id) => {
                 self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_drained(cx, id))
             }
+            Input::FenceAgentChecked { node, fault } => self.on_fence_agent_checked(step, node, fault),
             Input::FencePrechecked { resource, node, cut_off } => {
                 if cut_off.is_some() {
                     self.common.shared_fence.end_run(now, &resource, &node, false);

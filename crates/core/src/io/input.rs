@@ -137,6 +137,13 @@ pub enum Input {
     /// All pending messages of this worker have been read, as requested by
     /// [`Action::DrainWorker`](crate::node::Action::DrainWorker).
     WorkerDrained(WorkerId),
+    /// The result of the periodic test of a fence agent.
+    FenceAgentChecked {
+        /// The node that the agent would turn off.
+        node: String,
+        /// Why the agent does not work, if it does not.
+        fault: Option<String>,
+    },
     /// The result of checking this host's own network before running the fence script.
     FencePrechecked {
         /// The name of the resource.
