@@ -14,6 +14,7 @@ mod control_group;
 pub mod exec;
 pub mod filesystem;
 pub mod journal;
+pub mod marker;
 mod named;
 mod names;
 pub mod ocf;

@@ -9,5 +9,6 @@ mod location;
 mod probes;
 mod redundancy;
 pub mod replication;
+pub mod serving;
 pub mod status;
 pub mod test_exec;

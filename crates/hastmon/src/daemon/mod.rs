@@ -25,6 +25,7 @@ mod startup;
 mod status_runner;
 mod units;
 mod votes;
+mod web;
 mod workers;
 
 use std::io;
@@ -59,6 +60,7 @@ use self::sockets::Sockets;
 pub use self::startup::main;
 use self::status_runner::StatusClient;
 use self::votes::VoteStore;
+use self::web::Web;
 use self::workers::Workers;
 use crate::cluster::call::Call;
 use crate::config_file::{ConfigSource, LoadError};
@@ -103,6 +105,8 @@ enum LoopEvent {
     LegacySockets(WorkerId, [OwnedFd; 2]),
     /// A request for the metrics.
     Scrape(oneshot::Sender<String>),
+    /// A request of the HTTP server.
+    Web(web::Query),
     /// The result of reloading the configuration and opening its sockets.
     Loaded(Result<(Box<Config>, Sockets), ReloadError>),
 }
@@ -169,6 +173,7 @@ struct Shell {
     opened: Option<Sockets>,
     fences: FenceRunner,
     probes: ProbeRunner,
+    web: Web,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
     /// The state recovered from before the start.
@@ -236,6 +241,7 @@ impl Shell {
             self.opened = None;
             self.events.worker_time = None;
         }
+        self.web.stop();
         // Close the queues, so that no task blocks on them.
         inbox.urgent.close();
         inbox.others.close();
@@ -270,6 +276,7 @@ impl Shell {
         [Some(self.housekeeping_due), daemon.next_deadline(), self.manager.due(), self.workers.keepalive_due()]
             .into_iter()
             .flatten()
+            .chain(self.web.due())
             .min()
     }
 
@@ -359,6 +366,10 @@ impl Shell {
                 let _ = collector.send(self.events.metrics(daemon));
                 None
             }
+            LoopEvent::Web(query) => {
+                query.answer(daemon, &self.events);
+                None
+            }
             LoopEvent::Accepted(accepted) => {
                 self.inbound.accept(daemon, accepted).and_then(|input| self.take_call(daemon, input))
             }
@@ -430,6 +441,7 @@ impl Shell {
 
     /// Executes the actions. Returns `true` if the daemon must exit.
     fn execute(&mut self, daemon: &Daemon, actions: Vec<Action>) -> bool {
+        self.web.update(daemon, &actions);
         for action in actions {
             match action {
                 Action::Reply { conn, message, keep } => self.inbound.reply(conn, message, keep),

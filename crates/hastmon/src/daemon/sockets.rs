@@ -152,7 +152,7 @@ fn bind_first(addresses: &[SocketAddr], in_use: Option<&Rc<TcpListener>>) -> io:
 
 /// Binds a listener. Its port may be that of the socket in use, with one of the two on all addresses. The kernel allows
 /// that while both have `SO_REUSEPORT`, which is cleared afterwards so that no other process can join.
-fn bind(address: SocketAddr, in_use: Option<&Rc<TcpListener>>) -> io::Result<TcpListener> {
+pub(super) fn bind(address: SocketAddr, in_use: Option<&Rc<TcpListener>>) -> io::Result<TcpListener> {
     let share = |yes: bool| in_use.map_or(Ok(()), |in_use| set_socket_reuseport(in_use, yes));
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.is_ipv6() {

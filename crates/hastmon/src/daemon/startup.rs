@@ -201,6 +201,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
+            web: super::Web::new(to_loop.clone()),
             starter,
             workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
             checks,

@@ -109,6 +109,18 @@ pub fn restore_priority() {
     let _ = NORMAL_NICE.get().map(|usual| rustix::process::setpriority_process(None, *usual));
 }
 
+/// Gives this thread normal scheduling, undoing what it has inherited from [`begin`] and [`raise_priority`].
+pub fn leave() {
+    let is_realtime = matches!(thread_priority::thread_schedule_policy(), Ok(ThreadSchedulePolicy::Realtime(_)));
+    // On other systems the library would also change the nice value of the whole process.
+    if is_realtime && cfg!(target_os = "linux") {
+        let normal = ThreadSchedulePolicy::Normal(thread_priority::NormalThreadSchedulePolicy::Other);
+        // The policy is changed first. Only the nice value may be refused, and that is set below.
+        let _ = set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Max, normal);
+    }
+    restore_priority();
+}
+
 /// A thread with normal scheduling that starts processes.
 #[derive(Debug)]
 pub struct Starter {
