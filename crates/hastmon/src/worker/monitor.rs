@@ -107,6 +107,9 @@ impl PartMonitor {
     fn watches(&self, resource: &Resource, runs: bool) -> Vec<Watch> {
         let Program::Parts(parts) = &resource.exec else { return vec![of_script(resource, runs)] };
         let named = parts::named(parts, &self.node, std::slice::from_ref(&resource.name)).unwrap_or_default();
+        if parts.is_empty() {
+            return named.iter().map(|marker| marker.part.watch(runs)).collect();
+        }
         let has_many = parts::has_many_addresses(parts);
         let watch = |(part, named): (&Part, &Named)| match part {
             Part::Exec(_) => of_script(resource, runs),
