@@ -322,6 +322,13 @@ pub(super) enum Problem<'a> {
     #[error("`postgresql` needs a secret, from which the replication password is derived")]
     #[strum(message = "add `secret` with a long random text at the top of the file, the same on all nodes")]
     PostgresqlNeedsSecret,
+    #[error("`postgresql` has no option `{}`", clip(.0))]
+    #[strum(
+        message = "the options are bin, config, user, port, waldir, sslmode and sslrootcert; server settings belong in postgresql.conf"
+    )]
+    UnknownPostgresqlOption(&'a str),
+    #[error("`{name}` must be {expected}")]
+    InvalidPostgresqlOption { name: &'a str, expected: &'static str },
     #[error("this part is missing for node `{}`", clip(.node))]
     #[strum(message = "write it in the resource itself, and repeat it in `on NODE` only where it differs")]
     NoDatabaseOn { node: &'a str },

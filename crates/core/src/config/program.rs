@@ -459,11 +459,28 @@ fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
         return Err((0, Problem::LongPath(MAX_PATH_LEN)));
     }
     let (path, options) = (trimmed.to_owned(), pairs(options, 1, Problem::NotAnOption)?);
-    Ok(if name == Name::Redis {
-        Part::Redis { config: path, options }
-    } else {
-        Part::Postgresql { directory: path, options }
-    })
+    if name == Name::Redis {
+        return Ok(Part::Redis { config: path, options });
+    }
+    for (at, word) in words.iter().enumerate().skip(1) {
+        check_postgresql_option(word).map_err(|problem| (at, problem))?;
+    }
+    Ok(Part::Postgresql { directory: path, options })
+}
+
+fn check_postgresql_option(word: &str) -> Result<(), Problem<'_>> {
+    let (name, value) = word.split_once('=').unwrap_or((word, ""));
+    let (is_valid, expected) = match name {
+        "bin" | "config" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
+        "user" => (!matches!(value, "" | "root"), "a user other than root"),
+        "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),
+        "sslmode" => (
+            matches!(value, "disable" | "prefer" | "require" | "verify-ca" | "verify-full"),
+            "disable, prefer, require, verify-ca or verify-full",
+        ),
+        _ => return Err(Problem::UnknownPostgresqlOption(name)),
+    };
+    if is_valid { Ok(()) } else { Err(Problem::InvalidPostgresqlOption { name, expected }) }
 }
 
 /// Parses words of the form `NAME=VALUE`. `first` is the index of the first one in its line.

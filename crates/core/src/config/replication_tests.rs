@@ -65,3 +65,12 @@ fn hosts_may_be_named_like_services() {
     let found = config(text, "a");
     assert_eq!((found.friends.len(), found.resources[0].friends.len()), (3, 5));
 }
+
+#[test]
+fn wrong_options_of_postgresql_are_refused() {
+    resource("postgresql /db bin=/b config=/c user=u port=1 waldir=/w sslmode=verify-full sslrootcert=/r", "a");
+    for option in ["prot=5432", "port=0", "port=65536", "bin=bin", "user=root", "sslmode=on"] {
+        let outcome = load(&file(&format!("postgresql /db {option}")), &NodeName::new("a").unwrap());
+        assert!(outcome.config.is_none(), "{option}");
+    }
+}

@@ -126,7 +126,7 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
 pub(super) fn changes(instance: &Instance) -> Vec<String> {
     let mut changes = Vec::new();
     if !has_data(instance) {
-        changes.push("clone the primary's database into this directory, which has none".to_owned());
+        changes.push(format!("clone the primary's database into {}", instance.data.display()));
     } else if !control::copy_file(instance).exists() {
         let hba_file = instance.configured("hba_file").unwrap_or_else(|_| "pg_hba.conf".to_owned());
         changes.extend([

@@ -98,6 +98,7 @@ impl Launcher {
             postmaster.shut_down();
             return Ok(false);
         }
+        self.stopping_since = None;
         kill_remains(instance)
     }
 }

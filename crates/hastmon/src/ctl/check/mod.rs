@@ -43,7 +43,9 @@ const OTHERS_MAY_WRITE: u32 = 0o002;
 struct Findings {
     errors: Vec<String>,
     warnings: Vec<String>,
-    /// The texts of both lists, to find a repetition without a search.
+    /// The changes that hastmon will make on this host.
+    notes: Vec<String>,
+    /// The errors and warnings, to find a repetition without a search.
     seen: HashSet<String>,
 }
 
@@ -307,11 +309,11 @@ impl CheckReport {
         }
     }
 
-    /// Only the errors and warnings, one per line.
+    /// Only the notes, warnings and errors, one per line.
     pub(crate) fn problem_lines(&self) -> String {
         let lines =
             |what: &str, list: &[String]| list.iter().map(|line| format!("{what}: {line}\n")).collect::<String>();
-        lines("warning", &self.found.warnings) + &lines("error", &self.found.errors)
+        lines("note", &self.found.notes) + &lines("warning", &self.found.warnings) + &lines("error", &self.found.errors)
     }
 
     /// The report as human-readable text.
@@ -338,7 +340,9 @@ impl CheckReport {
         if !self.daemon_answers {
             text += "\nNo daemon answers here, so the configuration was not compared with that of the other nodes.\n";
         }
-        for (what, list) in [("warning", &self.found.warnings), ("error", &self.found.errors)] {
+        for (what, list) in
+            [("note", &self.found.notes), ("warning", &self.found.warnings), ("error", &self.found.errors)]
+        {
             if !list.is_empty() {
                 text.push('\n');
             }
@@ -367,6 +371,7 @@ impl CheckReport {
             "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
             "errors": self.found.errors,
             "warnings": self.found.warnings,
+            "notes": self.found.notes,
             "resources": resources,
         });
         format!("{value:#}\n")

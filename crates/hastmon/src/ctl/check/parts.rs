@@ -6,6 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::{Part, ProcessLine, Program, Resource, SourceLocations};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
+use hastmon_parts::postgresql::Postgresql;
 use hastmon_parts::sequence::Named;
 
 use super::{Findings, files, prefix};
@@ -59,6 +60,12 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         }
     }
     check_advice(resource, &named, locations, found);
+    for part in parts {
+        if let Part::Postgresql { directory, options } = part {
+            let changes = Postgresql::new(directory, options).planned_changes();
+            found.notes.extend(changes.iter().map(|change| format!("{name}: hastmon will {change}")));
+        }
+    }
 }
 
 /// Reports the parts' own warnings, and time limits that are shorter than the parts advise.
