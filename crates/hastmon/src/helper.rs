@@ -4,5 +4,6 @@ pub mod fence_agent;
 pub mod fork_server;
 pub mod parts;
 pub mod probes;
+pub mod replica;
 pub mod status_runner;
 pub mod watchdog_feeder;

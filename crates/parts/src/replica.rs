@@ -11,7 +11,7 @@ pub struct ReplicaSetup {
     pub resource: String,
     /// This node's name.
     pub node: String,
-    /// The other nodes, including witnesses, each with its host names or IP addresses.
+    /// The other data nodes, each with its host names or IP addresses.
     pub peers: Vec<(String, Vec<String>)>,
     /// This node's host names or IP addresses, as the other nodes know them.
     pub own_hosts: Vec<String>,

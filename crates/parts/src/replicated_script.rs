@@ -35,6 +35,8 @@ pub struct ScriptReplica {
     /// Why that event failed.
     failure: Option<String>,
     retry_at: Duration,
+    /// The goal `Stop` was reached. Whatever starts the copy after that, such as `test-exec`, is left alone.
+    has_stopped: bool,
 }
 
 impl Replica for ScriptReplica {
@@ -46,11 +48,12 @@ impl Replica for ScriptReplica {
         self.reap(Duration::ZERO);
         self.job.maintain_log();
         let mut report = self.position();
-        if self.child.is_none() && self.is_due(goal, report.state) {
+        if self.child.is_none() && !self.has_stopped && self.is_due(goal, report.state) {
             self.begin(goal, &report);
             self.reap(QUICK_CALL);
             report = self.position();
         }
+        self.has_stopped |= *goal == Goal::Stop && matches!(report.state, CopyState::Down | CopyState::Empty);
         if self.child.is_some() && report.state != CopyState::Writable {
             report.state = CopyState::Preparing;
             report.detail.get_or_insert_with(|| format!("the script's {} event is running", self.event()));
@@ -64,7 +67,16 @@ impl ScriptReplica {
     #[must_use]
     pub fn new(path: String, setup: ReplicaSetup) -> Self {
         let job = Server::new(Owner { resource: &setup.resource, node: &setup.node, number: 1 }, setup.launcher);
-        Self { path, setup, job, child: None, applied: None, failure: None, retry_at: Duration::ZERO }
+        Self {
+            path,
+            setup,
+            job,
+            child: None,
+            applied: None,
+            failure: None,
+            retry_at: Duration::ZERO,
+            has_stopped: false,
+        }
     }
 
     fn event(&self) -> &'static str {
@@ -147,7 +159,7 @@ impl ScriptReplica {
             let _ = kill_process_group(main, rustix::process::Signal::KILL);
         }
         self.reap(QUICK_CALL);
-        (self.applied, self.failure) = (None, None);
+        (self.applied, self.failure, self.has_stopped) = (None, None, false);
     }
 }
 

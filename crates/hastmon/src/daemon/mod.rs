@@ -18,6 +18,7 @@ mod outbound;
 mod part_checks;
 mod probes;
 mod reload;
+mod replicas;
 mod roles;
 mod sockets;
 mod spawn_limit;
@@ -173,6 +174,7 @@ struct Shell {
     opened: Option<Sockets>,
     fences: FenceRunner,
     probes: ProbeRunner,
+    replicas: replicas::ReplicaHelpers,
     web: Web,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
@@ -450,8 +452,8 @@ impl Shell {
                 Action::CancelFence { resource, node } => self.fences.abort(resource, node),
                 Action::StartProbe(run) => self.probes.start(daemon, *run),
                 Action::StopProbe(id) => self.probes.stop(id),
-                // No part replicates yet.
-                Action::SetCopyGoal(_) | Action::EndCopy(_) => {}
+                Action::SetCopyGoal(order) => self.replicas.set_goal(&daemon.config().statedir, *order),
+                Action::EndCopy(resource) => self.replicas.end(&resource),
                 Action::StartWorker { id, setup } => self.workers.start(id, setup),
                 Action::AdoptWorker(id, resource) => self.workers.adopt(id, &resource),
                 Action::SendToWorker(id, request) => self.workers.send_request(id, request),

@@ -200,6 +200,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             source,
             inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
+            replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
             web: super::Web::new(to_loop.clone()),
             starter,

@@ -18,7 +18,9 @@ use hastmon_core::types::Role;
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
+use hastmon_parts::postgresql::Postgresql;
 use hastmon_parts::process::{self, Owner};
+use hastmon_parts::redis::{Redis, RedisLine};
 use hastmon_parts::sequence::{self, Named};
 use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
@@ -73,7 +75,7 @@ pub(crate) fn command(parts: &[Part]) -> io::Result<Command> {
 }
 
 /// The command that launches a program of a resource.
-fn launcher() -> io::Result<Command> {
+pub(super) fn launcher() -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(LAUNCH);
     HOOK_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
@@ -146,6 +148,10 @@ pub(crate) fn named(parts: &[Part], node: &str, args: &[String]) -> Result<Vec<N
 
 fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = args.first().cloned().unwrap_or_default();
+    if parts.is_empty() {
+        let part = Box::new(hastmon_parts::marker::Marker::new(&resource, node));
+        return Ok(vec![Named { name: resource, part, journal: Journal::default() }]);
+    }
     let unit_name = |part: &Part| if let Part::Unit(name) = part { Some(name.clone()) } else { None };
     let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
     let (mut programs, mut agents) = (0, 0);
@@ -177,11 +183,13 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let owner = Owner { resource: &resource, node, number: programs };
                 Box::new(options::process(&program, owner, launcher))
             }
-            Part::Postgresql { .. } | Part::Redis { .. } | Part::ReplicatedExec(_) => {
-                return Err(format!("{part}: this version cannot run a replicating part"));
+            Part::Postgresql { directory, options } => Box::new(Postgresql::new(&directory, &options)),
+            Part::Redis { config, options } => {
+                Box::new(Redis::new(RedisLine::new(config, options)?, &resource, node, launcher))
             }
-            Part::Exec(path) => {
+            Part::Exec(path) | Part::ReplicatedExec(path) => {
                 let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);
+                let script = if part.is_replicated() { script.replicating() } else { script };
                 Box::new(script.with_kill_support(options.defaults.kill.is_none()))
             }
         })
@@ -242,7 +250,7 @@ fn faults_by(
             may_resolve,
         }));
         // A script or an agent may provide what later parts need, such as a volume group or a replicated disk.
-        may_come |= matches!(part, Part::Exec(_) | Part::Ocf { .. });
+        may_come |= matches!(part, Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. });
     }
     found
 }

@@ -1,0 +1,190 @@
+//! The helper process that keeps this node's copy of a replicated resource at the daemon's goal. Its input is a
+//! [`HelperSetup`] and then goals, and its output is reports, each as a line of JSON with the goal's ID.
+//!
+//! It is separate from the worker, which is replaced at each role change. Servers run in their own sessions and outlive
+//! it. Its other children are killed with it.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufRead as _, BufReader, Lines, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
+
+use hastmon_core::config::Part;
+use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
+use hastmon_parts::redis::{RedisLine, RedisReplica};
+use hastmon_parts::replica::ReplicaSetup;
+use hastmon_parts::replicated_script::ScriptReplica;
+use hastmon_replica::{CopyState, Goal, Replica, Report};
+use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
+use rustix::process::{FlockType, Signal, fcntl_getlk, getpid, kill_process_group};
+use serde::{Deserialize, Serialize};
+
+use super::parts;
+use crate::os::{clock, file, process::self_program, sysexits, thread, title};
+
+/// The title of this process, which selects it.
+pub const TITLE: &str = "hastmon replica";
+/// The usual time between two steps of a built-in part, and the shortest for a script.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two steps shortly after a change, when clients may be waiting for the next one.
+const FAST_INTERVAL: Duration = Duration::from_millis(20);
+/// How long steps stay fast. It covers a switchover.
+const FAST_TIME: Duration = Duration::from_secs(3);
+/// An unchanged report is repeated after this time, which shows that the helper works.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(800);
+/// How long a helper without a daemon keeps working on [`Goal::Stop`]. A large server needs that to save its data.
+pub(crate) const LAST_STOP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Everything that a helper is built from. See [`ReplicaSetup`] for the fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HelperSetup {
+    pub(crate) part: Part,
+    pub(crate) resource: String,
+    pub(crate) node: String,
+    pub(crate) peers: Vec<(String, Vec<String>)>,
+    pub(crate) own_hosts: Vec<String>,
+    pub(crate) state_dir: PathBuf,
+    pub(crate) synchronous: bool,
+    pub(crate) password: Option<String>,
+    pub(crate) heartbeat: Duration,
+    pub(crate) inherit_locale: bool,
+}
+
+/// The command that starts the helper. The resource's name is only for ps(1).
+pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
+    let mut command = Command::new(self_program()?);
+    command.arg0(TITLE).arg(&setup.resource).envs(crate::script::locale(setup.inherit_locale));
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+    Ok(command)
+}
+
+/// Runs until the daemon closes the input.
+#[must_use]
+pub fn main() -> ExitCode {
+    title::set_short_name();
+    if let Err(error) = run() {
+        eprintln!("{TITLE}: {error}");
+        return ExitCode::from(sysexits::USAGE);
+    }
+    exit_with_children();
+    ExitCode::SUCCESS
+}
+
+fn exit_with_children() {
+    let _ = kill_process_group(getpid(), Signal::KILL);
+}
+
+fn run() -> io::Result<()> {
+    // Children must not inherit the pipes to the daemon.
+    let mut input = BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?)).lines();
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    rustix::stdio::dup2_stdin(&null)?;
+    rustix::stdio::dup2_stdout(&null)?;
+    let setup: HelperSetup = serde_json::from_str(&input.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
+    let (sender, goals) = mpsc::channel();
+    thread::spawn("goals", move || read_goals(input, &sender))?;
+    serve(&setup, &goals, output);
+    Ok(())
+}
+
+/// Passes goals on, and `None` at the end of the input. Then it ends the process, even in the middle of a step.
+fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<(u64, Goal)>>) {
+    let mut is_stop = false;
+    for order in input.map_while(|line| serde_json::from_str::<(u64, Goal)>(&line.ok()?).ok()) {
+        is_stop = order.1 == Goal::Stop;
+        let _ = sender.send(Some(order));
+    }
+    if is_stop && sender.send(None).is_ok() {
+        let (_open, never) = mpsc::channel::<()>();
+        let _ = never.recv_timeout(LAST_STOP_TIMEOUT);
+    }
+    exit_with_children();
+}
+
+fn serve(setup: &HelperSetup, goals: &Receiver<Option<(u64, Goal)>>, mut output: File) {
+    let Ok(Some((mut id, mut goal))) = goals.recv() else { return };
+    let is_script = matches!(setup.part, Part::ReplicatedExec(_));
+    let (fast, usual) = if is_script { (INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
+    let (mut opened, mut last, mut is_ending) = (open(setup), None::<(u64, Report)>, false);
+    let [mut changed_at, mut step_at, mut send_at] = [clock::now(); 3];
+    loop {
+        let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
+        for order in first.into_iter().chain(goals.try_iter()) {
+            match order {
+                Some(order) => (id, goal) = order,
+                None => is_ending = true,
+            }
+            (changed_at, step_at) = (clock::now(), clock::now());
+        }
+        if clock::now() >= step_at {
+            opened = opened.or_else(|_| open(setup));
+            let mut report = match &mut opened {
+                Ok((_lock, replica)) => replica.step(&goal),
+                Err(why) => failed(why.clone()),
+            };
+            report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
+            if is_ending && (opened.is_err() || matches!(report.state, CopyState::Down | CopyState::Empty)) {
+                return;
+            }
+            let now = clock::now();
+            if last.as_ref().is_some_and(|(_, last)| last.state != report.state) {
+                changed_at = now;
+            }
+            step_at = now + if now.since(changed_at) < FAST_TIME { fast.min(usual) } else { usual };
+            if last.replace((id, report)) != last {
+                send_at = now;
+            }
+        }
+        if clock::now() >= send_at {
+            // If the daemon is gone, the other thread decides when to exit.
+            let _ = output.write_all((serde_json::to_string(&last).unwrap_or_default() + "\n").as_bytes());
+            send_at = clock::now() + REPEAT_INTERVAL;
+        }
+    }
+}
+
+/// The report on a copy whose state cannot be found out.
+pub(crate) fn failed(why: String) -> Report {
+    Report { state: CopyState::Failed, detail: Some(why), ..Report::default() }
+}
+
+fn without_secrets(setup: &HelperSetup, text: &str) -> String {
+    setup.password.iter().fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"))
+}
+
+fn open(setup: &HelperSetup) -> Result<(File, Box<dyn Replica>), String> {
+    let lock = take_lock(&setup.state_dir).map_err(|error| format!("{}: {error}", setup.state_dir.display()))?;
+    Ok((lock, build(setup.clone())?))
+}
+
+/// Kills an earlier helper of this resource, and waits until it is gone.
+fn take_lock(directory: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let lock = file::open_trusted(&directory.join("helper.lock"), OFlags::CREATE | OFlags::RDWR)?;
+    if let Some(holder) = fcntl_getlk(&lock, &FlockType::WriteLock.into())?.and_then(|held| held.pid) {
+        // The holder may just have exited.
+        let _ = kill_process_group(holder, Signal::KILL);
+    }
+    fcntl_lock(&lock, FlockOperation::LockExclusive)?;
+    Ok(lock)
+}
+
+fn build(setup: HelperSetup) -> Result<Box<dyn Replica>, String> {
+    let HelperSetup { part, resource, node, peers, own_hosts, state_dir, synchronous, password, .. } = setup;
+    let launcher = parts::launcher;
+    let setup = ReplicaSetup { resource, node, peers, own_hosts, state_dir, synchronous, password, launcher };
+    Ok(match part {
+        Part::Postgresql { directory, options } => {
+            Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup))
+        }
+        Part::Redis { config, options } => Box::new(RedisReplica::new(RedisLine::new(config, options)?, setup)),
+        Part::ReplicatedExec(path) => Box::new(ScriptReplica::new(path, setup)),
+        other => return Err(format!("{other} does not replicate")),
+    })
+}
