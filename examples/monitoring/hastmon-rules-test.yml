@@ -147,3 +147,24 @@ tests:
           - exp_labels: {severity: ticket, instance: a, resource: web, keyword: check, probe: "http://127.0.0.1/"}
             exp_annotations: {summary: "check http://127.0.0.1/ of web has failed on a"}
       - {eval_time: 10m, alertname: HastmonProbeFailing}
+
+  - name: a replica is lost
+    interval: 1m
+    input_series:
+      - {series: 'hastmon_lease_held{instance="a",resource="db"}', values: "1x20"}
+      - {series: 'hastmon_copy_in_sync{instance="a",resource="db",copy="a"}', values: "1x20"}
+      - {series: 'hastmon_copy_in_sync{instance="a",resource="db",copy="b"}', values: "1x4 0x15"}
+      - {series: 'hastmon_copy_up{instance="a",resource="db",copy="b"}', values: "1x4 0x15"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: HastmonOnlyOneCopyInSync}
+      - eval_time: 8m
+        alertname: HastmonOnlyOneCopyInSync
+        exp_alerts:
+          - exp_labels: {severity: page, resource: db}
+            exp_annotations: {summary: "Only the primary has all data of db, so no other node can take over"}
+      - {eval_time: 8m, alertname: HastmonReplicaDown}
+      - eval_time: 16m
+        alertname: HastmonReplicaDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, resource: db, copy: b}
+            exp_annotations: {summary: "The copy of db on b is not replicating"}

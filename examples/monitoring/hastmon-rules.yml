@@ -130,6 +130,20 @@ groups:
         annotations:
           summary: "{{ $labels.keyword }} {{ $labels.probe }} of {{ $labels.resource }} has failed on {{ $labels.instance }}"
 
+      - alert: HastmonOnlyOneCopyInSync
+        expr: sum by (resource) (hastmon_copy_in_sync and on (instance, resource) hastmon_lease_held == 1) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "Only the primary has all data of {{ $labels.resource }}, so no other node can take over"
+
+      - alert: HastmonReplicaDown
+        expr: max by (resource, copy) (hastmon_copy_up) == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The copy of {{ $labels.resource }} on {{ $labels.copy }} is not replicating"
+
       - alert: HastmonRefusesCallers
         expr: sum by (instance) (rate(hastmon_refused_callers_total[10m])) > 1
         for: 10m

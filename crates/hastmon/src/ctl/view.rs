@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
+use hastmon_core::replication::{CopyState, ReplicationDetail};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -208,6 +209,7 @@ fn json_of(entry: &Entry<ResourceStatus>) -> Value {
     });
     if let (Some(detail), Some(fields)) = (&status.detail, value.as_object_mut()) {
         fields.extend(detail_fields(detail));
+        fields.extend(detail.replication.iter().map(|data| ("replication".to_string(), replication_json(data))));
     }
     value
 }
@@ -281,6 +283,20 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
         ("hardware_watchdog_seconds", json!(seconds(&reset))),
     ];
     fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
+}
+
+fn replication_json(detail: &ReplicationDetail) -> Value {
+    let copies = detail.copies.iter().map(|copy| {
+        json!({
+            "node": copy.node,
+            "state": copy.state.map(CopyState::as_str),
+            "detail": copy.detail,
+            "in_sync": copy.is_in_sync,
+            "lag_bytes": copy.lag,
+            "missing_writes_seconds": copy.missing_for.as_ref().map(Duration::as_secs_f64),
+        })
+    });
+    json!({ "synchronous": detail.is_synchronous, "copies": copies.collect::<Value>() })
 }
 
 fn probe_json((node, report): &(String, ProbeReport)) -> Value {

@@ -343,6 +343,7 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
     for node in nodes(status) {
         page.cells("", &node_cells(node, node.node == me));
     }
+    detail.into_iter().for_each(|detail| copies(page, detail, theme));
     detail.into_iter().for_each(|detail| probes(page, detail, theme));
     for silent in nodes(status).iter().filter_map(NodeDetail::describe_silence) {
         page.line(&format!("  silent: {}", clean(&silent)), PLAIN);
@@ -355,6 +356,16 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
         page.line(&format!("  calls {}: {}", clean(&remote.addr), clean(&state)), PLAIN);
     }
     height - page.area.height
+}
+
+/// Draws each node's copy of replicated data, and marks those that cannot be promoted.
+fn copies(page: &mut Page<'_>, detail: &StatusDetail, theme: &Theme) {
+    let Some(replication) = &detail.replication else { return };
+    for copy in &replication.copies {
+        let is_well = copy.is_in_sync && copy.state.is_some_and(|state| state.is_promotable());
+        let (marker, style) = if is_well { (' ', PLAIN) } else { ('!', theme.problem_style(false).bold()) };
+        page.line(&format!("{marker} copy: {}", clean(&copy.describe(replication.is_synchronous))), style);
+    }
 }
 
 /// Draws each probe's result on each node. Failing probes come first, because lines that do not fit are dropped.
@@ -529,6 +540,19 @@ j/k select  s switch over  p pause  u resume  ? help  q quit";
         let lines =
             "\n! check: http://x/ FAILS on a: HTTP 503\n  require: link eth1 passes on b (last error: no carrier)\n";
         assert!(found.contains(lines), "{found}");
+    }
+
+    #[test]
+    fn copy_that_is_not_in_sync_is_marked() {
+        use hastmon_core::replication::{CopyDetail, CopyState, ReplicationDetail};
+        let state = Some(CopyState::Streaming);
+        let copy = |node: &str, is_in_sync| CopyDetail { node: node.into(), state, is_in_sync, ..Default::default() };
+        let copies = vec![copy("b", true), copy("c", false)];
+        let mut db = entry("db");
+        db.outcome.as_mut().unwrap().detail.as_mut().unwrap().replication =
+            Some(ReplicationDetail { is_synchronous: true, copies, ..Default::default() });
+        let found = screen(&answered(vec![db]), at(0), (80, 24));
+        assert!(found.contains("\n  copy: b: streaming, in sync\n! copy: c: streaming, NOT in sync\n"), "{found}");
     }
 
     #[test]

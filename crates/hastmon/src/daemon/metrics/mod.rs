@@ -1,6 +1,7 @@
 //! The daemon's metrics: counters that events increase, and gauges read at the time of the scrape. Names and units
 //! follow Prometheus conventions and must not change, because dashboards and alerts use them.
 
+mod replication;
 pub(super) mod text;
 
 use std::cell::RefCell;
@@ -129,6 +130,7 @@ impl Metrics {
         leases(&mut text, now, daemon);
         workers(&mut text, now, daemon);
         probes(&mut text, daemon);
+        replication::write(&mut text, now, daemon);
         self.counters(&mut text, daemon, notified);
         self.hooks(&mut text, daemon);
         text.finish()
