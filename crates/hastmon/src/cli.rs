@@ -21,7 +21,7 @@ mod values;
 
 pub use commands::{CtlArgs, CtlCommand};
 use values::parse_hosts;
-pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, SetupArgs, Shell};
+pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
 
 /// The daemon's PID file when `-P` is not given.
 pub const DEFAULT_PIDFILE: &str = "/var/run/hastmon.pid";

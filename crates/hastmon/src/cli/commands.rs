@@ -9,7 +9,9 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
 use super::help;
-use super::values::{CommonArgs, DrillArgs, HistoryArgs, NameKind, SetupArgs, Shell, pause_duration, role_parser};
+use super::values::{
+    CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration, role_parser,
+};
 use crate::ctl::man;
 
 /// The command line of `hastmonctl`.
@@ -75,6 +77,27 @@ pub enum CtlCommand {
         /// Resources, or "all"
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+    },
+    /// Restart or rebuild the replica on this node
+    #[command(after_help = help::REPLICA_HELP, override_usage = help::REPLICA_USAGE)]
+    Replica {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+        /// restart or rebuild
+        #[arg(hide_possible_values = true)]
+        action: ReplicaAction,
+        /// The resource
+        resource: String,
+    },
+    /// Record which copies have all writes (for scripts)
+    #[command(after_help = help::IN_SYNC_HELP, override_usage = help::IN_SYNC_USAGE)]
+    InSync {
+        /// The resource
+        resource: String,
+        /// The nodes for which writes wait
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
     },
     /// Explain why a resource runs where it does, or nowhere
     #[command(after_help = help::EXPLAIN_HELP, override_usage = help::EXPLAIN_USAGE)]

@@ -54,6 +54,8 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
                [--resource R] [--json] [-f]
        hastmonctl explain [-d] [-c config] [-n node] RESOURCE
        hastmonctl check [--run] [--json] [-d] [-c config] [-n node]
+       hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE
+       hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...
        hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE
        hastmonctl reload [-d] [-c config] [-n node]
        hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]
@@ -150,12 +152,31 @@ whose configuration differs. Warnings do not change the exit code.
 
 Exit code 78 if there is an error, otherwise 0.";
 
+pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE";
+
+pub(super) const REPLICA_HELP: &str = "\
+restart stops the standby server on this node and starts it again, for example
+after a change of its settings. rebuild asks, and then replaces its data with
+that of the primary. Follow the progress with: hastmonctl status
+
+Both are refused on the primary. First run: hastmonctl switchover RESOURCE";
+
+pub(super) const IN_SYNC_USAGE: &str = "hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...";
+
+pub(super) const IN_SYNC_HELP: &str = "\
+For a script with synchronous replication, on the primary. Only the primary and
+the named nodes may be promoted from now on. Writes must already wait for them.
+
+Exit code 0 once a majority has recorded the change. After any other exit code,
+either the old or the new set may be in force.";
+
 pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE";
 
 pub(super) const TEST_EXEC_HELP: &str = "\
 Starts the resource on this node twice, stops it twice, runs status after each
 step, and calls the script with an unknown event. The configured timeouts apply.
-The resource is left stopped.
+The resource is left stopped. A replicating script gets its own events instead,
+and needs --yes, because its data is promoted.
 
 The resource must have the role init here and must not run on any node; the
 other nodes are asked. If one of them does not answer, if a vote for the

@@ -177,6 +177,15 @@ pub struct DrillArgs {
     pub to: Option<String>,
 }
 
+/// The action of `hastmonctl replica`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReplicaAction {
+    /// Stop the server and start it again
+    Restart,
+    /// Replace the data with the primary's
+    Rebuild,
+}
+
 /// A shell for which completion is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Shell {

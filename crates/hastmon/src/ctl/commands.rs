@@ -22,6 +22,7 @@ use crate::ctl::client::{
 };
 use crate::ctl::man;
 use crate::ctl::probe;
+use crate::ctl::replication;
 use crate::ctl::replies::{
     exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text,
 };
@@ -89,6 +90,8 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
+        CtlCommand::Replica { action, resource, yes } => replication::replica(args, *action, resource, *yes),
+        CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),
         CtlCommand::TestExec { resource, yes } => crate::ctl::test_exec::test_exec(args, resource, *yes),
         CtlCommand::Upgrade { no_pause } => crate::ctl::upgrade::upgrade(args, *no_pause),
         CtlCommand::Leave { for_service } => crate::ctl::leave::leave(args, *for_service),
@@ -141,6 +144,9 @@ fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlErro
 /// Runs `hastmonctl role`. `yes`: the operator has already confirmed that no other node runs the resources.
 fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool) -> Result<u8, ControlError> {
     let action = || format!("start here without a majority: {}", names.join(", "));
+    if force {
+        eprint!("{}", replication::force_warnings(args, names));
+    }
     if force && !yes && !confirm(FORCE_WARNING, "you are sure", &action())? {
         return Ok(sysexits::USAGE);
     }

@@ -1,11 +1,13 @@
 //! Runs an exec script for an operator: once, or through a test of its whole contract. The script is started as a
 //! worker would start it.
 
+mod replicating;
+
 use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
 
-use hastmon_core::config::{Program, Resource};
+use hastmon_core::config::{Part, Program, Resource};
 use hastmon_core::hooks::failures::explain_status_code;
 use hastmon_core::hooks::{Exit, Hook, SignalName, TERM_GRACE};
 use hastmon_core::types::Role;
@@ -161,6 +163,9 @@ pub(crate) struct ContractReport {
 /// # Errors
 /// If the system cannot set up or wait for a run.
 pub(crate) fn test_contract(resource: &Resource, node: &str) -> io::Result<ContractReport> {
+    if let Some(Part::ReplicatedExec(path)) = resource.exec.replicated_part() {
+        return replicating::test_contract(resource, path, node);
+    }
     let mut test = TestRun { resource, node, report: ContractReport { text: String::new(), violations: 0 } };
     if !test.step("status", 1, "it must exit with 1 while the resource does not run")? {
         test.add_line("The resource was not started: it may be running, or its status is unclear.");
@@ -198,17 +203,7 @@ pub(crate) fn test_contract(resource: &Resource, node: &str) -> io::Result<Contr
         let left = run_script(resource, node, AFTER_TEST_RUN, resource.hook_timeout)?;
         left.output.lines().for_each(|line| test.add_line(&format!("LEFT    {line}")));
     }
-    let (what, s) = match resource.exec {
-        Program::Script(_) => ("The script", "s"),
-        Program::Parts(_) => ("The parts", ""),
-    };
-    let verdict = match test.report.violations {
-        0 => format!("{what} keep{s} the contract."),
-        1 => format!("{what} break{s} the contract in 1 place."),
-        many => format!("{what} break{s} the contract in {many} places."),
-    };
-    test.add_line(&verdict);
-    Ok(test.report)
+    Ok(test.finish())
 }
 
 struct TestRun<'a> {
@@ -236,10 +231,26 @@ impl TestRun<'_> {
         let _ = writeln!(self.report.text, "{line}");
     }
 
+    /// Adds the verdict.
+    fn finish(mut self) -> ContractReport {
+        let (what, s) = match self.resource.exec {
+            Program::Script(_) => ("The script", "s"),
+            Program::Parts(_) => ("The parts", ""),
+        };
+        let verdict = match self.report.violations {
+            0 => format!("{what} keep{s} the contract."),
+            1 => format!("{what} break{s} the contract in 1 place."),
+            many => format!("{what} break{s} the contract in {many} places."),
+        };
+        self.add_line(&verdict);
+        self.report
+    }
+
     fn limit(&self, event: &str) -> Duration {
         match event {
-            "start" => self.resource.start_timeout,
-            "stop" => self.resource.stop_timeout,
+            "position" => hastmon_parts::replicated_script::POSITION_TIMEOUT,
+            "start" | "promote" | "follow" => self.resource.start_timeout,
+            "stop" | "demote" => self.resource.stop_timeout,
             "kill" => self.resource.stop_budget(),
             "status" => self.resource.status_timeout,
             _ => self.resource.hook_timeout,
@@ -255,15 +266,16 @@ impl TestRun<'_> {
             self.add_line(&format!("        {rule}"));
             ran.output.lines().for_each(|line| self.add_line(&format!("        | {line}")));
         }
-        if event == "start" && ran.holds_output {
+        if matches!(event, "start" | "promote") && ran.holds_output {
             self.report.violations += 1;
-            self.add_line("BREAKS  start: a process that it left running holds its output open");
+            self.add_line(&format!("BREAKS  {event}: a process that it left running holds its output open"));
             self.add_line(
                 "        start that process with >/dev/null 2>&1 (or a log file), or it gets SIGPIPE when the worker \
                  exits",
             );
         }
-        if matches!(event, "stop" | "kill")
+        // The `kill` of a replicating script may leave a standby running.
+        if (event == "stop" || (event == "kill" && self.resource.replication.is_none()))
             && passed
             && let Some(left) = left_running()
         {

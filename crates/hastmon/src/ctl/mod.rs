@@ -11,6 +11,7 @@ mod leave;
 pub(crate) mod man;
 mod probe;
 mod remote_status;
+mod replication;
 mod replies;
 mod setup;
 mod shorten;

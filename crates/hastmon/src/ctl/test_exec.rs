@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use hastmon_core::config::Part;
 use hastmon_core::report::test_exec::Objections;
 
 use crate::cli::CtlArgs;
@@ -21,7 +22,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
     };
     let control: PathBuf = args.control.clone().unwrap_or_else(|| config.control.clone().into());
     let unsure = |possible| Objections { possible, ..Objections::default() };
-    let objections = match status(&control, &[name.to_string()]) {
+    let mut objections = match status(&control, &[name.to_string()]) {
         Err(error) => {
             unsure(vec![error, format!("Without a daemon, it is unknown whether {name} runs on another node")])
         }
@@ -30,6 +31,16 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
             _ => unsure(vec![format!("The daemon here has not loaded {name} yet (hastmonctl reload)")]),
         },
     };
+    match resource.exec.replicated_part() {
+        Some(Part::ReplicatedExec(_)) => objections.possible.push(
+            "The test promotes this node's copy, which may then differ from the others: use it only with test data"
+                .into(),
+        ),
+        Some(_) => objections
+            .certain
+            .push(format!("A database is promoted only under the lease. Test it with: hastmonctl drill {name}")),
+        None => {}
+    }
     if let Some(why) = why_not(name, &objections, yes) {
         // Log each line separately, because the logger escapes newlines.
         why.iter().for_each(|line| log::error!("{line}"));

@@ -42,17 +42,18 @@ _hastmonctl() {
             check) choice+=' --run --json' ;;
             dump) choice+=' --short -o --output' ;;
             setup) choice+=' --witness --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
-            test-exec) choice+=' --yes' ;;
+            test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover pause resume explain check test-exec drill upgrade leave man completion status watch history reload dump setup help' ;;
+            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
-            switchover:0|drill:0|explain:0|test-exec:0)
+            switchover:0|drill:0|explain:0|test-exec:0|replica:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
-            switchover:1|drill:1) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
+            switchover:1|drill:1|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
+            replica:0) choice='restart rebuild' ;;
             completion:0) choice='bash zsh fish' ;;
             man:0) choice='hastmon hastmonctl hastmon.conf' ;;
             esac

@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover pause resume explain check test-exec drill upgrade leave man completion status watch history reload dump setup help
+set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -13,11 +13,11 @@ complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -s V -l ve
 complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -a "$commands"
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary watchdog'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec' -l yes -d 'Do not ask'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica' -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drill' -s y -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume' -a all
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume switchover drill explain test-exec' -a '(hastmonctl complete-names resources 2>/dev/null)'
-complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill' -a '(hastmonctl complete-names nodes 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume switchover drill explain test-exec replica in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from pause' -l for -x -d 'Resume automatically after this time'
 complete -c hastmonctl -n '__fish_seen_subcommand_from status check history drill' -l json -d 'As JSON'
 complete -c hastmonctl -n '__fish_seen_subcommand_from status' -s w -l watch -d 'Show live changes'
@@ -42,6 +42,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l exec -r -F -d '
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 'Fence script'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
+complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild'
 complete -c hastmonctl -n '__fish_seen_subcommand_from completion' -a 'bash zsh fish'
 complete -c hastmonctl -n '__fish_seen_subcommand_from man' -a 'hastmon hastmonctl hastmon.conf'
 complete -c hastmonctl -n '__fish_seen_subcommand_from help' -a "$commands"

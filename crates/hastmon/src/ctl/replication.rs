@@ -1,0 +1,44 @@
+//! The commands of hastmonctl for replicated data: `in-sync` and `replica`, and the warning of `role --force`.
+
+use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::wire::reply::PauseReply;
+use hastmon_core::wire::request::Request;
+
+use crate::cli::{CtlArgs, ReplicaAction};
+use crate::ctl::client::{ControlError, confirm, control_in_use, query_within, status};
+use crate::ctl::replies::show_pause_reply;
+use crate::os::{log::clean, sysexits};
+
+pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Result<u8, ControlError> {
+    send(args, resource, ReplicaCommand::InSync(nodes.to_vec()))
+}
+
+pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes: bool) -> Result<u8, ControlError> {
+    if action == ReplicaAction::Restart {
+        return send(args, resource, ReplicaCommand::Restart);
+    }
+    let warning = format!(
+        "The data of {resource} on this node is replaced with that of the primary. This node cannot take over meanwhile.\n"
+    );
+    if !yes && !confirm(&warning, "you are sure", "replace the data on this node")? {
+        return Ok(sysexits::USAGE);
+    }
+    send(args, resource, ReplicaCommand::Rebuild)
+}
+
+fn send(args: &CtlArgs, resource: &str, command: ReplicaCommand) -> Result<u8, ControlError> {
+    let request = Request::Replica { resource: resource.to_owned(), command };
+    // No timeout here: the daemon limits its own wait.
+    show_pause_reply(&query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?)
+}
+
+/// A line for each replicated resource, with the writes that a forced promotion on this node would lose. Empty if the
+/// daemon does not answer, in which case the promotion fails too.
+pub(super) fn force_warnings(args: &CtlArgs, names: &[String]) -> String {
+    let entries = control_in_use(args).ok().and_then(|control| status(&control, names).ok()).unwrap_or_default();
+    let lines = entries.into_iter().filter_map(|entry| {
+        let warning = entry.outcome.ok()?.detail?.replication?.force_warning;
+        Some(clean(&format!("{}: {warning}", entry.resource)) + "\n")
+    });
+    lines.collect()
+}
