@@ -665,6 +665,7 @@ fn resource_of(request: &Request) -> Option<String> {
         | Request::Complaint { resource } => Some(resource.clone()),
         Request::SetRole { .. }
         | Request::Switchover { .. }
+        | Request::Operate { .. }
         | Request::Pause { .. }
         | Request::Resume { .. }
         | Request::Status { .. }

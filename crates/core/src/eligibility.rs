@@ -28,6 +28,8 @@ const NOT_RUNNABLE: [i32; 2] = [126, 127];
 /// The inputs of the test that outlive a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostFacts {
+    /// Why `stop` or `drain` keeps the resource off this node.
+    pub(crate) restriction: Option<String>,
     /// Why a part of the resource cannot work here.
     pub(crate) parts: Option<String>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
@@ -81,6 +83,9 @@ pub(crate) enum Eligibility {
 
 /// The test. Conditions that bar a node come first, so that a milder one cannot hide them.
 pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
+    if let Some(why) = &host.restriction {
+        return Eligibility::Barred(Reason::new(NoTakeover::Restricted, why));
+    }
     if let Some(why) = &host.copy.bar {
         return Eligibility::Barred(Reason::new(NoTakeover::Data, why));
     }

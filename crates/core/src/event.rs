@@ -604,6 +604,34 @@ pub enum Event {
         /// The node on which the operator resumed the resource.
         node: String,
     },
+    /// An operator has stopped the resource in the whole cluster.
+    #[error("stopped by {who}: no node runs it until hastmonctl start")]
+    StopOrdered {
+        /// The operator, and the node on which the command was run.
+        who: String,
+    },
+    /// An operator has ended that stop.
+    #[error("started by {who}")]
+    StartOrdered {
+        /// The operator, and the node on which the command was run.
+        who: String,
+    },
+    /// An operator keeps the resource off a node.
+    #[error("{node} is drained by {who}")]
+    Drained {
+        /// The node.
+        node: String,
+        /// The operator, and the node on which the command was run.
+        who: String,
+    },
+    /// An operator has ended that drain.
+    #[error("{node} is undrained by {who}")]
+    Undrained {
+        /// The node.
+        node: String,
+        /// The operator, and the node on which the command was run.
+        who: String,
+    },
     /// A timed pause has expired.
     #[error("the pause has expired: resumed")]
     PauseEnded,

@@ -40,6 +40,7 @@ pub use crate::io::caller::{Client, NEEDS_SECRET, Operator, RemoteOperator};
 pub use crate::io::ids::{ConnId, LinkId, WorkerId};
 pub use crate::io::input::{Input, StatusResult};
 use crate::transport::inbound::InboundLinks;
+use commands::operation::PendingOperation;
 use commands::pause::PendingPause;
 pub use commands::role_and_status::MAX_REQUESTED_RESOURCES;
 use reload::Reloads;
@@ -72,6 +73,8 @@ pub struct Daemon {
     recovered: BTreeMap<String, RecoveredResource>,
     /// The pause and resume requests that wait until the peers have confirmed the change.
     pending_pauses: Vec<PendingPause>,
+    /// The requests to stop, start, restart, drain and undrain that wait for their outcome.
+    pending_operations: Vec<PendingOperation>,
     /// Whether a record can be written to the state directory, or why not.
     state_dir_writable: Result<(), String>,
     /// The timeout of the hardware watchdog, or why it is not armed; `None` if none is configured.
@@ -128,6 +131,7 @@ impl Daemon {
             common,
             recovered: recovered.by_resource(),
             pending_pauses: Vec::new(),
+            pending_operations: Vec::new(),
             state_dir_writable: Ok(()),
             hardware_watchdog: None,
             path_health: PathHealth::default(),
@@ -342,6 +346,7 @@ impl Daemon {
     /// batches.
     fn settle(&mut self, step: &mut DaemonStep<'_>) {
         let now = step.now;
+        self.poll_for_operations(step);
         for _ in 0..MAX_SETTLE_ROUNDS {
             for ((id, session), event) in core::mem::take(&mut self.common.links.events) {
                 self.with_worker(step, id, |supervisor, cx| supervisor.on_session(cx, session, event));
@@ -371,6 +376,7 @@ impl Daemon {
         }
         self.common.links.flush(now, step.out);
         self.answer_pending_pauses(step);
+        self.answer_pending_operations(step);
         self.connections.pack(self.common.stopping, step.out);
     }
 
@@ -423,6 +429,7 @@ impl Daemon {
             self.common.links.next_deadline(),
             self.common.steady_timers.next_deadline(),
             self.rate_limit.next_deadline(),
+            self.pending_operations.iter().map(|pending| pending.poll_at).min(),
             self.shutdown_deadline(),
         ]
         .into_iter()

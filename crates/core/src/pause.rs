@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::MAX_NAME_LEN;
 use crate::hooks::started_by::StartedBy;
 use crate::lease::record::{checksum, verified_content};
+use crate::restriction::{self, Restrictions};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -29,9 +30,9 @@ pub const MAX_OPERATOR_LEN: usize = 64;
 /// The maximum size in bytes of the description of the script or parts. This is enough unless a part has about a
 /// thousand arguments.
 const MAX_PROGRAM_LEN: usize = 64 * 1024;
-/// The maximum size of a pause record in bytes: three names, the script or parts, and about 250 bytes for the fixed
-/// part.
-pub const MAX_TEXT_LEN: usize = 2 * MAX_NAME_LEN + MAX_OPERATOR_LEN + MAX_PROGRAM_LEN + 400;
+/// The maximum size of a pause record in bytes: three names, the script or parts, the restrictions, and about 250 bytes
+/// for the fixed part.
+pub const MAX_TEXT_LEN: usize = 2 * MAX_NAME_LEN + MAX_OPERATOR_LEN + MAX_PROGRAM_LEN + restriction::MAX_TEXT_LEN + 400;
 /// A pause that has lasted this long may have been forgotten. It is logged repeatedly, because nothing fails over
 /// during a pause.
 pub const LONG_PAUSE_THRESHOLD: Duration = Duration::from_secs(24 * 3600);
@@ -46,6 +47,9 @@ pub struct Pause {
     pub node: String,
     /// The details of the pause. `None` if the resource is not paused.
     pub paused: Option<PauseDetails>,
+    /// The stop and the drains. They are sent and stored with the pause, but have their own versions and events.
+    #[serde(skip)]
+    pub restrictions: Restrictions,
 }
 
 /// Who paused a resource, when, and for how long.
@@ -62,6 +66,11 @@ pub struct PauseDetails {
 }
 
 impl Pause {
+    /// Whether there is anything to send or store: the resource has been paused or restricted at some time.
+    pub(crate) fn is_used(&self) -> bool {
+        self.version > 0 || !self.restrictions.is_empty()
+    }
+
     /// Whether this value wins over `other`.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         (self.version, &self.node) > (other.version, &other.node)
@@ -95,7 +104,7 @@ impl Pause {
     /// The next version of the value, for a change made on `node`.
     #[must_use]
     pub fn next(&self, node: &str, paused: Option<PauseDetails>) -> Self {
-        Self { version: (self.version + 1).min(MAX_VERSION), node: node.to_string(), paused }
+        Self { version: (self.version + 1).min(MAX_VERSION), node: node.to_string(), paused, ..self.clone() }
     }
 }
 
@@ -168,6 +177,10 @@ impl PauseFlag {
         self.pause.paused.is_some()
     }
 
+    pub(crate) fn set_restrictions(&mut self, restrictions: Restrictions) {
+        self.pause.restrictions = restrictions;
+    }
+
     /// When a timed pause ends.
     pub(crate) const fn ends(&self) -> Option<Instant> {
         self.ends
@@ -193,9 +206,9 @@ impl PauseFlag {
         pause
     }
 
-    /// The current value for a peer message. `None` if the resource was never paused.
+    /// The current value for a peer message. `None` if the resource was never paused or restricted.
     pub(crate) fn message(&self, now: Instant) -> Option<Pause> {
-        (self.pause.version > 0).then(|| self.current(now))
+        self.pause.is_used().then(|| self.current(now))
     }
 }
 
@@ -227,7 +240,7 @@ impl PauseRecord {
 
     /// Formats the record as text. `unix_now_s` is the current time in seconds since 1970.
     pub fn to_text(&self, unix_now_s: u64) -> String {
-        let Pause { version, node, paused } = &self.pause;
+        let Pause { version, node, paused, restrictions } = &self.pause;
         let mut text = format!("{TITLE}version {version}\nrole {}\nkept {}\n", self.role, u8::from(self.pinned));
         if let Some(PauseDetails { by, since_unix_s, left }) = paused {
             text += &format!("since {since_unix_s}\n");
@@ -241,6 +254,7 @@ impl PauseRecord {
         let runs =
             self.started_by.as_ref().and_then(StartedBy::lines).filter(|lines| lines.len() < MAX_PROGRAM_LEN / 2);
         runs.iter().flat_map(|lines| lines.lines()).for_each(|line| text += &format!("{RUNS_PREFIX}{line}\n"));
+        text += &restrictions.to_text();
         // No name contains a line break.
         text += &format!("node {node}\nresource {}\n", self.resource);
         let checksum = checksum(&text);
@@ -263,6 +277,7 @@ impl PauseRecord {
                 version: number("version").filter(|version| *version <= MAX_VERSION)?,
                 node: field("node")?.to_string(),
                 paused,
+                restrictions: Restrictions::from_text(fields),
             },
             role: field("role")?.parse().ok()?,
             pinned: number("kept")? != 0,
@@ -277,7 +292,7 @@ mod tests {
 
     fn paused(left: Option<Duration>) -> Pause {
         let paused = PauseDetails { by: "root".into(), since_unix_s: 1_795_392_000, left };
-        Pause { version: 3, node: "a".into(), paused: Some(paused) }
+        Pause { version: 3, node: "a".into(), paused: Some(paused), ..Default::default() }
     }
 
     fn record(pause: Pause) -> PauseRecord {
@@ -287,7 +302,7 @@ mod tests {
 
     #[test]
     fn higher_version_wins_and_the_higher_node_name_breaks_ties() {
-        let value = |version, node: &str| Pause { version, node: node.into(), paused: None };
+        let value = |version, node: &str| Pause { version, node: node.into(), paused: None, ..Default::default() };
         assert!(value(2, "a").is_newer_than(&value(1, "b")));
         assert!(value(2, "b").is_newer_than(&value(2, "a")));
         assert!(!value(2, "a").is_newer_than(&value(2, "a")));

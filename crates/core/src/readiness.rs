@@ -66,6 +66,8 @@ pub enum NoTakeover {
     WorkerSilent,
     /// Its copy of replicated data may not be promoted.
     Data,
+    /// It is drained, or the resource is stopped.
+    Restricted,
     /// Any other reason.
     #[default]
     Other,
@@ -75,7 +77,7 @@ impl NoTakeover {
     /// Whether this is a result of the eligibility test. The other kinds do not keep an operator from a switchover.
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
-            Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data => true,
+            Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data | Self::Restricted => true,
             Self::StartsFailed | Self::Other => false,
         }
     }
@@ -88,7 +90,7 @@ impl Kind for NoTakeover {
             Self::BrokenScript => ("its script does not work", ": ", ""),
             Self::StartsFailed => ("its starts have failed", " (", ")"),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
-            Self::Data | Self::Other => ("", "", ""),
+            Self::Data | Self::Restricted | Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }
     }
@@ -120,6 +122,8 @@ pub struct Readiness {
     pub check_failed: bool,
     /// The node's copy and in-sync set, if the resource is replicated.
     pub replica: Option<Box<ReplicaStatus>>,
+    /// The digest of the restrictions on the node's disk. `None` if its release or mode has no restrictions.
+    pub recorded_restrictions: Option<u64>,
 }
 
 impl Readiness {

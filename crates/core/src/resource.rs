@@ -27,11 +27,13 @@ mod lease_carryover;
 mod lease_resume;
 mod lease_slot;
 mod legacy;
+mod operation;
 mod pause;
 mod peer_messages;
 mod query;
 pub mod recovery;
 mod replication;
+mod restriction;
 mod role_change;
 mod steady;
 mod switchover;
@@ -51,6 +53,7 @@ use inbound::Inbound;
 use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
 use lease_slot::LeaseSlot;
+pub(crate) use operation::Progress;
 use pause::PauseState;
 use replication::Replicas;
 use switchover::progress::Switchover;
@@ -295,6 +298,7 @@ impl Supervisor {
             .machine
             .iter_mut()
             .for_each(|machine| machine.set_own_vote_fails(self.inbound.storage_error().is_some()));
+        self.check_restrictions(cx);
         self.drive_role(cx);
         self.check_liveness(cx);
         self.check_inbound(cx);

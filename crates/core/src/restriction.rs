@@ -97,6 +97,11 @@ impl Restrictions {
         self.drains().find(|(drained, _)| *drained == node).map(|(_, drain)| drain)
     }
 
+    /// Whether the resource must not run on `node`.
+    pub fn bars(&self, node: &str) -> bool {
+        self.stop().is_some() || self.drain_of(node).is_some()
+    }
+
     /// Why the resource must not run on `node`.
     pub fn why_barred(&self, node: &str) -> Option<String> {
         let drained = || self.drain_of(node).map(|drain| format!("{node} is drained {drain}"));

@@ -444,6 +444,7 @@ fn request_name(request: &Request) -> String {
         | Request::Leave
         | Request::Explain { .. }
         | Request::Switchover { .. }
+        | Request::Operate { .. }
         | Request::Pause { .. }
         | Request::Resume { .. }
         | Request::About => "control".to_string(),

@@ -65,6 +65,9 @@ pub enum StaysSecondary {
     /// The resource is paused.
     #[error("the resource is paused")]
     Paused,
+    /// An operator has stopped the resource or drained this node.
+    #[error("the resource is stopped, or this node is drained")]
+    Restricted,
     /// The script reports that this node is not ready to run the resource.
     #[error("its script says that it is not ready")]
     NotReady,
@@ -179,6 +182,9 @@ pub enum RoleReason {
     /// The resource is paused, and it had this role when the previous daemon exited.
     #[error("the resource is paused, so its previous role is restored")]
     Paused,
+    /// An operator has stopped the resource or drained this node.
+    #[error("{0}")]
+    Restricted(String),
     /// The role was saved by the previous daemon.
     #[error("restored the role from before hastmon restarted")]
     Kept,

@@ -127,6 +127,8 @@ impl Event {
             Self::StateChanged { .. } | Self::Starting { .. } | Self::StartWaits { .. } | Self::PartsBack => {
                 Level::Info
             }
+            Self::StopOrdered { .. } | Self::StartOrdered { .. } => Level::Info,
+            Self::Drained { .. } | Self::Undrained { .. } => Level::Info,
             Self::Resumed { .. } | Self::PauseEnded | Self::LeftRunning { .. } => Level::Info,
             Self::Connected { .. } | Self::WayBack { .. } | Self::NameKnown { .. } => Level::Info,
             Self::LeaseWon { .. } | Self::WorkerBack | Self::AcceptedByKey { .. } => Level::Info,

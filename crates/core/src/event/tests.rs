@@ -29,7 +29,7 @@ fn events_round_trip_through_json_with_durations_in_milliseconds() {
     });
     let paused =
         crate::pause::PauseDetails { by: "root".to_string(), since_unix_s: 1, left: Some(Duration::from_millis(90)) };
-    let pause = Pause { version: 3, node: "a".to_string(), paused: Some(paused) };
+    let pause = Pause { version: 3, node: "a".to_string(), paused: Some(paused), ..Default::default() };
     let text = json!({
         "kind": "paused",
         "detail": { "version": 3, "node": "a", "paused": { "by": "root", "since_unix_s": 1, "left_ms": 90.0 } },

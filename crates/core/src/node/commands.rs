@@ -1,5 +1,6 @@
 //! Dispatches requests that get a single reply. Only local operators may send them, except in legacy mode.
 
+pub(super) mod operation;
 pub(super) mod pause;
 mod remote;
 mod remote_status;
@@ -65,6 +66,7 @@ impl Daemon {
             | Request::Switchover { .. }
             | Request::Explain { .. }
             | Request::Replica { .. }
+            | Request::Operate { .. }
             | Request::Pause { .. }
             | Request::Resume { .. }) => self.on_local_request(step, conn, &auth, request),
         }
@@ -115,6 +117,10 @@ impl Daemon {
             Request::Pause { resources, by, span } if client.is_local() => {
                 let paused = PauseDetails { by: sanitize_operator(&by), since_unix_s: auth.unix_now_s, left: span };
                 self.on_pause(step, conn, auth, &resources, Some(&paused));
+            }
+            Request::Operate { resources, operation, by } if client.is_local() => {
+                let node = self.own_name().to_string();
+                self.on_operation(step, conn, auth, (&resources, operation), (&by, &node));
             }
             Request::Resume { resources } if client.is_local() => {
                 self.on_pause(step, conn, auth, &resources, None);

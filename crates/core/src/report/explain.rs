@@ -119,6 +119,12 @@ pub(crate) fn explain(
     if supervisor.is_left_running() && supervisor.is_leaving() {
         return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
     }
+    let (name, restrictions) = (explainer.name(), &explainer.detail.restrictions);
+    why.splice(..0, crate::report::restriction::explain(name, restrictions));
+    if supervisor.is_stopped() {
+        let (change, script) = ([format!("hastmonctl start {name}")].into(), explainer.script_failures());
+        return Explanation { paused: explainer.paused(), why, change, script, ..Explanation::default() };
+    }
     let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
     why.extend(supervisor.role_since().map(|(since, reason)| {

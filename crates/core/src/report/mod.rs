@@ -9,6 +9,7 @@ mod location;
 mod probes;
 mod redundancy;
 pub mod replication;
+mod restriction;
 pub mod serving;
 pub mod status;
 pub mod test_exec;

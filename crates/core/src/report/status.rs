@@ -16,6 +16,7 @@ use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
+use crate::report::restriction;
 use crate::report::{probes, replication};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
@@ -181,6 +182,8 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     let pinned = supervisor.pinned_votes().map(|(node, votes)| (node.to_string(), votes));
     detail.pinned_votes = pinned.filter(|(_, votes)| *votes > 0 || supervisor.is_paused());
     let pause = supervisor.current_pause(now);
+    detail.restrictions = pause.restrictions;
+    detail.restrictions.retain_nodes(&settings.nodes);
     detail.pause = pause.paused.map(|paused| (pause.node, paused));
     detail.reachable = quorum.map(|quorum| quorum.reachable_voters());
     detail.voters = quorum.map_or(count(voters.len()), |quorum| quorum.voters());
@@ -313,8 +316,9 @@ fn collect_problems(
         kind: TroubleKind::StopFailed,
         text,
     }));
-    if role == Role::Init {
-        return paused.into_iter().chain(problems).collect();
+    let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, format!("stopped {stop}")));
+    if role == Role::Init || stopped.is_some() {
+        return paused.into_iter().chain(problems).chain(stopped).collect();
     }
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
@@ -417,7 +421,12 @@ fn redundancy_problems(
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         add(reachable < votes_needed(supervisor), describe_votes(now, supervisor, detail, reachable));
     }
-    let is_new = |kind: Option<NoTakeover>| !has_failed_starts || kind != Some(NoTakeover::StartsFailed);
+    let is_new = |kind: Option<NoTakeover>| match kind {
+        Some(NoTakeover::StartsFailed) => !has_failed_starts,
+        // A drain is planned, so it is a problem only if the resource is down.
+        Some(NoTakeover::Restricted) => detail.runs_on.is_none(),
+        _ => true,
+    };
     // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
     let is_complete = detail.reachable.is_some_and(|reachable| reachable >= detail.voters);
     if is_complete && detail.takeover_time.is_none() && detail.pause.is_none() {
@@ -476,6 +485,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
     if let Some(paused) = paused(role, detail) {
         line("paused", paused);
     }
+    restriction::lines(&detail.restrictions).for_each(|(name, value)| line(name, value));
     // Nodes do not vote in legacy mode.
     let is_legacy = detail.voters == 0;
     if is_legacy {

@@ -24,6 +24,7 @@ use crate::lease::{Refusal, Release, ReleasedLease, VoteKind, VoteReply, Voters}
 use crate::pause::PauseFlag;
 use crate::readiness::Readiness;
 use crate::resource::context::Context;
+use crate::restriction::Restrictions;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::bundle::RepeatOutcome;
@@ -229,6 +230,10 @@ impl Inbound {
         self.check_lost_vote(now, settings);
     }
 
+    pub(crate) fn set_restrictions(&mut self, restrictions: Restrictions) {
+        self.pause.set_restrictions(restrictions);
+    }
+
     /// Sets whether this node is leaving. A leaving node does not grant a free vote: no node could rely on it for long,
     /// and it would be bound after the next start.
     pub(crate) const fn set_leaving(&mut self, is_leaving: bool) {
@@ -372,7 +377,8 @@ impl Inbound {
                 peer.voters = voters;
                 peer.has_released &= vote_request.is_none();
                 let (role, priority, released) = (peer.role, peer.priority, peer.has_released);
-                match vote_request {
+                // A node of an earlier release campaigns even if it is barred.
+                match vote_request.filter(|_| peer.is_holder || !self.pause.pause().restrictions.bars(&node)) {
                     Some(vote_request) => {
                         self.on_vote_request(cx, settings, Requester::Peer { conn, seq }, &vote_request, local)
                     }

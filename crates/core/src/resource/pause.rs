@@ -24,6 +24,8 @@ pub(super) struct PauseState {
     write_error: Option<String>,
     /// The ID of the last successful write.
     written_id: u64,
+    /// The digest of the restrictions in that write.
+    written_restrictions: u64,
     /// When to warn that the pause has lasted a long time.
     pub(super) too_long_at: Option<Instant>,
 }
@@ -83,8 +85,14 @@ impl Supervisor {
     /// Adopts a peer's pause state if it is newer.
     pub(crate) fn on_pause_heard(&mut self, cx: &mut Context<'_>, pause: Pause) {
         if !self.is_legacy() && pause.is_newer_than(self.inbound.pause().pause()) {
-            self.adopt_pause(cx, pause, false);
+            self.adopt_pause(cx, Pause { restrictions: self.restrictions().clone(), ..pause.clone() }, false);
         }
+        self.adopt_restrictions(cx, &pause.restrictions);
+    }
+
+    /// The digest of the restrictions that are on disk. Legacy mode has none.
+    pub(crate) fn recorded_restrictions(&self) -> Option<u64> {
+        (!self.is_legacy()).then_some(self.pause_state.written_restrictions)
     }
 
     pub(super) fn adopt_pause(&mut self, cx: &mut Context<'_>, pause: Pause, is_over: bool) {
@@ -111,7 +119,7 @@ impl Supervisor {
     /// the resource may keep running.
     pub(super) fn record_pause(&mut self, cx: &mut Context<'_>) {
         let pause = self.inbound.pause().pause();
-        if pause.version == 0 {
+        if !pause.is_used() {
             return;
         }
         let resource = self.settings.name.clone();
@@ -156,7 +164,7 @@ impl Supervisor {
     /// Clears the pause record of a removed resource, so that an old pause does not return if the resource is added
     /// again.
     pub(crate) fn forget_pause(&self, cx: &mut Context<'_>) {
-        if self.inbound.pause().pause().version > 0 {
+        if self.inbound.pause().pause().is_used() {
             let record = PauseRecord::none(self.settings.name.clone());
             let id = cx.new_id();
             cx.out.push(Action::RecordPause { id, record });
@@ -169,7 +177,10 @@ impl Supervisor {
             return;
         }
         match result {
-            Ok(()) => self.pause_state.written_id = id,
+            Ok(()) => {
+                self.pause_state.written_id = id;
+                self.pause_state.written_restrictions = self.restrictions().digest();
+            }
             Err(why) => {
                 self.pause_state.write_error = Some(why.clone());
                 self.event(cx, Event::PauseNotRecorded { why });

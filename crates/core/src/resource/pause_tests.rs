@@ -77,7 +77,7 @@ fn answer(bench: &DaemonBench, conn: ConnId) -> Option<Result<String, String>> {
 
 fn pause_of(version: u64, node: &str, is_paused: bool, left: Option<Duration>) -> Pause {
     let paused = is_paused.then(|| PauseDetails { by: "root".to_string(), since_unix_s: 0, left });
-    Pause { version, node: node.to_string(), paused }
+    Pause { version, node: node.to_string(), paused, ..Default::default() }
 }
 
 fn started(config: Config, found: PauseRecord) -> DaemonBench {

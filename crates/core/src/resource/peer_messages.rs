@@ -160,6 +160,10 @@ impl Supervisor {
         if let PeerMessage::Heartbeat { pause: Some(pause), .. } = &message {
             self.on_pause_heard(cx, pause.clone());
         }
+        if !self.restrictions().is_empty() {
+            // This message may have changed them.
+            self.inbound.set_readiness(outlook::readiness(cx.now, self));
+        }
         if let PeerMessage::Heartbeat { vote_request: Some(ask), voters, .. } = &message {
             self.carryover.on_vote_request(&self.settings, ask, *voters);
         }

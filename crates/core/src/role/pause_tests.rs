@@ -14,11 +14,11 @@ use alloc::string::ToString;
 
 fn pause(version: u64) -> Pause {
     let paused = PauseDetails { by: "root".into(), since_unix_s: 0, left: None };
-    Pause { version, node: "b".into(), paused: Some(paused) }
+    Pause { version, node: "b".into(), paused: Some(paused), ..Default::default() }
 }
 
 fn resume(version: u64) -> Pause {
-    Pause { version, node: "b".into(), paused: None }
+    Pause { version, node: "b".into(), paused: None, ..Default::default() }
 }
 
 /// A cluster in which the resource runs on this node and has been paused for more than a heartbeat.
@@ -351,7 +351,7 @@ fn added_node_does_not_end_a_lease_that_rests_on_pinned_votes() {
 #[test]
 fn wait_reason_omits_the_remaining_time_of_a_pause() {
     let paused = crate::pause::PauseDetails { by: "op".into(), since_unix_s: 0, left: Some(s(60)) };
-    let pause = crate::pause::Pause { version: 1, node: "b".into(), paused: Some(paused) };
+    let pause = crate::pause::Pause { version: 1, node: "b".into(), paused: Some(paused), ..Default::default() };
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
     cluster.wait(s(2));
     cluster.order(RoleCall::Pause(pause));

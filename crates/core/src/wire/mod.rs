@@ -14,6 +14,7 @@ pub mod bundle;
 pub mod detail;
 pub mod frame;
 pub mod nv;
+pub mod operation;
 pub mod peer;
 mod probes;
 pub mod remote_status;

@@ -22,6 +22,7 @@ use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
 use crate::readiness::{Readiness, sanitize};
 use crate::reason::Reason;
 use crate::replication::ReplicaStatus;
+use crate::restriction::Restrictions;
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -412,6 +413,7 @@ impl HeartbeatReply {
             && self.readiness == later.readiness
             && later.handover_refusal.is_none()
             && pause(self) == pause(later)
+            && self.pause.as_ref().map(|of| &of.restrictions) == later.pause.as_ref().map(|of| &of.restrictions)
             && self.missing_peers == later.missing_peers
     }
 }
@@ -424,6 +426,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = (0..)
         .zip(&reasons.probes)
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
+    let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let texts = [
         ("no_vote", &vote),
         ("no_takeover", &takeover),
@@ -447,6 +450,7 @@ fn decode_readiness(list: &List) -> Readiness {
         needs_primary: list.flag("needs_primary"),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
+        recorded_restrictions: list.u64("recorded"),
         check_failed: list.flag("check_failed"),
         script: list.str("script").map(sanitize),
         parts: list.str("parts").map(sanitize),
@@ -476,8 +480,9 @@ fn decode_missed(list: &List) -> Option<Vec<MissedNode>> {
     Some((0..count).map_while(of).collect())
 }
 
-fn with_pause(list: List, Pause { version, node, paused }: &Pause) -> List {
+fn with_pause(list: List, Pause { version, node, paused, restrictions }: &Pause) -> List {
     let list = list.with_u64("pause", *version).with_str("pause_node", node);
+    let list = if restrictions.is_empty() { list } else { list.with_str("restrictions", &restrictions.to_text()) };
     list.with_some(paused.as_ref(), |list, PauseDetails { by, since_unix_s, left }| {
         let list = list.with_str("paused_by", by).with_u64("paused_since_s", *since_unix_s);
         list.with_some(*left, |list, left| list.with_u64("pause_left_us", micros(left)))
@@ -499,7 +504,8 @@ fn pause(list: &List) -> Result<Option<Pause>, MissingField> {
     if node.len() > MAX_NAME_LEN || node.contains(char::is_control) {
         return Err(MissingField::field("pause_node"));
     }
-    Ok(Some(Pause { version, node, paused }))
+    let restrictions = Restrictions::from_text(list.str("restrictions").unwrap_or_default());
+    Ok(Some(Pause { version, node, paused, restrictions }))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::nv::{List, nth};
+use super::operation::Operation;
 use super::v0_signature::Signature;
 use crate::replication::ReplicaCommand;
 use crate::time::Duration;
@@ -34,6 +35,7 @@ const CMD_LEAVE: u8 = 18;
 const CMD_IN_SYNC: u8 = 40;
 const CMD_RESTART_REPLICA: u8 = 41;
 const CMD_REBUILD_REPLICA: u8 = 42;
+const CMD_OPERATE: u8 = 50;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
 pub type Token = [u8; 16];
@@ -106,6 +108,15 @@ pub enum Request {
     Resume {
         /// At least one resource name; may be [`ALL_RESOURCES`].
         resources: Vec<String>,
+    },
+    /// Stops, starts or restarts resources, or drains a node of them. The reply is that of a pause. An extension.
+    Operate {
+        /// At least one resource name; may be [`ALL_RESOURCES`].
+        resources: Vec<String>,
+        /// The command.
+        operation: Operation,
+        /// The operator.
+        by: String,
     },
     /// Reloads the configuration. An extension, for the control socket only.
     Reload,
@@ -204,6 +215,9 @@ impl Request {
             }
             Self::Explain { resource } => encode_control(via, CMD_EXPLAIN, None, core::slice::from_ref(resource)),
             Self::Status { resources } => encode_control(via, CMD_STATUS, None, resources),
+            Self::Operate { resources, operation, by } => {
+                operation.append_to(encode_control(via, CMD_OPERATE, None, resources)).with_str("by", by)
+            }
             Self::Reload => encode_control(via, CMD_RELOAD, None, &[]),
             Self::About => encode_control(via, CMD_ABOUT, None, &[]),
             Self::Leave => encode_control(via, CMD_LEAVE, None, &[]),
@@ -258,6 +272,11 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
             Request::SetRole { role, resources, force: list.flag("force") }
         }
         CMD_STATUS => Request::Status { resources: decode_resources(list)? },
+        CMD_OPERATE => Request::Operate {
+            operation: Operation::decode(list).ok_or(RequestError::UnknownCommand(CMD_OPERATE))?,
+            resources: decode_resources(list)?,
+            by: list.str("by").unwrap_or_default().to_owned(),
+        },
         CMD_RELOAD => Request::Reload,
         CMD_SWITCHOVER => Request::Switchover { resource: resource()?, to: list.str("node").map(ToOwned::to_owned) },
         CMD_PAUSE => Request::Pause {

@@ -35,6 +35,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
     Sentence { kind: NoTakeover::NotReady, head: "its script says that it is not ready", open: ": ", close: "" },
     Sentence { kind: NoTakeover::BrokenScript, head: "its script does not work", open: ": ", close: "" },
     Sentence { kind: NoTakeover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
+    Sentence { kind: NoTakeover::Restricted, head: "barred by an operator", open: ": ", close: "" },
     Sentence { kind: NoTakeover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
     Sentence { kind: NoTakeover::Data, head: "replicated data", open: ": ", close: "" },
 ];

@@ -13,6 +13,7 @@ use crate::node::{ConnId, Daemon, DaemonStep};
 use crate::resource::Supervisor;
 use crate::time::{Duration, Instant};
 use crate::wire::nv::List;
+use crate::wire::operation::Operation;
 use crate::wire::remote_status::Inquiry;
 use crate::wire::reply::{Entry, ReloadReply, ResourceStatus};
 use crate::wire::request::Request;
@@ -48,6 +49,11 @@ impl Daemon {
                 let command = format!("switchover {}", to.as_deref().unwrap_or_default());
                 step.log_command(Some(&resource), command.trim_end(), from);
                 return self.on_switchover(step, conn, &resource, to);
+            }
+            Ok(Request::Operate { resources, operation: operation @ Operation::Restart, .. })
+                if resources.iter().all(|name| self.may_change(from, name)) =>
+            {
+                return self.on_operation(step, conn, &auth, (&resources, operation), (&from.by, &from.node));
             }
             Ok(Request::Reload) if self.may_change(from, &from.resource) => {
                 step.log_command(None, "reload", from);

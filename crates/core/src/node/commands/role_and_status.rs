@@ -88,6 +88,7 @@ impl Daemon {
         step.log_command(Some(&settings.name), &command, &auth.client);
         let reason = RoleReason::Operator(who.to_string());
         if force && role == Role::Primary {
+            self.with_resource(step, at, Supervisor::override_restrictions);
             self.with_resource(step, at, |supervisor, cx| supervisor.force(cx, reason));
         } else {
             self.with_resource(step, at, |supervisor, cx| supervisor.assign_role(cx, role, reason));
@@ -222,8 +223,7 @@ impl Daemon {
         let why_not = match self.find(name) {
             _ if self.common.stopping => Some(STOPPING.to_string()),
             None if name == ALL_RESOURCES => Some(
-                "only one resource at a time can be switched over; to drain this host, stop hastmon: it hands over \
-                 every resource that runs here"
+                "only one resource at a time can be switched over; to move all off a node: hastmonctl drain NODE"
                     .to_string(),
             ),
             None => {

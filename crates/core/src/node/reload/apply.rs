@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::inherit::KnownRestrictions;
 use crate::config::{Config, Resource, StopDefaults, StopFailure};
 use crate::event::Event;
 use crate::hooks::started_by::StartedBy;
@@ -80,6 +81,7 @@ impl Daemon {
         }
         self.config = config;
         let old = self.resources.take();
+        let known = KnownRestrictions::new(&old, &self.recovered);
         let names: BTreeSet<&str> = wanted.iter().map(|settings| settings.name.as_str()).collect();
         let removed = RemovedResources::new(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
         let before: Vec<_> = wanted.iter().map(|new| removed.old_name(new).map(String::from)).collect();
@@ -106,7 +108,8 @@ impl Daemon {
                 }
                 None => {
                     changes.added.push(name);
-                    let recovered = self.recovered.remove(&settings.name).unwrap_or_default();
+                    let mut recovered = self.recovered.remove(&settings.name).unwrap_or_default();
+                    known.pass_on(&mut recovered, &settings, &self.config.node);
                     let legacy = self.protocol == PeerProtocol::Legacy;
                     let mut supervisor = Supervisor::new(cx.now, settings, &self.config.node, legacy);
                     supervisor.vote_after(&mut cx, old_name.filter(|_| !legacy));

@@ -39,7 +39,7 @@ impl Supervisor {
 
     /// Whether no alert is needed: a node runs the resource or is about to, or it is not meant to run.
     fn is_accounted_for(&self, now: Instant) -> bool {
-        if self.is_legacy() || self.leaving || self.is_paused() {
+        if self.is_legacy() || self.leaving || self.is_paused() || self.is_stopped() {
             return true;
         }
         let state = self.state();

@@ -111,6 +111,7 @@ impl Supervisor {
     pub(in crate::resource) fn host_facts(&self, now: Instant) -> HostFacts {
         let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
         HostFacts {
+            restriction: self.why_barred(),
             parts: self.parts_fault.clone(),
             network: self.carryover.network.fault.clone(),
             requirement: self.unmet_requirement().map(|unmet| unmet.to_string()),
@@ -148,6 +149,9 @@ impl Supervisor {
         }
         if matches!(self.worker, WorkerProcess::Exiting { .. }) || self.leaving {
             return Some(StaysSecondary::Changing);
+        }
+        if self.why_barred().is_some() {
+            return Some(StaysSecondary::Restricted);
         }
         if let Some(why) = self.eligibility(now).veto(|| self.quorum().is_some_and(Quorum::has_standby)) {
             return Some(match why.kind {

@@ -83,6 +83,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         script: script.filter(|failure| failure.is_status_unknown()).map(ToString::to_string).next(),
         parts: fault.or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.to_string())),
         probes: supervisor.shared_probes(),
+        recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),

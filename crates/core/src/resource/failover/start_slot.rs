@@ -98,6 +98,10 @@ impl Supervisor {
     pub(crate) fn assign_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         self.start_slot.primary = None;
         let is_new = role == Role::Primary && self.role != Role::Primary;
+        if let Some(why) = self.why_barred().filter(|_| is_new && !self.is_paused()) {
+            self.set_role(cx, Role::Secondary, RoleReason::Restricted(why));
+            return self.defer_primary(cx.now, reason);
+        }
         if !is_new || self.leaving || self.is_paused() || matches!(self.start_slot.state, SlotState::Held { .. }) {
             self.set_role(cx, role, reason);
             self.check_start_slot(cx.now);

@@ -8,7 +8,7 @@ use crate::lease::timing::complaint_after;
 use crate::resource::{Context, Supervisor};
 use crate::role::RoleMachine;
 use crate::time::Instant;
-use crate::types::Role;
+use crate::types::{Role, State};
 
 #[derive(Debug, Default)]
 pub(in crate::resource) struct WitnessState {
@@ -94,7 +94,9 @@ impl Supervisor {
         let Some(late) = self.next_complaint_at().filter(|due| cx.now >= *due).map(|due| cx.now.since(due)) else {
             return;
         };
-        if late > self.settings.heartbeat_interval / 2 {
+        if self.is_stopped() && self.state() != Some(State::Run) {
+            self.current.witness.reset_silence(cx.now);
+        } else if late > self.settings.heartbeat_interval / 2 {
             // This daemon woke up late, so the silence may be its own fault.
             self.current.witness.reset_silence(cx.now);
             self.event(cx, Event::WokeLate { by: late });

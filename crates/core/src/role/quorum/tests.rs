@@ -100,7 +100,7 @@ fn idle_node_that_hears_a_primary_sends_every_third_heartbeat() {
         assert!((11..=13).contains(&count(&mut cluster, false)), "{role}: it hears none any more");
         // The peers must learn of a pause at once.
         count(&mut cluster, true);
-        let pause = crate::pause::Pause { version: 1, node: "a".to_string(), paused: None };
+        let pause = crate::pause::Pause { version: 1, node: "a".to_string(), paused: None, ..Default::default() };
         cluster.order(RoleCall::Pause(pause));
         assert_eq!(count(&mut cluster, true), 12, "{role}: they do not say that they know");
     }
@@ -600,7 +600,7 @@ fn candidate_withholds_release_while_an_earlier_workers_resource_runs() {
 #[test]
 fn candidate_that_finds_the_resource_running_withholds_release_until_stopped() {
     let paused = crate::pause::PauseDetails { by: "root".to_string(), since_unix_s: 0, left: None };
-    let pause = crate::pause::Pause { version: 1, node: "b".to_string(), paused: Some(paused) };
+    let pause = crate::pause::Pause { version: 1, node: "b".to_string(), paused: Some(paused), ..Default::default() };
     let resource = lease_config(&["b", "c"], "", "").resources.remove(0);
     let part = LeaseSetup { pause: pause.clone(), ..Cluster::part(None) };
     let script = Script { runs: true, ..Script::GOOD };

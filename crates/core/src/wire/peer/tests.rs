@@ -74,7 +74,12 @@ fn any_release() -> impl Strategy<Value = Release> {
 fn any_pause() -> impl Strategy<Value = Pause> {
     let paused = (name().prop_map(|by| sanitize_operator(&by)), any::<u64>(), option::of(span()));
     let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
-    (0..=MAX_VERSION, name(), option::of(paused)).prop_map(|(version, node, paused)| Pause { version, node, paused })
+    (0..=MAX_VERSION, name(), option::of(paused)).prop_map(|(version, node, paused)| Pause {
+        version,
+        node,
+        paused,
+        ..Pause::default()
+    })
 }
 
 fn any_peer_message() -> impl Strategy<Value = PeerMessage> {

@@ -84,7 +84,7 @@ trait DrillCluster {
 impl DrillView {
     fn of(resource: &str, status: &ResourceStatus) -> Option<Self> {
         let detail = status.detail.as_ref()?;
-        let pause = |(node, paused)| Pause { version: 0, node, paused: Some(paused) };
+        let pause = |(node, paused)| Pause { version: 0, node, paused: Some(paused), ..Default::default() };
         let starts = |node: &&NodeDetail| {
             node.role == Some(Role::Primary) && matches!(node.state, Some(State::Starting | State::Unknown))
         };

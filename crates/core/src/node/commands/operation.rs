@@ -1,0 +1,116 @@
+//! Handles `stop`, `start`, `restart`, `drain` and `undrain`: begins them for all named resources or for none, and
+//! replies when each has an outcome.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::io::caller::Credentials;
+use crate::node::{ConnId, Daemon, DaemonStep, STOPPING, WorkerId};
+use crate::pause::sanitize_operator;
+use crate::resource::Progress;
+use crate::time::{Duration, Instant};
+use crate::wire::operation::Operation;
+use crate::wire::reply::PauseReply;
+
+/// The maximum number of waiting requests; more than operators type at once.
+const MAX_PENDING: usize = 16;
+/// The peers are polled after this time, which is enough for a disk write, and then half as often each time.
+const FIRST_POLL: Duration = Duration::from_millis(20);
+/// The limit of that slowdown.
+const SLOWEST_POLL: Duration = Duration::from_millis(500);
+
+/// A request whose reply waits for the outcome.
+#[derive(Debug)]
+pub(in crate::node) struct PendingOperation {
+    conn: ConnId,
+    operation: Operation,
+    /// Each resource, with the worker that it had before.
+    resources: Vec<(String, Option<WorkerId>, Progress)>,
+    began: Instant,
+    until: Instant,
+    pub(in crate::node) poll_at: Instant,
+}
+
+impl Daemon {
+    /// `by` is the operator, and `node` the node on which the command was run.
+    pub(super) fn on_operation(
+        &mut self,
+        step: &mut DaemonStep<'_>,
+        conn: ConnId,
+        auth: &Credentials,
+        (names, operation): (&[String], Operation),
+        (by, node): (&str, &str),
+    ) {
+        let Some(selected) = self.select(step, conn, auth, names) else { return };
+        let why_not = |(name, _): &(String, Option<usize>)| match self.resource(name) {
+            _ if self.common.stopping => Some(STOPPING.to_string()),
+            _ if self.pending_operations.len() >= MAX_PENDING => Some("too many commands are waiting".to_string()),
+            None => Some(format!("there is no resource {name} on this node")),
+            Some(supervisor) => supervisor.may_operate(step.now, &operation).err().map(|why| format!("{name}: {why}")),
+        };
+        let mut entries: Vec<_> = selected.iter().filter_map(why_not).map(Err).collect();
+        if !entries.is_empty() {
+            entries.dedup();
+            return step.reply(conn, PauseReply { entries }.encode());
+        }
+        let (by, now) = (sanitize_operator(by), step.now);
+        let (mut resources, mut until) = (Vec::new(), now);
+        for (name, _) in selected {
+            if !matches!(operation, Operation::CheckDrain(_)) {
+                step.log_command(Some(&name), &operation.to_string(), &format!("{by} on {node}"));
+            }
+            self.with_named(step, &name, |supervisor, cx| {
+                until = until.max(now + supervisor.operation_timeout(&operation));
+                resources.push((name.clone(), supervisor.worker(), Progress::Waiting(String::new())));
+                supervisor.operate(cx, &operation, &by, auth.unix_now_s);
+            });
+        }
+        let poll_at = now + FIRST_POLL;
+        self.pending_operations.push(PendingOperation { conn, operation, resources, began: now, until, poll_at });
+    }
+
+    /// Polls the peers for the resources that are waited for, if that is due.
+    pub(in crate::node) fn poll_for_operations(&mut self, step: &mut DaemonStep<'_>) {
+        let due = self.pending_operations.iter().filter(|pending| step.now >= pending.poll_at);
+        let open = due.flat_map(|pending| &pending.resources).filter(|(.., progress)| is_waiting(progress));
+        for name in open.map(|(name, ..)| name.clone()).collect::<Vec<_>>() {
+            self.with_named(step, &name, |supervisor, cx| supervisor.poll_for_operation(cx));
+        }
+    }
+
+    /// Replies to the requests that have an outcome.
+    pub(in crate::node) fn answer_pending_operations(&mut self, step: &mut DaemonStep<'_>) {
+        let now = step.now;
+        for mut pending in core::mem::take(&mut self.pending_operations) {
+            let is_due = now >= pending.poll_at || self.common.stopping;
+            // With many resources, checking all of them at every input would take quadratic time.
+            let checks = is_due || pending.resources.len() == 1;
+            let open =
+                pending.resources.iter_mut().take_while(|_| checks).filter(|(.., progress)| is_waiting(progress));
+            for (name, worker, progress) in open {
+                *progress = match self.resource(name) {
+                    Some(supervisor) => supervisor.progress(now, &pending.operation, *worker),
+                    None => Progress::Failed("it has been removed from this node".to_string()),
+                };
+            }
+            if is_due {
+                pending.poll_at = now + now.since(pending.began).clamp(FIRST_POLL, SLOWEST_POLL);
+            }
+            let is_over = (is_due && now >= pending.until) || self.common.stopping;
+            if !is_over && pending.resources.iter().any(|(.., progress)| is_waiting(progress)) {
+                self.pending_operations.push(pending);
+                continue;
+            }
+            let entries = pending.resources.into_iter().map(|(name, _, progress)| match progress {
+                Progress::Done(text) => Ok(format!("{name}: {text}")),
+                Progress::Failed(text) | Progress::Waiting(text) => Err(format!("{name}: {text}")),
+            });
+            step.reply(pending.conn, PauseReply { entries: entries.collect() }.encode());
+        }
+    }
+}
+
+const fn is_waiting(progress: &Progress) -> bool {
+    matches!(progress, Progress::Waiting(_))
+}

@@ -1,0 +1,36 @@
+//! The restrictions with which a new resource begins. They are stored for each resource, but a drain also applies to
+//! resources that are added later.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use crate::config::Resource;
+use crate::pause::PauseRecord;
+use crate::resource::Supervisor;
+use crate::resource::recovery::RecoveredResource;
+use crate::restriction::{Restrictions, Scope};
+
+/// The restrictions of the resources that this node had before a reload or a restart.
+pub(super) struct KnownRestrictions(BTreeMap<String, Restrictions>);
+
+impl KnownRestrictions {
+    pub(super) fn new(running: &[Supervisor], recovered: &BTreeMap<String, RecoveredResource>) -> Self {
+        let stored = recovered.iter().filter_map(|(name, of)| Some((name, &of.pause.as_ref()?.pause.restrictions)));
+        let all = stored.chain(running.iter().map(|of| (&of.settings().name, of.restrictions())));
+        Self(all.filter(|(_, of)| !of.is_empty()).map(|(name, of)| (name.clone(), of.clone())).collect())
+    }
+
+    /// Adds to the recovered state of a resource, unless it may be running here: an interrupted drain must not stop it.
+    pub(super) fn pass_on(&self, to: &mut RecoveredResource, settings: &Resource, node: &str) {
+        let here = Scope::Node(settings.own_name(node).into());
+        let is_settled = |record: &PauseRecord| record.pinned || record.pause.restrictions.get(&here).is_some();
+        if to.waiting.is_some() || to.pause.as_ref().is_some_and(is_settled) {
+            return;
+        }
+        let latest = self.0.values().filter_map(|of| of.get(&here)).max_by_key(|of| (of.since_unix_s, of.is_lifted));
+        if let Some(drain) = latest.filter(|drain| !drain.is_lifted) {
+            let record = to.pause.get_or_insert_with(|| PauseRecord::none(settings.name.clone()));
+            record.pause.restrictions.insert(here, drain.clone());
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Describes a stop and drained nodes for `status` and `explain`.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::pause::TimeOfDay;
+use crate::restriction::{Restriction, Restrictions};
+
+fn dated(restriction: &Restriction) -> String {
+    format!("{restriction} since {}", TimeOfDay(restriction.since_unix_s))
+}
+
+/// The lines of `status`, as pairs of name and value.
+pub(super) fn lines(restrictions: &Restrictions) -> impl Iterator<Item = (&'static str, String)> {
+    let drains = restrictions.drains().map(|(node, drain)| ("drained", format!("{node} {}", dated(drain))));
+    restrictions.stop().map(|stop| ("stopped", dated(stop))).into_iter().chain(drains)
+}
+
+/// The sentences of `explain` for the resource `name`.
+pub(super) fn explain(name: &str, restrictions: &Restrictions) -> Vec<String> {
+    let stop = restrictions.stop().map(|stop| format!("{name} is stopped {}. No node starts it.", dated(stop)));
+    let drains = restrictions.drains().map(|(node, drain)| {
+        format!(
+            "{node} is drained {}. It votes, but does not run {name} until: hastmonctl undrain {node}",
+            dated(drain)
+        )
+    });
+    stop.into_iter().chain(drains).collect()
+}

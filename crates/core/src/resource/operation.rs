@@ -1,0 +1,280 @@
+//! `stop`, `start`, `restart`, `drain` and `undrain` for one resource: when each is allowed, and when it has succeeded.
+//!
+//! A restriction has succeeded when a quorum has it on disk, and none of those voters is bound to a barred node that may
+//! not know of it. Such a node then holds no lease, and learns of the restriction with the votes for the next one.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{Context, Supervisor};
+use crate::hooks::Hook;
+use crate::io::caller::NEEDS_SECRET;
+use crate::io::ids::WorkerId;
+use crate::lease::timing::takeover_time;
+use crate::restriction::Scope;
+use crate::role::RoleMachine;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+use crate::wire::operation::Operation;
+use crate::wire::peer::HeartbeatReply;
+
+/// How far an operation is. Each variant has the text for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Done(String),
+    Failed(String),
+    /// The text is the error to report if the time runs out.
+    Waiting(String),
+}
+
+/// The state of one reachable node, which may be this one.
+struct NodeState<'a> {
+    name: &'a str,
+    role: Role,
+    state: State,
+    /// Its `status` cannot tell whether the resource runs, so `Unknown` is its lasting state.
+    cannot_tell: bool,
+    bound: Option<&'a str>,
+    /// It has this node's value of the restriction on disk.
+    has_recorded: bool,
+}
+
+impl NodeState<'_> {
+    fn runs_nothing(&self) -> bool {
+        match self.role {
+            Role::Init | Role::Witness => true,
+            Role::Secondary => self.state == State::Stopped || (self.state == State::Unknown && self.cannot_tell),
+            Role::Primary => false,
+        }
+    }
+}
+
+impl Supervisor {
+    fn peer_replies(&self) -> impl Iterator<Item = (&str, &HeartbeatReply)> {
+        self.quorum().into_iter().flat_map(|quorum| quorum.replies())
+    }
+
+    fn node_states(&self, now: Instant, scope: &Scope) -> Vec<NodeState<'_>> {
+        let own = NodeState {
+            name: self.inbound.me(),
+            role: self.role,
+            state: self.local_status().state,
+            cannot_tell: self.current_failures().any(|failure| failure.is_status_unknown()),
+            bound: self.inbound.bound(now).map(|bound| bound.holder),
+            has_recorded: self.recorded_restrictions() == Some(self.restrictions().digest()),
+        };
+        let peers = self.peer_replies().map(|(name, reply)| NodeState {
+            name,
+            role: reply.role,
+            state: reply.state,
+            cannot_tell: reply.readiness.script.is_some(),
+            bound: reply.bound.as_deref(),
+            has_recorded: reply.pause.as_ref().map(|pause| &pause.restrictions).is_some_and(|theirs| {
+                theirs.get(scope) == self.restrictions().get(scope)
+                    && reply.readiness.recorded_restrictions == Some(theirs.digest())
+            }),
+        });
+        [own].into_iter().chain(peers).collect()
+    }
+
+    /// The number of nodes that must record a change. One of two nodes is enough while the other is known to be off,
+    /// because that one cannot get the lease before it has had contact.
+    fn recorders_needed(&self) -> usize {
+        if self.assumed_peer().is_some() { 1 } else { self.settings.nodes.len() / 2 + 1 }
+    }
+
+    /// Checks whether the operation can begin.
+    pub(crate) fn may_operate(&self, now: Instant, operation: &Operation) -> Result<(), String> {
+        if self.is_legacy() {
+            return Err("this command needs the lease, and there is none with --legacy-peers".to_string());
+        }
+        if self.leaving {
+            return Err("it is being removed from this node".to_string());
+        }
+        if let (_, Some(node)) = operation.words()
+            && !self.settings.nodes.contains(node)
+        {
+            return Err(format!("{node} is not one of its nodes: {}", self.settings.nodes.join(" ")));
+        }
+        match operation {
+            Operation::Restart => return self.may_restart(now),
+            _ => self.may_restrict()?,
+        }
+        match operation {
+            Operation::Restrict(Scope::Everywhere) | Operation::Lift(Scope::Everywhere) => self.may_switch(now),
+            Operation::Restrict(Scope::Node(node)) if self.is_held_by(now, node) => {
+                Err(format!("it is still on {node}: repeat the command"))
+            }
+            Operation::Restrict(Scope::Node(node)) | Operation::CheckDrain(node) => self.may_drain(now, node),
+            Operation::Lift(Scope::Node(_)) | Operation::Restart => Ok(()),
+        }
+    }
+
+    fn may_restart(&self, now: Instant) -> Result<(), String> {
+        let name = &self.settings.name;
+        self.may_switch(now)?;
+        if let Some(stop) = self.restrictions().stop() {
+            return Err(format!("it is stopped {stop}: hastmonctl start {name}"));
+        }
+        let runs = self.runs_here() && self.active_worker().is_some() && self.holds_lease(now);
+        if runs { Ok(()) } else { Err(format!("it is not running: hastmonctl explain {name}")) }
+    }
+
+    fn may_restrict(&self) -> Result<(), String> {
+        let (me, all) = (self.inbound.me(), self.settings.nodes.len());
+        if self.settings.key.is_none() && all > 1 {
+            return Err(NEEDS_SECRET.to_string());
+        }
+        if self.role == Role::Init {
+            return Err(format!("{me} has the role init and contacts no node: run the command on another node"));
+        }
+        if let Some((node, _)) = self.peer_replies().find(|(_, reply)| reply.readiness.recorded_restrictions.is_none())
+        {
+            return Err(format!(
+                "{node} runs an earlier release of hastmon that does not know this request: upgrade it"
+            ));
+        }
+        let (reached, needed) = (self.peer_replies().count() + 1, self.recorders_needed());
+        if reached < needed {
+            return Err(format!("{me} reaches {reached} of {all} nodes, and {needed} must record the change"));
+        }
+        Ok(())
+    }
+
+    /// Whether `node` is in contact and has the lease.
+    fn is_held_by(&self, now: Instant, node: &str) -> bool {
+        if node == self.inbound.me() {
+            return self.role == Role::Primary && self.holds_lease(now);
+        }
+        let holder = self.inbound.live_holder(now, &self.settings);
+        holder.and_then(|conn| self.inbound.node(conn)) == Some(node)
+    }
+
+    /// Checks that the resource has somewhere else to run.
+    fn may_drain(&self, now: Instant, node: &str) -> Result<(), String> {
+        let states = self.node_states(now, &Scope::Everywhere);
+        let must_move = self.is_held_by(now, node);
+        if must_move {
+            self.may_switch(now)?;
+        } else if self.is_stopped() || states.iter().any(|of| of.name == node && of.role == Role::Witness) {
+            return Ok(());
+        }
+        let mut reasons = Vec::new();
+        for name in self.settings.nodes.iter().filter(|name| *name != node) {
+            let why_not = match states.iter().find(|of| of.name == name).map(|of| of.role) {
+                _ if self.restrictions().drain_of(name).is_some() => Some(format!("{name} is drained")),
+                None => Some(format!("{name} is not in reach")),
+                Some(Role::Witness) => Some(format!("{name} is a witness")),
+                Some(Role::Init) => Some(format!("{name} has the role init")),
+                Some(_) if !must_move => None,
+                Some(_) if name == self.inbound.me() => {
+                    self.eligibility(now).reason().map(|why| format!("{name} cannot run it: {why}"))
+                }
+                Some(_) => self.quorum().filter(|of| !of.may_be_ready_soon(name)).and_then(|of| of.why_not_ready(name)),
+            };
+            let Some(why_not) = why_not else { return Ok(()) };
+            reasons.push(format!("; {why_not}"));
+        }
+        Err(format!("it has nowhere to go{}", reasons.concat()))
+    }
+
+    /// Begins an operation that [`may_operate`](Self::may_operate) has allowed.
+    pub(crate) fn operate(&mut self, cx: &mut Context<'_>, operation: &Operation, by: &str, unix_now_s: u64) {
+        match operation {
+            Operation::Restrict(scope) | Operation::Lift(scope) => {
+                let is_lifted = matches!(operation, Operation::Lift(_));
+                let value = self.restrictions().next(scope, is_lifted, by, self.inbound.me(), unix_now_s);
+                self.change_restriction(cx, scope.clone(), value);
+            }
+            Operation::Restart => self.restart_resource(cx, "an operator restarts it"),
+            Operation::CheckDrain(_) => {}
+        }
+    }
+
+    /// The longest time that an operation may take: a failover, and the hooks that it runs.
+    pub(crate) fn operation_timeout(&self, operation: &Operation) -> Duration {
+        let settings = &self.settings;
+        let hooks = match operation {
+            Operation::Restrict(_) => settings.stop_timeout,
+            Operation::Lift(Scope::Everywhere) => settings.start_timeout,
+            Operation::Restart => settings.stop_timeout + settings.start_timeout,
+            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) => Duration::ZERO,
+        };
+        takeover_time(settings) + settings.timeout + hooks
+    }
+
+    /// Requests fresh replies from the peers, which an idle node would otherwise get only every few heartbeats.
+    pub(crate) fn poll_for_operation(&mut self, cx: &mut Context<'_>) {
+        self.update_active_role(cx, RoleMachine::poll_peers);
+    }
+
+    /// How far an operation is. `worker` is the worker from before it began.
+    pub(crate) fn progress(&self, now: Instant, operation: &Operation, worker: Option<WorkerId>) -> Progress {
+        let (scope, lifts) = match operation {
+            Operation::Restrict(scope) => (scope, false),
+            Operation::Lift(scope) => (scope, true),
+            Operation::Restart => return self.restart_progress(worker),
+            Operation::CheckDrain(node) => return Progress::Done(format!("can leave {node}")),
+        };
+        if let Some(other) = self.restrictions().get(scope).filter(|value| value.is_lifted != lifts) {
+            return Progress::Failed(format!("a command {other} has overridden this one"));
+        }
+        let states = self.node_states(now, scope);
+        let (recorded, needed) = (states.iter().filter(|of| of.has_recorded).count(), self.recorders_needed());
+        if recorded < needed {
+            return Progress::Waiting(format!(
+                "{needed} nodes must record the change, and {recorded} did. It may still take effect: see hastmonctl cluster"
+            ));
+        }
+        let running = states.iter().find(|of| (of.role, of.state) == (Role::Primary, State::Run));
+        match (scope, lifts, running) {
+            (_, false, _) => self.restriction_progress(scope, &states),
+            (Scope::Node(node), true, _) => Progress::Done(format!("may run on {node} again")),
+            (Scope::Everywhere, true, Some(on)) => Progress::Done(format!("runs on {}", on.name)),
+            (Scope::Everywhere, true, None) => Progress::Waiting(format!(
+                "no longer stopped, but not running yet: hastmonctl explain {}",
+                self.settings.name
+            )),
+        }
+    }
+
+    fn restriction_progress(&self, scope: &Scope, states: &[NodeState<'_>]) -> Progress {
+        let is_barred = |name: &str| !matches!(scope, Scope::Node(node) if node != name);
+        if let Some(NodeState { name, state, .. }) = states.iter().find(|of| is_barred(of.name) && !of.runs_nothing()) {
+            return match state {
+                State::Failed => Progress::Failed(format!("stop has failed on {name}, and it MAY STILL RUN there")),
+                _ => Progress::Waiting(format!("the change is recorded, but the state on {name} is still {state}")),
+            };
+        }
+        let may_run =
+            |holder: &&str| is_barred(holder) && !states.iter().any(|of| of.name == *holder && of.has_recorded);
+        let holders: Vec<_> = states.iter().filter(|of| of.has_recorded).map(|of| of.bound.filter(may_run)).collect();
+        if let Some(holder) = holders.iter().flatten().next()
+            && holders.iter().filter(|holder| holder.is_none()).count() < self.recorders_needed()
+        {
+            return Progress::Waiting(format!(
+                "the change is recorded, but it MAY STILL RUN on {holder}, which has votes and has not confirmed"
+            ));
+        }
+        Progress::Done(match scope {
+            Scope::Everywhere => format!("stopped on all nodes until: hastmonctl start {}", self.settings.name),
+            Scope::Node(node) => format!("stays off {node}"),
+        })
+    }
+
+    fn restart_progress(&self, worker: Option<WorkerId>) -> Progress {
+        let (me, name) = (self.inbound.me(), &self.settings.name);
+        let is_new = self.worker() != worker;
+        let failed =
+            self.current_failures().find(|failure| failure.hook == if is_new { Hook::Start } else { Hook::Stop });
+        match failed {
+            Some(failure) => Progress::Failed(format!("on {me}: {failure}. More: hastmonctl explain {name}")),
+            None if self.role != Role::Primary => {
+                Progress::Failed(format!("{me} is no longer its primary: hastmonctl explain {name}"))
+            }
+            None if is_new && self.runs_here() => Progress::Done(format!("restarted on {me}")),
+            None => Progress::Waiting(format!("not running again on {me} yet: hastmonctl explain {name}")),
+        }
+    }
+}

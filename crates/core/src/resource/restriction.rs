@@ -1,0 +1,102 @@
+//! Adopts and enforces the [restrictions](crate::restriction) of one resource. A barred node fails the eligibility
+//! test, and a barred primary gives up its role.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::{Context, Supervisor};
+use crate::event::{Event, RoleReason};
+use crate::restriction::{Restriction, Restrictions, Scope};
+use crate::types::Role;
+
+impl Supervisor {
+    /// The stop of the resource and the drained nodes, as far as this node knows.
+    pub const fn restrictions(&self) -> &Restrictions {
+        &self.inbound.pause().pause().restrictions
+    }
+
+    /// Whether an operator has stopped the resource in the whole cluster.
+    pub fn is_stopped(&self) -> bool {
+        self.restrictions().stop().is_some()
+    }
+
+    /// Why an operator's command keeps the resource off this node.
+    pub(crate) fn why_barred(&self) -> Option<String> {
+        self.restrictions().why_barred(self.inbound.me())
+    }
+
+    /// Takes over the newer ones of these values, records them, and sends them to the peers.
+    pub(super) fn adopt_restrictions(&mut self, cx: &mut Context<'_>, heard: &Restrictions) {
+        if heard.is_empty() || heard == self.restrictions() || self.is_legacy() {
+            return;
+        }
+        let mut merged = self.restrictions().clone();
+        merged.merge(heard);
+        merged.retain_nodes(&self.settings.nodes);
+        if merged == *self.restrictions() {
+            return;
+        }
+        for (scope, new) in merged.iter() {
+            if self.restrictions().get(scope).is_none_or(|old| old.is_lifted) != new.is_lifted {
+                self.event(cx, event_of(scope, new));
+            }
+        }
+        self.inbound.set_restrictions(merged);
+        self.record_pause(cx);
+        let (pause, is_barred) = (self.current_pause(cx.now), self.why_barred().is_some());
+        self.update_role(cx, |machine| {
+            machine.on_pause(pause);
+            if is_barred {
+                machine.stop_campaign();
+            }
+            machine.poll_peers();
+        });
+        self.check_restrictions(cx);
+    }
+
+    pub(super) fn change_restriction(&mut self, cx: &mut Context<'_>, scope: Scope, value: Restriction) {
+        let mut change = Restrictions::NONE;
+        change.insert(scope, value);
+        self.adopt_restrictions(cx, &change);
+    }
+
+    /// Makes a barred primary give up its role. This must precede each step of the role machine, which might start the
+    /// resource.
+    pub(super) fn check_restrictions(&mut self, cx: &mut Context<'_>) {
+        if self.role == Role::Init && !self.leaving && !self.restrictions().is_empty() {
+            // In the other roles, each step of the role machine does this.
+            self.record_pause(cx);
+        }
+        if self.role != Role::Primary || self.is_paused() || self.leaving {
+            return;
+        }
+        let Some(why) = self.why_barred() else { return };
+        self.set_role(cx, Role::Secondary, RoleReason::Restricted(why));
+        // Without `auto_takeover`, no other node would act on `start`.
+        if self.settings.role_on_start == Role::Primary || (self.is_stopped() && !self.settings.auto_takeover) {
+            self.defer_primary(cx.now, RoleReason::Start);
+        }
+    }
+
+    /// Ends the restrictions of this node for `role --force primary`, which must work when no quorum is left for `start`
+    /// or `undrain`.
+    pub(crate) fn override_restrictions(&mut self, cx: &mut Context<'_>) {
+        for scope in [Scope::Everywhere, Scope::Node(self.inbound.me().into())] {
+            if let Some(old) = self.restrictions().get(&scope).filter(|old| !old.is_lifted) {
+                let lifted =
+                    self.restrictions().next(&scope, true, "role --force", self.inbound.me(), old.since_unix_s);
+                self.change_restriction(cx, scope, lifted);
+            }
+        }
+    }
+}
+
+fn event_of(scope: &Scope, value: &Restriction) -> Event {
+    let who = format!("{} on {}", value.by, value.node);
+    match (scope.clone(), value.is_lifted) {
+        (Scope::Everywhere, false) => Event::StopOrdered { who },
+        (Scope::Everywhere, true) => Event::StartOrdered { who },
+        (Scope::Node(node), false) => Event::Drained { node, who },
+        (Scope::Node(node), true) => Event::Undrained { node, who },
+    }
+}
