@@ -236,9 +236,9 @@ fn watch_without_a_terminal_is_a_usage_error() {
     assert!(!terminal.bytes().contains('\u{1b}'));
 }
 
-/// Generates the README's picture, docs/watch.svg: `cargo test -p hastmon --test system watch::picture -- --ignored`.
+/// Generates docs/watch.svg: `cargo test -p hastmon --test system watch::picture -- --ignored`.
 #[test]
-#[ignore = "it draws the picture of the README, after a real failover"]
+#[ignore = "it draws a picture for the documentation, after a real failover"]
 fn picture() {
     let lab = plan().resources(["web".to_owned(), "storage".to_owned()]).loopback();
     lab.run_standard();
