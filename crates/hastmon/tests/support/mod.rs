@@ -8,6 +8,7 @@
 //! - `peer`: an independent implementation of protocol 0 that acts as a legacy node
 //! - `terminal`, `picture`: a pseudo-terminal that a test can read and type on, and its rendering as SVG
 //! - `web`: nginx on separate hosts, with a floating address and a client
+//! - `replicated`, `redis`: a replicated resource with a writing client; real Redis servers for it
 //! - `process`, `time`: `/proc`, the clock and waiting
 //!
 //! These modules use none of the daemon's code, so that a bug there is not repeated here.
@@ -21,6 +22,8 @@ pub(crate) mod picture;
 pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod recorded;
+pub(crate) mod redis;
+pub(crate) mod replicated;
 pub(crate) mod status;
 pub(crate) mod terminal;
 pub(crate) mod time;

@@ -66,7 +66,11 @@ mod programs;
 #[cfg(test)]
 mod realtime;
 #[cfg(test)]
+mod redis;
+#[cfg(test)]
 mod reload;
+#[cfg(test)]
+mod replicating_scripts;
 #[cfg(test)]
 mod restart;
 #[cfg(test)]

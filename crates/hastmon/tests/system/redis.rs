@@ -1,0 +1,227 @@
+//! Tests of the `redis` part and the replica helper, with real servers on separate hosts and a writing client.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::support::redis::{self, call};
+use crate::support::replicated::{Acknowledged, Replicated, Writer, assert_stored};
+use crate::support::time::{assert_stays, wait_for, wait_some};
+use crate::support::{process, web};
+
+const PAIR: &[&str] = &["a", "b", "w"];
+/// A lease that a busy machine does not lose.
+const LEASE: &str = "lease 5";
+
+fn start(cluster: &Replicated) -> (&str, Writer) {
+    cluster.lab.start_all();
+    let (primary, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
+    writer.wait_writes(primary);
+    (primary, writer)
+}
+
+fn info(cluster: &Replicated, node: &str, field: &str) -> i32 {
+    let value = |text: String| text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok());
+    wait_some("the server answers", || value(call(cluster, node, "INFO")))
+}
+
+fn server(cluster: &Replicated, node: &str) -> i32 {
+    info(cluster, node, "process_id")
+}
+
+fn numbers(cluster: &Replicated, node: &str) -> String {
+    call(cluster, node, "SMEMBERS numbers")
+}
+
+/// The writes so far, once `replica` has them. Later ones may be lost in a crash.
+fn replicated(cluster: &Replicated, writer: &Writer, replica: &str) -> Vec<Acknowledged> {
+    let writes = writer.acknowledged();
+    let last = writes.last().unwrap().number.to_string();
+    wait_for("the replica has the writes", || numbers(cluster, replica).contains(&last));
+    writes
+}
+
+fn helper(cluster: &Replicated, node: &str) -> i32 {
+    let is_helper = |pid: &i32| process::title(*pid).is_some_and(|title| title.starts_with("hastmon replica"));
+    wait_some("the helper runs", || process::children(cluster.lab.pid(node)).into_iter().find(is_helper))
+}
+
+#[test]
+fn switchover_loses_nothing_and_keeps_the_servers() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (first, writer) = start(cluster);
+    let (second, servers) = (cluster.other(first), ["a", "b"].map(|node| server(cluster, node)));
+    for (from, to) in [(first, second), (second, first)] {
+        cluster.ctl(from, &["switchover"]);
+        writer.wait_writes(to);
+        assert_eq!(cluster.wait_in_sync(), to);
+    }
+    assert_stored(&writer.acknowledged(), &numbers(cluster, first));
+    assert_eq!(writer.primaries(), [first, second, first]);
+    assert_eq!(["a", "b"].map(|node| server(cluster, node)), servers);
+    assert_eq!(fs::metadata(format!("/proc/{}", servers[0])).unwrap().uid(), redis::SERVER_UID);
+    let scrape = || web::get(([127, 0, 0, 1], 9458).into(), "/metrics", Duration::from_secs(10));
+    let metrics = cluster.lab.hosts().inside(first, scrape).unwrap();
+    for (metric, value) in [("in_sync", "1"), ("up", "1"), ("lag_bytes", "")] {
+        let sample = format!("hastmon_copy_{metric}{{resource=\"{}\",copy=\"{second}\"}} {value}", cluster.name());
+        assert!(metrics.contains(&sample), "{sample}");
+    }
+}
+
+#[test]
+fn primary_that_restarts_empty_or_stale_does_not_wipe_its_replica() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (first, writer) = start(cluster);
+    let second = cluster.other(first);
+    assert!(!call(cluster, second, "SAVE").contains("ERR"));
+    for (from, to) in [(first, second), (second, first)] {
+        let writes: Vec<_> = replicated(cluster, &writer, to).into_iter().filter(|write| write.node == from).collect();
+        process::signal(server(cluster, from), Signal::KILL);
+        writer.wait_writes(to);
+        assert_eq!(cluster.wait_in_sync(), to);
+        cluster.data_nodes().for_each(|node| assert_stored(&writes, &numbers(cluster, node)));
+    }
+    assert_eq!(writer.primaries(), [first, second, first]);
+}
+
+#[test]
+fn replica_without_its_daemon_does_not_follow_a_server_started_by_hand() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let replica = cluster.other(primary);
+    let writes = replicated(cluster, &writer, replica);
+    drop(writer);
+    let helper = helper(cluster, replica);
+    cluster.lab.stop(replica);
+    wait_for("the helper has exited", || !process::alive(helper));
+    cluster.lab.power_off(primary);
+    cluster.lab.hosts().heal();
+    redis::start_by_hand(cluster, primary, &[]);
+    wait_for("the replica has tried to connect", || call(cluster, primary, "ACL LOG").contains("hastmon-replica"));
+    assert_stored(&writes, &numbers(cluster, replica));
+}
+
+#[test]
+fn most_advanced_replica_replaces_an_isolated_primary() {
+    let Some(cluster) = &redis::cluster(&["a", "b", "c", "w"], "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let behind = cluster.other(primary);
+    let ahead = cluster.data_nodes().filter(|node| *node != primary).last().unwrap();
+    cluster.lab.hosts().cut(primary, behind);
+    writer.wait_writes(primary);
+    let writes = replicated(cluster, &writer, ahead);
+    cluster.lab.hosts().isolate(primary);
+    writer.wait_writes(ahead);
+    assert!(!call(cluster, primary, "SADD numbers 1").contains("\n:1"));
+    cluster.lab.hosts().heal();
+    assert_eq!(cluster.wait_in_sync(), ahead);
+    cluster.data_nodes().for_each(|node| assert_stored(&writes, &numbers(cluster, node)));
+}
+
+#[test]
+fn newest_data_wins_after_all_hosts_lost_power() {
+    for settings in ["", "appendonly yes"] {
+        let Some(cluster) = &redis::cluster(PAIR, settings, LEASE) else { return };
+        let (first, writer) = start(cluster);
+        let (second, lab) = (cluster.other(first), &cluster.lab);
+        call(cluster, first, "SAVE");
+        lab.power_off(first);
+        writer.wait_writes(second);
+        let writes: Vec<_> = writer.acknowledged().into_iter().filter(|write| write.node == second).collect();
+        drop(writer);
+        wait_for("the data is saved", || !call(cluster, second, "SAVE").contains("ERR"));
+        lab.power_off(second);
+        lab.hosts().heal();
+        lab.start(first);
+        wait_for("the stale copy is loaded", || cluster.copy(first, first)["state"] == "standby");
+        let forced = lab.ctl(first, &["role", "--force", "primary", cluster.name()]);
+        assert!(forced.code == 64 && forced.stderr.contains("will be LOST"), "{forced:?}");
+        lab.start(second);
+        assert_eq!(cluster.wait_in_sync(), second);
+        assert_stored(&writes, &numbers(cluster, first));
+    }
+}
+
+#[test]
+fn hung_primary_is_killed_and_replaced() {
+    let Some(cluster) = &redis::cluster(PAIR, "rename-command CONFIG \"\"", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let hung = server(cluster, primary);
+    process::freeze(hung);
+    writer.wait_writes(cluster.other(primary));
+    assert!(!process::alive(hung));
+    cluster.wait_in_sync();
+}
+
+#[test]
+fn servers_outlive_their_helpers_and_daemons() {
+    let Some(cluster) = &redis::cluster(PAIR, "", "lease 15") else { return };
+    let (primary, writer) = start(cluster);
+    let servers = ["a", "b"].map(|node| server(cluster, node));
+    for node in ["a", "b"] {
+        let killed = helper(cluster, node);
+        process::signal(killed, Signal::KILL);
+        let second = wait_some("a new helper runs", || Some(helper(cluster, node)).filter(|pid| *pid != killed));
+        assert_eq!(cluster.lab.ctl(node, &["leave"]).code, 0);
+        cluster.lab.wait_exit(node);
+        cluster.lab.start(node);
+        wait_for("the old helper is gone", || !process::alive(second));
+        assert_eq!(cluster.wait_in_sync(), primary);
+    }
+    let hung = helper(cluster, cluster.other(primary));
+    process::freeze(hung);
+    wait_for("the hung helper is killed", || !process::alive(hung));
+    cluster.wait_in_sync();
+    assert_eq!(["a", "b"].map(|node| server(cluster, node)), servers);
+    assert_eq!((writer.primaries(), info(cluster, primary, "sync_full")), (vec![primary.to_owned()], 1));
+}
+
+#[test]
+fn existing_data_is_replaced_only_on_request() {
+    let Some(cluster) = &redis::cluster(PAIR, "aclfile users.acl\nmasteruser admin\nmasterauth 0ther", LEASE) else {
+        return;
+    };
+    for (node, command) in [("a", "SET own 1"), ("b", "MSET x 1 y 2")] {
+        let users = "user default on nopass ~* +@all\nuser admin on >0ther +@admin +@connection +info\n";
+        fs::write(cluster.lab.node_dir(node).join("data/users.acl"), users).unwrap();
+        let config = redis::config(cluster, node);
+        fs::write(&config, fs::read_to_string(&config).unwrap() + "protected-mode no\n").unwrap();
+        redis::start_by_hand(cluster, node, &[]);
+        call(cluster, node, &format!("{command}\r\nSHUTDOWN SAVE"));
+    }
+    cluster.lab.start_all();
+    wait_for("a refuses to follow", || cluster.copy("a", "a")["detail"].to_string().contains("replica rebuild"));
+    assert_eq!(cluster.lab.ctl("a", &["replica", "rebuild", cluster.name()]).code, 64);
+    assert_eq!(cluster.lab.ctl("b", &["replica", "rebuild", "--yes", cluster.name()]).code, 1);
+    assert_stays(Duration::from_secs(1), "a keeps its data", || call(cluster, "a", "EXISTS own").contains(":1"));
+    cluster.ctl("a", &["replica", "rebuild", "--yes"]);
+    assert_eq!(cluster.wait_in_sync(), "b");
+    assert!(call(cluster, "a", "EXISTS own x y").contains(":2"));
+    let before = server(cluster, "a");
+    cluster.ctl("a", &["replica", "restart"]);
+    let after = server(cluster, "a");
+    assert_ne!(after, before);
+    cluster.wait_in_sync();
+    cluster.ctl("b", &["switchover"]);
+    assert_eq!(cluster.wait_in_sync(), "a");
+    cluster.configure("process /bin/sleep 600");
+    assert_eq!(cluster.lab.ctl("a", &["reload"]).code, 0);
+    wait_for("the server of a removed part has exited", || !process::alive(after));
+}
+
+#[test]
+fn faulty_server_configuration_is_reported_without_its_password() {
+    let Some(cluster) = &redis::cluster(PAIR, "bind 127.0.0.1\nrequirepass S3cret words", LEASE) else { return };
+    cluster.lab.start("a");
+    wait_for("the copy has failed", || cluster.copy("a", "a")["state"] == "failed");
+    let shown = cluster.ctl("a", &["status"]) + &cluster.lab.log_text("a");
+    assert!(shown.contains("wrong number of arguments") && !shown.contains("S3cret"), "{shown}");
+    let checked = cluster.lab.ctl("a", &["check"]).stdout;
+    assert!(checked.contains("loopback"), "{checked}");
+    assert!(cluster.lab.ctl("a", &["test-exec", "--yes", cluster.name()]).stderr.contains("drill"));
+    let config = redis::config(cluster, "a");
+    fs::write(&config, fs::read_to_string(&config).unwrap().replace(" words", "")).unwrap();
+    wait_for("the server starts", || cluster.copy("a", "a")["state"] == "standby");
+}

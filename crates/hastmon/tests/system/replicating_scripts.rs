@@ -1,0 +1,108 @@
+//! Tests of the contract for replicating scripts, with examples/replicated-log.py on separate hosts.
+
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::Duration;
+
+use crate::support::command::run;
+use crate::support::lab::hastmonctl;
+use crate::support::replicated::{Replicated, Writer, assert_stored};
+use crate::support::time::{assert_stays, wait_for};
+use crate::support::web::write_script;
+
+/// A cluster whose script runs the shell text `before`, and then the example.
+fn cluster(before: &str) -> Option<Replicated> {
+    let cluster = Replicated::new(&["a", "b", "w"])?;
+    let dir = cluster.lab.dir();
+    fs::write(dir.join("log.py"), include_str!("../../../../examples/replicated-log.py")).unwrap();
+    let ctl = format!("exec {} -c {} -n $HASTMON_NODE \"$@\"", hastmonctl().display(), cluster.lab.config().display());
+    write_script(&dir.join("hastmonctl"), &ctl);
+    let variables = format!("lab={}\nexport PATH=$lab:$PATH LOG_DIRECTORY=$lab/$HASTMON_NODE/store", dir.display());
+    write_script(&dir.join("script"), &format!("{variables}\n{before}\nexec python3 -S $lab/log.py \"$@\""));
+    cluster.configure(&format!(
+        "exec {}/script\nreplication sync\nheartbeat_interval 1\nlease 4\nkill_timeout 3",
+        dir.display()
+    ));
+    Some(cluster)
+}
+
+fn write(ip: Ipv4Addr, number: u64) -> bool {
+    let mut reply = String::new();
+    let mut talk = || -> io::Result<usize> {
+        let mut stream = TcpStream::connect_timeout(&(ip, 7400).into(), Duration::from_secs(1))?;
+        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        stream.write_all(format!("{number}\n").as_bytes())?;
+        stream.read_to_string(&mut reply)
+    };
+    talk().is_ok() && reply == "ok\n"
+}
+
+fn file(cluster: &Replicated, node: &str, name: &str) -> String {
+    fs::read_to_string(cluster.lab.node_dir(node).join("store").join(name)).unwrap()
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_and_a_diverged_copy_is_rebuilt() {
+    // The hook waits for `in-sync`, so the daemon must answer while the hook runs.
+    let in_hook = r#"if [ $1 = promote ] && mkdir $lab/once; then
+        python3 $lab/log.py "$@"
+        for attempt in 1 2 3 4 5; do sleep 1; hastmonctl in-sync $2 a b >$lab/once/reply && break; done
+    fi"#;
+    let Some(cluster) = &cluster(in_hook) else { return };
+    let lab = &cluster.lab;
+    lab.start_all();
+    let (first, writer) = (cluster.wait_in_sync(), Writer::start(cluster, write));
+    let second = cluster.other(first);
+    lab.wait_status(first, "primary", "run");
+    assert!(fs::read_to_string(lab.dir().join("once/reply")).unwrap().starts_with("in sync: "));
+    writer.wait_writes(first);
+    for (node, member, error) in [(second, second, "only the primary"), (first, "w", "not a data node")] {
+        let refused = lab.ctl(node, &["in-sync", cluster.name(), member]);
+        assert!(refused.code == 1 && refused.stderr.contains(error), "{refused:?}");
+    }
+    lab.power_off(first);
+    writer.wait_writes(second);
+    let id = file(cluster, first, "copy");
+    fs::write(lab.node_dir(first).join("store/data"), file(cluster, first, "data") + "never acknowledged\n").unwrap();
+    lab.hosts().heal();
+    lab.start(first);
+    assert_eq!(cluster.wait_in_sync(), second);
+    assert_ne!(file(cluster, first, "copy"), id);
+    cluster.ctl(second, &["switchover"]);
+    writer.wait_writes(first);
+    assert_stored(&writer.acknowledged(), &file(cluster, first, "data"));
+}
+
+#[test]
+fn copy_that_missed_writes_is_promoted_only_by_force() {
+    let Some(cluster) = &cluster("") else { return };
+    let lab = &cluster.lab;
+    lab.start_all();
+    let (primary, writer) = (cluster.wait_in_sync(), Writer::start(cluster, write));
+    let replica = cluster.other(primary);
+    lab.hosts().cut(primary, replica);
+    writer.wait_writes(primary);
+    lab.power_off(primary);
+    wait_for("the reason is explained", || cluster.ctl(replica, &["explain"]).contains("is missing writes"));
+    assert_stays(Duration::from_secs(10), "the replica is not promoted", || writer.primaries() == [primary]);
+    let forced = lab.ctl(replica, &["role", "--force", "--yes", "primary", cluster.name()]);
+    assert!(forced.stderr.contains("NOT in sync"), "{forced:?}");
+    writer.wait_writes(replica);
+}
+
+#[test]
+fn test_exec_accepts_the_example_and_finds_mistakes() {
+    for (before, yes, code, expected) in [
+        ("", "--yes", 0, "The script keeps the contract"),
+        ("", "-d", 1, "promotes this node's copy"),
+        ("[ $1 != position ] || exit 0", "--yes", 1, "no state= line"),
+        ("[ $1 != demote ] || exit 0", "--yes", 1, "state=writable, but demote must end all writes"),
+        ("[ $1 != promote ] || printf 1 >$LOG_DIRECTORY/copy", "--yes", 1, "the copy ID must not change"),
+    ] {
+        let Some(cluster) = &cluster(before) else { return };
+        let mut command = cluster.lab.hosts().command("a", hastmonctl().to_str().unwrap());
+        let output = run(command.args(["test-exec", yes, "-n", "a", cluster.name(), "-c"]).arg(cluster.lab.config()));
+        assert!(output.code == code && (output.stdout.clone() + &output.stderr).contains(expected), "{output:?}");
+    }
+}
