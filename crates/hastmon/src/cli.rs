@@ -17,9 +17,11 @@ use crate::os::sysexits;
 
 mod commands;
 mod help;
+mod import;
 mod values;
 
 pub use commands::{CtlArgs, CtlCommand};
+pub use import::ImportArgs;
 use values::parse_hosts;
 pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
 

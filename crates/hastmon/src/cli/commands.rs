@@ -9,6 +9,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
 use super::help;
+use super::import::{self, ImportArgs};
 use super::values::{
     CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration, role_parser,
 };
@@ -199,4 +200,7 @@ pub enum CtlCommand {
     /// Write the first configuration
     #[command(after_help = help::SETUP_HELP, override_usage = help::SETUP_USAGE)]
     Setup(SetupArgs),
+    /// Convert the configuration of keepalived
+    #[command(after_help = import::HELP, override_usage = import::USAGE)]
+    Import(ImportArgs),
 }

@@ -62,6 +62,7 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
        hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--witness NAME=ADDR]
                [--fence PATH] [NAME=ADDR...]
+       hastmonctl import keepalived [--host NAME=ADDR] [-o FILE] FILE...
        hastmonctl upgrade [--no-pause] [-d] [-c config] [-n node]
        hastmonctl leave [-d] [-c config] [-n node]
        hastmonctl man [PAGE]

@@ -68,6 +68,9 @@ pub struct SetupArgs {
     /// Host that votes and runs nothing
     #[arg(long = "witness", value_name = "NAME=ADDR")]
     pub witnesses: Vec<HostSpec>,
+    /// Name of this cluster on a shared witness
+    #[arg(long, value_name = "NAME", requires = "witnesses")]
+    pub instance: Option<String>,
     /// Script that fences another host
     #[arg(long, value_name = "PATH")]
     pub fence: Option<String>,

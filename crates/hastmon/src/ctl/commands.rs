@@ -112,6 +112,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             print(&steps_text(&reply.steps))?;
             reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
         }
+        CtlCommand::Import(import) => crate::ctl::import::import(import),
         CtlCommand::Drill(drill) => crate::ctl::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
         CtlCommand::History(history) => show_history(args, history),

@@ -7,6 +7,7 @@ mod client;
 mod commands;
 mod drill;
 mod exec;
+mod import;
 mod leave;
 pub(crate) mod man;
 mod probe;

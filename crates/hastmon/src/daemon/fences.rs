@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
-use hastmon_core::config::{Part, Program, Resource};
+use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::resource::Supervisor;
 use hastmon_parts::address::Address;
@@ -15,17 +16,49 @@ use crate::os::realtime::Starter;
 use crate::os::thread;
 use crate::script::fence;
 
+/// The time between two tests of a fence agent. Some management controllers become unstable when they are polled often.
+const MONITOR_INTERVAL: Duration = Duration::from_secs(3600);
+/// The time until a failed test is repeated. More frequent logins with a wrong password could lock the account.
+const MONITOR_RETRY: Duration = Duration::from_secs(600);
+
 pub(super) struct FenceRunner {
     to_loop: mpsc::Sender<LoopEvent>,
     starter: Rc<Starter>,
     resolver: Resolver,
     /// The handle that aborts the latest script, for each resource and node.
     aborts: BTreeMap<(String, String), oneshot::Sender<()>>,
+    /// Dropping a handle ends the periodic test of one fence agent.
+    monitors: Vec<oneshot::Receiver<()>>,
 }
 
 impl FenceRunner {
     pub(super) const fn new(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>, resolver: Resolver) -> Self {
-        Self { to_loop, starter, resolver, aborts: BTreeMap::new() }
+        Self { to_loop, starter, resolver, aborts: BTreeMap::new(), monitors: Vec::new() }
+    }
+
+    /// Tests the fence agents of a new configuration, now and periodically.
+    pub(super) fn monitor_agents(&mut self, config: &Config) {
+        self.monitors.clear();
+        for (agent, limit) in fence::agents_in_use(config) {
+            let (agent, starter, to_loop) = (agent.clone(), Rc::clone(&self.starter), self.to_loop.clone());
+            let (mut wanted, handle) = oneshot::channel();
+            self.monitors.push(handle);
+            tokio::task::spawn_local(async move {
+                loop {
+                    let fault =
+                        fence::monitor_result(starter.start(fence::monitor_command(&agent)).await, limit).await.err();
+                    let pause = if fault.is_some() { MONITOR_RETRY } else { MONITOR_INTERVAL };
+                    if !wanted.is_closed() {
+                        let _ = to_loop
+                            .send(LoopEvent::Input(Input::FenceAgentChecked { node: agent.node.clone(), fault }))
+                            .await;
+                    }
+                    if tokio::time::timeout(pause, wanted.closed()).await.is_ok() {
+                        return;
+                    }
+                }
+            });
+        }
     }
 
     /// Runs a resource's fence script for `node`.

@@ -198,6 +198,7 @@ impl Shell {
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
         self.source.warn_of_weak_secrets(&config);
         self.set_node(&config.node, &self.inbound.sockets());
+        self.fences.monitor_agents(&config);
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
         // Set the socket even before our feeder runs, because the previous daemon's feeder still listens.
         self.workers.set_feeder(self.feeder.socket());
@@ -312,6 +313,7 @@ impl Shell {
         let resources = daemon.resources().iter().map(Supervisor::settings);
         self.feeder.adopt(daemon.config().hardware_watchdog.as_deref(), resources);
         self.events.adopt(daemon);
+        self.fences.monitor_agents(daemon.config());
         self.parts_changed.notify_one();
         self.reloaded.notify_one();
         self.housekeeping_due = clock::now();

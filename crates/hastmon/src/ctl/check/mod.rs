@@ -81,6 +81,8 @@ pub(crate) struct CheckReport {
     may_fail_now: BTreeMap<String, u32>,
     /// The resources that run on this node.
     running_here: HashSet<String>,
+    /// The resources that run on this node and that a reload would stop.
+    reload_stops: Vec<String>,
     /// The health probes of each resource.
     probes: BTreeMap<String, Vec<ListedProbe>>,
     max_hooks: u32,
@@ -261,6 +263,7 @@ impl CheckReport {
         let Ok(entries) = client::status(control, &names) else { return };
         self.daemon_answers = true;
         if let Some(config) = next {
+            self.reload_stops = reload::stopped(config, &entries);
             reload::check(&self.file.display().to_string(), config, &entries, &mut self.found);
         }
         let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
@@ -367,6 +370,8 @@ impl CheckReport {
             "file": self.file.display().to_string(),
             "node": self.node,
             "daemon_answers": self.daemon_answers,
+            "reload_needed": self.is_edited,
+            "reload_stops": self.reload_stops,
             "max_hooks": self.max_hooks,
             "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
             "errors": self.found.errors,

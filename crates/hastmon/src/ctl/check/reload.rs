@@ -30,6 +30,14 @@ pub(crate) fn stop_cause(new: Option<&Resource>, status: &ResourceStatus) -> Opt
     }
 }
 
+/// The names of the resources that a reload would stop here.
+pub(super) fn stopped(config: &Config, entries: &[Entry<ResourceStatus>]) -> Vec<String> {
+    let stops = |entry: &&Entry<ResourceStatus>| {
+        entry.outcome.as_ref().is_ok_and(|status| stop_cause(config.resource(&entry.resource), status).is_some())
+    };
+    entries.iter().filter(stops).map(|entry| entry.resource.clone()).collect()
+}
+
 /// Reports the effects of a reload. `file`: the path of the edited configuration. `entries`: the daemon's status of all
 /// resources.
 pub(super) fn check(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {

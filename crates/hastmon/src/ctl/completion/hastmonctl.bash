@@ -18,7 +18,7 @@ _hastmonctl() {
         *:-c|*:--config|*:-n|*:--node)
             [ $((i + 1)) -lt "$COMP_CWORD" ] && options+=("$word" "${COMP_WORDS[i+1]}")
             ((i++)) ;;
-        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--postgresql|*:--address|*:--fence|*:--witness|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
+        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--postgresql|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
         *:-*) ;;
         *) if [ -z "$command" ]; then command=$word; else ((count++)); fi ;;
         esac
@@ -41,19 +41,22 @@ _hastmonctl() {
             history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow' ;;
             check) choice+=' --run --json' ;;
             dump) choice+=' --short -o --output' ;;
-            setup) choice+=' --witness --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
+            import) choice+=' --host --witness -o --output' ;;
+            setup) choice+=' --witness --instance --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
             test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup help' ;;
+            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
             switchover:0|drill:0|explain:0|test-exec:0|replica:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
             replica:0) choice='restart rebuild' ;;
+            import:0) choice=keepalived ;;
+            import:*) compopt -o default 2>/dev/null ;;
             completion:0) choice='bash zsh fish' ;;
             man:0) choice='hastmon hastmonctl hastmon.conf' ;;
             esac

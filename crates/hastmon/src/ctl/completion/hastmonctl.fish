@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup help
+set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -46,3 +46,8 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebu
 complete -c hastmonctl -n '__fish_seen_subcommand_from completion' -a 'bash zsh fish'
 complete -c hastmonctl -n '__fish_seen_subcommand_from man' -a 'hastmon hastmonctl hastmon.conf'
 complete -c hastmonctl -n '__fish_seen_subcommand_from help' -a "$commands"
+complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l instance -x -d 'Name on a shared witness'
+complete -c hastmonctl -n '__fish_seen_subcommand_from import' -F -a keepalived
+complete -c hastmonctl -n '__fish_seen_subcommand_from import' -l host -x -d 'Host of a file'
+complete -c hastmonctl -n '__fish_seen_subcommand_from import' -l witness -x -d 'Host that votes and runs nothing'
+complete -c hastmonctl -n '__fish_seen_subcommand_from import' -s o -l output -r -F -d 'Write to this file'

@@ -71,11 +71,9 @@ fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
         text,
         "# The same file on all nodes, readable by root alone. What else can be set: hastmon.conf(5)\nsecret  \"{secret}\""
     );
-    for (word, members) in [("node   ", &wanted.nodes), ("witness", &wanted.witnesses)] {
-        for HostSpec { name, address } in members {
-            let addresses: Vec<_> = address.split('+').map(config::word).collect();
-            let _ = writeln!(text, "{word} {} {}", config::word(name), addresses.join(" "));
-        }
+    text.push_str(&cluster_lines(&wanted.nodes, &wanted.witnesses));
+    for (witness, instance) in wanted.witnesses.iter().zip(wanted.instance.iter().cycle()) {
+        let _ = writeln!(text, "on {} {{ witness_instance {} }}", config::word(&witness.name), config::word(instance));
     }
     if let Some(fence) = &wanted.fence {
         let _ = writeln!(text, "fence   {}", config::word(fence));
@@ -98,6 +96,18 @@ fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
     }
     let _ = writeln!(text, "{comment}}}");
     text
+}
+
+/// The lines that define the cluster in a new file.
+pub(super) fn cluster_lines(nodes: &[HostSpec], witnesses: &[HostSpec]) -> String {
+    let mut text = String::new();
+    for (word, members) in [("node   ", nodes), ("witness", witnesses)] {
+        for HostSpec { name, address } in members {
+            let addresses: Vec<_> = address.split('+').map(config::word).collect();
+            let _ = writeln!(text, "{word} {} {}", config::word(name), addresses.join(" "));
+        }
+    }
+    text + "remote_apply on      # hastmonctl apply on another node may replace this file\n"
 }
 
 /// The part lines of the resource, in start order.
@@ -166,14 +176,16 @@ fn config_words(typed: &str, write: fn(&TypedWord) -> String) -> String {
     if quote.is_some() { line + " \"" } else { line }
 }
 
-fn secret() -> io::Result<Zeroizing<String>> {
+/// A new random secret.
+pub(super) fn secret() -> io::Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new([0; SECRET_LENGTH]);
     getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
     let letters = bytes.iter().filter_map(|byte| SECRET_ALPHABET.get(usize::from(byte % 64)));
     Ok(Zeroizing::new(letters.map(|letter| char::from(*letter)).collect()))
 }
 
-fn write(path: &Path, text: &str) -> Result<(), ControlError> {
+/// Creates the file and its directory. Never overwrites a file.
+pub(super) fn write(path: &Path, text: &str) -> Result<(), ControlError> {
     let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| text_file::create(path, text));
     written.map_err(|source| ControlError::Write { path: path.to_owned(), source })
 }
@@ -181,7 +193,8 @@ fn write(path: &Path, text: &str) -> Result<(), ControlError> {
 /// The instructions to print: what to run on which host.
 fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_systemd: bool) -> String {
     let path = path.display();
-    let members: Vec<&HostSpec> = wanted.nodes.iter().chain(&wanted.witnesses).collect();
+    let own_witnesses = wanted.witnesses.iter().filter(|_| wanted.instance.is_none());
+    let members: Vec<&HostSpec> = wanted.nodes.iter().chain(own_witnesses).collect();
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
@@ -207,6 +220,12 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         false => ("hastmon", "under systemd: systemctl enable --now hastmon"),
     };
     add(format!("3. Run on each of {}:\n     {first}\n   or, {other}", names.join(", ")));
+    for (witness, instance) in wanted.witnesses.iter().zip(wanted.instance.iter().cycle()) {
+        add(format!("4. Copy the file to {} as hastmon.conf, and run there:", witness.name));
+        add(format!("     install -D -m 600 hastmon.conf {}/{instance}/hastmon.conf", config::WITNESS_STATE_DIRECTORY));
+        add(format!("     systemctl enable --now hastmon-witness@{instance}"));
+        add("   Each cluster needs its own port there: see the `witness` line.".to_string());
+    }
     text
 }
 
