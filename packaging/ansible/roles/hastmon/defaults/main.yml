@@ -1,0 +1,9 @@
+---
+# The variables are described in docs/ansible.md.
+hastmon_package: ""
+hastmon_secret: ""
+hastmon_nodes: []
+hastmon_witnesses: []
+hastmon_settings: []
+hastmon_resources: {}
+hastmon_allow_interruption: false

@@ -1,0 +1,6 @@
+---
+- name: Set up a hastmon cluster
+  hosts: hastmon
+  become: true
+  roles:
+    - hastmon
