@@ -15,6 +15,7 @@ use hastmon_core::wire::request::ALL_RESOURCES;
 use self::help::{COMMAND_SUGGESTIONS, CTL_USAGE, DAEMON_ABOUT, DAEMON_HELP, DAEMON_USAGE};
 use crate::os::sysexits;
 
+mod cluster_help;
 mod commands;
 mod help;
 mod import;
@@ -101,15 +102,20 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         CtlCommand::Role { role, names, force, .. } => check_role(*role, names, *force)?,
         CtlCommand::Pause { names, .. }
         | CtlCommand::Resume { names }
+        | CtlCommand::Stop { names }
+        | CtlCommand::Start { names }
         | CtlCommand::Status { names, .. }
         | CtlCommand::Watch { names, .. } => check_names(names)?,
+        CtlCommand::Restart { resource } if resource == ALL_RESOURCES => {
+            return Err(wrong_usage("restart takes one resource, not \"all\""));
+        }
         CtlCommand::Setup(setup) => setup.nodes = parse_hosts(&setup.words).map_err(|why| wrong_usage(&why))?,
         _ => {}
     }
     Ok(args)
 }
 
-/// For an unknown command such as `start` or `move`, suggests the equivalent commands with the given names filled in.
+/// For an unknown command such as `logs` or `move`, suggests the equivalent commands with the given names filled in.
 fn suggest_command(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let (_, text) = COMMAND_SUGGESTIONS.iter().find(|(known, _)| known.contains(&typed.as_str()))?;
@@ -344,10 +350,6 @@ mod tests {
     #[test]
     fn unknown_common_command_gets_a_suggestion() {
         for (line, part) in [
-            ("hastmonctl stop web db", "\n  hastmonctl role init web db\n"),
-            ("hastmonctl start -c /x web", "\n  hastmonctl role primary NAME\n"),
-            ("hastmonctl -d start web", "\n  hastmonctl role primary web\n"),
-            ("hastmonctl restart web", "\n  hastmonctl drill web\n"),
             ("hastmonctl move web b", "\n  hastmonctl switchover web b\n"),
             ("hastmonctl move web b", "\n  hastmonctl explain web\n"),
             ("hastmonctl failover", "\n  hastmonctl switchover NAME\n"),

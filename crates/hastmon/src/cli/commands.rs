@@ -8,11 +8,11 @@ use clap::{Parser, Subcommand};
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
-use super::help;
 use super::import::{self, ImportArgs};
 use super::values::{
     CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration, role_parser,
 };
+use super::{cluster_help, help};
 use crate::ctl::man;
 
 /// The command line of `hastmonctl`.
@@ -50,7 +50,7 @@ pub enum CtlCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Hand a resource that runs here to another node
+    /// Hand a resource to another node
     #[command(after_help = help::SWITCHOVER_HELP, override_usage = help::SWITCHOVER_USAGE)]
     Switchover {
         /// The resource
@@ -62,6 +62,47 @@ pub enum CtlCommand {
     /// Move a resource to another node and back, and measure it
     #[command(after_help = help::DRILL_HELP, override_usage = help::DRILL_USAGE)]
     Drill(DrillArgs),
+    /// Show all nodes and resources
+    #[command(after_help = cluster_help::CLUSTER_HELP, override_usage = cluster_help::CLUSTER_USAGE)]
+    Cluster {
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Move all resources off a node and keep them off
+    #[command(after_help = cluster_help::DRAIN_HELP, override_usage = cluster_help::DRAIN_USAGE)]
+    Drain {
+        /// The node
+        #[arg(value_name = "NODE")]
+        target: String,
+    },
+    /// Let a drained node run resources again
+    #[command(after_help = cluster_help::UNDRAIN_HELP, override_usage = cluster_help::UNDRAIN_USAGE)]
+    Undrain {
+        /// The node
+        #[arg(value_name = "NODE")]
+        target: String,
+    },
+    /// Keep resources down in the whole cluster
+    #[command(after_help = cluster_help::STOP_HELP, override_usage = cluster_help::STOP_USAGE)]
+    Stop {
+        /// Resources, or "all"
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// End a stop
+    #[command(after_help = cluster_help::START_HELP, override_usage = cluster_help::START_USAGE)]
+    Start {
+        /// Resources, or "all"
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Restart a resource where it runs
+    #[command(after_help = cluster_help::RESTART_HELP, override_usage = cluster_help::RESTART_USAGE)]
+    Restart {
+        /// The resource
+        resource: String,
+    },
     /// Suspend starts, stops and takeovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {

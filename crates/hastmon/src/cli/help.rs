@@ -46,12 +46,18 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
        hastmonctl role --force [--yes] [-d] [-c conf] [-n node] primary name...
        hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]
        hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]
+       hastmonctl cluster [--json] [-d] [-c config] [-n node]
+       hastmonctl drain [-d] [-c config] [-n node] NODE
+       hastmonctl undrain [-d] [-c config] [-n node] NODE
+       hastmonctl stop [-d] [-c config] [-n node] all|name...
+       hastmonctl start [-d] [-c config] [-n node] all|name...
+       hastmonctl restart [-d] [-c config] [-n node] RESOURCE
        hastmonctl pause [--for DURATION] [-d] [-c config] [-n node] all|name...
        hastmonctl resume [-d] [-c config] [-n node] all|name...
        hastmonctl status [--json] [-d] [-c config] [-n node] [all|name...]
        hastmonctl watch [-d] [-c config] [-n node] [-s statedir] [all|name...]
        hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
-               [--resource R] [--json] [-f]
+               [--resource R] [--json] [-f | --cluster]
        hastmonctl explain [-d] [-c config] [-n node] RESOURCE
        hastmonctl check [--run] [--json] [-d] [-c config] [-n node]
        hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE
@@ -77,11 +83,12 @@ where ROLE is init, primary, secondary or watchdog";
 pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]";
 
 pub(super) const SWITCHOVER_HELP: &str = "\
-Run this on the node that runs the resource. It stops the resource, hands the
-votes to NODE (default: the best node that is ready), starts the resource there,
-and shows how long each step took. If no node is ready, nothing is stopped. If
-the start on NODE fails, the resource is started here again. The command waits
-for the result; interrupting it does not cancel the switchover.
+Run this on any node (without a secret: on the primary).
+
+It stops the resource, hands the votes to NODE (default: the best node that is
+ready), starts the resource there, and shows how long each step took. If no node
+is ready, nothing is stopped. If the start on NODE fails, the resource returns.
+The command waits for the result; interrupting it does not cancel the move.
 
 Or run it on a secondary, with that node's own name as NODE: the primary then
 hands the resource over to it, regardless of priorities.
@@ -91,7 +98,7 @@ Exit code 1 if the resource has not moved; the output says why.";
 pub(super) const DRILL_USAGE: &str = "hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]";
 
 pub(super) const DRILL_HELP: &str = "\
-Run this on the node that runs the resource. It switches the resource over to
+Run this on any node (without a secret: the primary). It moves the resource to
 NODE and back, N times, and shows how long each step took. The service is
 interrupted 2 x N times, so the command asks for confirmation. It stops at the
 first switchover that fails and shows where the resource runs. If interrupted
@@ -236,7 +243,7 @@ socket, name the old socket with --control, or send the daemon a HUP signal.";
 
 pub(super) const HISTORY_USAGE: &str = "\
 hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
-               [--resource R] [--level L] [--json] [-f]";
+               [--resource R] [--level L] [--json] [-f | --cluster]";
 
 pub(super) const HISTORY_HELP: &str = "\
 Shows past events: roles, votes, leases, script calls with their last lines of
@@ -276,6 +283,7 @@ pub(super) const CTL_ABOUT: &str = "hastmonctl shows and changes what the hastmo
 pub(super) const CTL_HELP: &str = "\
 Examples:
   hastmonctl setup               write the first configuration
+  hastmonctl cluster             all nodes and resources on one screen
   hastmonctl status              all resources of this node
   hastmonctl status web db       only these two resources
   hastmonctl watch               live, interactive status
@@ -285,7 +293,8 @@ Examples:
   hastmonctl drill web           move web away and back, and time it
   hastmonctl role primary web    run the resource web on this node
   hastmonctl pause all           suspend all starts, stops and takeovers
-  hastmonctl role init all       stop all resources on this node
+  hastmonctl drain a             move everything off node a, until undrain
+  hastmonctl stop web            keep web down on all nodes, until start
   hastmonctl dump                check the configuration and print all values
   hastmonctl history -n 50       the last 50 events
   hastmonctl reload              apply a changed configuration
@@ -335,39 +344,11 @@ mode 0600.";
 
 /// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
 /// replaced by the arguments, `FIRST` by the first argument.
-pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 5] = [
-    (
-        &["start"],
-        "\
-To start NAME, type on the node that should run it:
-  hastmonctl role primary NAME
-and on the nodes that should take over if that node fails:
-  hastmonctl role secondary NAME",
-    ),
-    (
-        &["stop"],
-        "\
-To stop NAME, type on each node that can run it, the primary last:
-  hastmonctl role init NAME
-To move it to another node instead, type on the primary:
-  hastmonctl switchover NAME",
-    ),
-    (
-        &["restart"],
-        "\
-To restart FIRST by moving it away and back, type on the primary:
-  hastmonctl drill FIRST
-To restart its unit yourself, without causing a failover:
-  hastmonctl pause FIRST
-  systemctl restart UNIT
-  hastmonctl resume FIRST
-To restart hastmon itself, which interrupts nothing:
-  systemctl restart hastmon",
-    ),
+pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 2] = [
     (
         &["move", "migrate", "failover"],
         "\
-To move a resource to another node, type on its primary:
+To move a resource to another node:
   hastmonctl switchover NAME
 If that node is dead, another one takes over automatically. If none does:
   hastmonctl explain FIRST",

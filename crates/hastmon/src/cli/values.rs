@@ -135,6 +135,9 @@ pub struct HistoryArgs {
     /// Keep showing new events
     #[arg(short, long)]
     pub follow: bool,
+    /// Merge the events of all reachable nodes
+    #[arg(long, conflicts_with_all = ["follow", "statedir"])]
+    pub cluster: bool,
 }
 
 /// The maximum number of rounds of one drill; more than anybody would wait for.

@@ -4,15 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_core::restriction::{Restriction, Restrictions};
+use hastmon_core::replication::CopyState;
+use hastmon_core::restriction::Restrictions;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
 
 use super::call::CallError;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
-    ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ResourceView, SCHEMA, Severity,
+    ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView, SCHEMA,
+    Severity,
 };
+use crate::config_file::shell_quote;
 
 /// A node without a report.
 pub(super) struct Unasked {
@@ -81,10 +84,6 @@ fn summary(problems: &[Problem], nodes: &[NodeView], resources: &[ResourceView])
     }
 }
 
-fn order(restriction: &Restriction) -> Order {
-    Order { by: restriction.by.clone(), node: restriction.node.clone(), since_unix_seconds: restriction.since_unix_s }
-}
-
 fn node_view(
     name: &str,
     own: &NodeFacts,
@@ -108,7 +107,7 @@ fn node_view(
         up,
         error: unasked.map(|node| node.error.to_string()),
         silent_seconds: silent_for.map(Duration::as_secs_f64),
-        drained: all.iter().find_map(|reports| reports.restrictions.drain_of(name)).map(order),
+        drained: all.iter().find_map(|reports| reports.restrictions.drain_of(name)).map(Order::from),
         version: facts.map(|facts| facts.version.clone()),
         same_configuration: match facts {
             Some(facts) => Some(has_settings_of(facts, own) && has_settings_of(own, facts)),
@@ -144,7 +143,7 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
 fn node_problems(node: &NodeView, me: &str) -> Vec<Problem> {
     let name = &node.name;
     let drained = node.drained.as_ref().map(|Order { by, node, .. }| {
-        (format!("{name} is drained by {by} on {node}"), Some(format!("hastmonctl undrain {name}")))
+        (format!("{name} is drained by {by} on {node}"), Some(format!("hastmonctl undrain {}", shell_quote(name))))
     });
     let differs = (node.same_configuration == Some(false)).then(|| {
         let text =
@@ -231,7 +230,7 @@ impl<'a> Reports<'a> {
                 node,
                 since_unix_seconds: paused.since_unix_s,
             }),
-            stopped: self.restrictions.stop().map(order),
+            stopped: self.restrictions.stop().map(Order::from),
             takeover_node: next.map(|detail| detail.node.clone()),
             takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
             no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
@@ -244,9 +243,20 @@ impl<'a> Reports<'a> {
                     state: report.state.to_string(),
                 })
                 .collect(),
-            replicas: Vec::new(),
+            replicas: self.replicas(),
             nodes: self.node_names().iter().map(placement).collect(),
         }
+    }
+
+    fn replicas(&self) -> Vec<ReplicaView> {
+        let copies = self.best().into_iter().flat_map(|best| &best.replication).flat_map(|of| &of.copies);
+        let replicas = copies.filter(|copy| copy.state != Some(CopyState::Writable)).map(|copy| ReplicaView {
+            node: copy.node.clone(),
+            state: copy.state.map_or_else(|| "unknown".to_string(), |state| state.to_string()),
+            in_sync: copy.is_in_sync,
+            lag_bytes: copy.lag,
+        });
+        replicas.collect()
     }
 
     /// Returns `None` if a standby is up that has given no outlook.
@@ -261,11 +271,16 @@ impl<'a> Reports<'a> {
     /// for a failed `stop`.
     fn problems(&self, view: &ResourceView) -> Vec<Problem> {
         let name = self.name;
-        let problem = |level, text: String, verb: &str| Problem {
+        let verb = match (&view.paused, view.health) {
+            (Some(_), Health::Healthy | Health::Stopped) => "resume",
+            (None, Health::Stopped) => "start",
+            _ => "explain",
+        };
+        let problem = |level, text: String| Problem {
             level,
             resources: vec![name.to_string()],
             text,
-            command: Some(format!("hastmonctl {verb} {name}")),
+            command: Some(format!("hastmonctl {verb} {}", shell_quote(name))),
         };
         let running: Vec<&str> = self.running().collect();
         let headline = match view.health {
@@ -273,7 +288,7 @@ impl<'a> Reports<'a> {
             Health::Down => Some("not running".to_string()),
             _ => None,
         };
-        let mut problems = Vec::from_iter(headline.map(|text| problem(Severity::Critical, text, "explain")));
+        let mut problems = Vec::from_iter(headline.map(|text| problem(Severity::Critical, text)));
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
@@ -281,11 +296,11 @@ impl<'a> Reports<'a> {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };
-                problems.push(problem(level, format!("{} (reported by {})", found.text, detail.node), "explain"));
+                problems.push(problem(level, format!("{} (reported by {})", found.text, detail.node)));
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {
-            problems.push(problem(Severity::Critical, "not known to run".to_string(), "explain"));
+            problems.push(problem(Severity::Critical, "not known to run".to_string()));
         }
         problems
     }

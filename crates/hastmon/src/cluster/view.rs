@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use hastmon_core::restriction::Restriction;
 use serde::{Deserialize, Serialize};
 
 /// Incremented when a field is removed or changes its meaning.
@@ -101,6 +102,12 @@ pub(crate) struct Order {
     /// The node on which the command was run.
     pub(crate) node: String,
     pub(crate) since_unix_seconds: u64,
+}
+
+impl From<&Restriction> for Order {
+    fn from(of: &Restriction) -> Self {
+        Self { by: of.by.clone(), node: of.node.clone(), since_unix_seconds: of.since_unix_s }
+    }
 }
 
 /// One resource.

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use hastmon_core::types::{ErrorCode, Role, State};
 use hastmon_core::wire::reply::{
-    Entry, ExplainReply, PauseReply, ReloadReply, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply,
-    WorkerStatus,
+    Entry, PauseReply, ReloadReply, Reply, ResourceStatus, RoleReply, StatusReply, WorkerStatus,
 };
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use jiff::tz::TimeZone;
 
 use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
+use crate::cluster::history::HistoryQuery;
 use crate::config_file::{ConfigSource, LoadError, options};
 use crate::ctl::client::{
     self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status,
@@ -29,6 +29,7 @@ use crate::ctl::replies::{
 use crate::ctl::shorten;
 use crate::ctl::view;
 use crate::ctl::watch::WatchOptions;
+use crate::ctl::{cluster, forward, operate};
 use crate::history::reader::EventFilter;
 use crate::history::show::{ShowOptions, show};
 use crate::history::since;
@@ -106,13 +107,17 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         }),
         CtlCommand::CompleteNames { of } => complete_names(args, *of),
         CtlCommand::Switchover { resource, to } => {
-            let request = Request::Switchover { resource: resource.clone(), to: to.clone() };
-            // No timeout here: the daemon enforces the time limits of `stop` and `start`.
-            let reply = query_within(&control_in_use(args)?, &request, SwitchoverReply::decode, None)?;
+            let reply = forward::switchover(&control_in_use(args)?, resource, to.as_deref())?;
             print(&steps_text(&reply.steps))?;
             reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
         }
         CtlCommand::Import(import) => crate::ctl::import::import(import),
+        CtlCommand::Cluster { json } => cluster::cluster(&control_in_use(args)?, *json),
+        CtlCommand::Drain { target } => operate::drain(&control_in_use(args)?, target),
+        CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
+        CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
+        CtlCommand::Start { names } => operate::start(&control_in_use(args)?, names),
+        CtlCommand::Restart { resource } => operate::restart(&control_in_use(args)?, resource),
         CtlCommand::Drill(drill) => crate::ctl::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
         CtlCommand::History(history) => show_history(args, history),
@@ -227,8 +232,7 @@ fn report_unknown<T>(control: &Path, reply: &Reply<T>) {
 }
 
 fn explain(args: &CtlArgs, resource: &str) -> Result<u8, ControlError> {
-    let request = Request::Explain { resource: resource.to_string() };
-    let sentences = query(&control_in_use(args)?, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
+    let sentences = forward::explain(&control_in_use(args)?, resource)?;
     // Use UTC on a host whose time zone is unknown.
     let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
     done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
@@ -278,6 +282,11 @@ fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, Contro
     {
         // Only a warning: the resource may have existed earlier, so its events are still shown.
         log::warn!("{}", no_resource(name, config.resources.iter().map(|resource| resource.name.as_str())));
+    }
+    if history.cluster {
+        let EventFilter { since_ms, resource, level } = filter;
+        let query = HistoryQuery { since_ms, resource, level, last: history.last, kinds: Vec::new() };
+        return cluster::history(&control_in_use(args)?, &query, history.json);
     }
     let path = match (&history.statedir, config) {
         (Some(path), _) => path.clone(),

@@ -4,12 +4,15 @@
 
 mod check;
 mod client;
+mod cluster;
 mod commands;
 mod drill;
 mod exec;
+mod forward;
 mod import;
 mod leave;
 pub(crate) mod man;
+mod operate;
 mod probe;
 mod remote_status;
 mod replication;

@@ -1,10 +1,14 @@
 //! `hastmonctl status --probe`: one line and an exit code, as Nagios, Icinga, Zabbix and Monit expect them of a plugin.
 
+use std::time::Duration;
+
+use hastmon_core::restriction::LONG_DRAIN;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use crate::ctl::view;
+use crate::os::clock;
 use crate::script::printable;
 
 /// The plugin status; its value is the exit code.
@@ -53,7 +57,9 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
             format!("the daemon's reply about {resource} is incomplete (hastmonctl status {resource})"),
         );
     }
-    let unlisted = |entry: &Entry<ResourceStatus>| init_without_primary(entry).or_else(|| down_without_reason(entry));
+    let unlisted = |entry: &Entry<ResourceStatus>| {
+        init_without_primary(entry).or_else(|| down_without_reason(entry)).or_else(|| long_drain(entry))
+    };
     let extra: Vec<_> = entries.iter().filter_map(|entry| Some((entry.resource.as_str(), unlisted(entry)?))).collect();
     let view::StatusSummary { counts, verdict } = view::summarize(entries.iter(), &extra);
     match verdict {
@@ -63,10 +69,21 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
     }
 }
 
+/// Reports a drain that may have been forgotten. It outlasts reboots, so its age follows from the time of day.
+fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
+    let mut drains = entry.outcome.as_ref().ok()?.detail.as_ref()?.restrictions.drains();
+    let age = |since_unix_s| Duration::from_secs(clock::unix_time_s().saturating_sub(since_unix_s));
+    let (node, _) = drains.find(|(_, drain)| age(drain.since_unix_s) > LONG_DRAIN)?;
+    Some(StatusProblem::new(false, format!("{node} has been drained for over a day (hastmonctl undrain {node})")))
+}
+
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
 /// is only a warning, because an init node receives nothing from the primary.
 fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
+    if status.detail.as_ref().is_some_and(|detail| detail.restrictions.stop().is_some()) {
+        return None;
+    }
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
     Some(StatusProblem::new(has_lease, "role init here, and no primary is known (see hastmonctl explain)".to_string()))
 }

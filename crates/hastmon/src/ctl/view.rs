@@ -15,6 +15,8 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
+use crate::cluster::view::Order;
+
 use crate::os::log::clean;
 use crate::text::wrap;
 
@@ -48,7 +50,7 @@ impl Screen {
         if self.has_colours { format!("{colour}{text}{PLAIN}") } else { text.to_string() }
     }
 
-    fn paint_problem(self, is_severe: bool, text: &str) -> String {
+    pub(crate) fn paint_problem(self, is_severe: bool, text: &str) -> String {
         self.paint(if is_severe { RED } else { YELLOW }, text)
     }
 }
@@ -254,6 +256,8 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
     let fields = [
         ("node", json!(detail.node)),
         ("pause", json!(pause)),
+        ("stopped", json!(detail.restrictions.stop().map(Order::from))),
+        ("drained", detail.restrictions.drains().map(|(node, drain)| (node, json!(Order::from(drain)))).collect()),
         ("votes_kept_for", json!(pinned)),
         ("runs_on", json!(detail.runs_on)),
         ("protection", json!(detail.protection.as_str())),
@@ -302,6 +306,17 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
 fn probe_json((node, report): &(String, ProbeReport)) -> Value {
     let (keyword, state) = (report.kind.to_string(), report.state.to_string());
     json!({ "node": node, "keyword": keyword, "probe": report.name, "state": state, "last_error": report.error })
+}
+
+/// Formats a duration in a single coarse unit.
+pub(crate) fn roughly(span: Duration) -> String {
+    let s = span.as_secs();
+    match s {
+        0..60 => format!("{s} s"),
+        60..3600 => format!("{} min", s / 60),
+        3600..172_800 => format!("{} h", s / 3600),
+        _ => format!("{} d", s / 86_400),
+    }
 }
 
 /// The suffix with which the daemon marks a timestamp in a sentence.

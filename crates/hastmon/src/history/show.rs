@@ -56,6 +56,17 @@ pub(crate) fn show(directory: &Path, show: ShowOptions, out: impl Write) -> io::
     }
 }
 
+/// Formats lines that may come from other nodes. Invalid ones are left out.
+pub(crate) fn format_lines(lines: &[String], json: bool) -> io::Result<String> {
+    let mut printer = Printer { out: io::BufWriter::new(Vec::new()), zone: TimeZone::system(), json, second: None };
+    for raw in lines.iter().map(|line| format!("{line}\n")) {
+        if let Some(line) = HistoryLine::parse(raw.as_bytes()) {
+            printer.print(raw.as_bytes(), &line)?;
+        }
+    }
+    Ok(String::from_utf8_lossy(&printer.out.into_inner()?).into_owned())
+}
+
 struct Printer<W: Write> {
     out: io::BufWriter<W>,
     zone: TimeZone,

@@ -5,6 +5,7 @@
 //! general wait timeout.
 
 mod busy;
+mod cluster;
 mod cuts;
 mod failover;
 mod faults;

@@ -88,7 +88,7 @@ fn switchover_by_key_needs_confirmation() {
     lab.wait_runs("b");
     wait_row(&terminal, &["res", "secondary", "stopped", "b"]);
     terminal.press("s");
-    terminal.wait_text("res runs on b: switch it over there.");
+    terminal.wait_text("Move res to which node?");
 }
 
 #[test]

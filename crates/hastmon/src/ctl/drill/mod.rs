@@ -22,7 +22,8 @@ use signal_hook::iterator::Signals;
 use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
 use crate::cli::{CtlArgs, DrillArgs};
 use crate::config_file::ConfigSource;
-use crate::ctl::client::{ControlError, confirm, control_in_use, print, query_within, status};
+use crate::ctl::client::{ControlError, confirm, control_in_use, print, status};
+use crate::ctl::forward;
 use crate::history::reader::{EventFilter, HistoryReader};
 use crate::os::{clock, sysexits, thread};
 
@@ -323,17 +324,22 @@ impl<C: DrillCluster> DrillRun<'_, C> {
     }
 }
 
-/// The daemon of this node.
-struct LocalDaemon {
+/// The daemon of the node on which the resource runs when the drill begins.
+struct HomeDaemon {
     control: PathBuf,
+    /// `None` for this node.
+    node: Option<String>,
     resource: String,
     is_interrupted: Arc<AtomicBool>,
     shows_legs: bool,
 }
 
-impl DrillCluster for LocalDaemon {
+impl DrillCluster for HomeDaemon {
     fn observe(&mut self) -> Result<DrillView, String> {
-        let entries = status(&self.control, std::slice::from_ref(&self.resource))?;
+        let entries = match &self.node {
+            Some(node) => forward::status_on(&self.control, node, &self.resource)?,
+            None => status(&self.control, std::slice::from_ref(&self.resource))?,
+        };
         let Some(Entry { outcome: Ok(status), .. }) = entries.first() else {
             return Err(format!("there is no resource {} on this node", self.resource));
         };
@@ -342,7 +348,8 @@ impl DrillCluster for LocalDaemon {
 
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String> {
         let request = Request::Switchover { resource: self.resource.clone(), to: to.map(ToString::to_string) };
-        query_within(&self.control, &request, SwitchoverReply::decode, None).map_err(|error| error.to_string())
+        forward::ask(&self.control, self.node.as_deref(), &request, SwitchoverReply::decode)
+            .map_err(|error| error.to_string())
     }
 
     fn pause(&mut self) -> Duration {
@@ -367,7 +374,8 @@ impl DrillCluster for LocalDaemon {
 pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
 
-    let mut daemon = LocalDaemon {
+    let mut daemon = HomeDaemon {
+        node: forward::controllable_holder(&control, &options.resource),
         control,
         resource: options.resource.clone(),
         is_interrupted: Arc::default(),

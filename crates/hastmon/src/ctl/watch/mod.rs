@@ -24,7 +24,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use self::model::{Now, WatchAction, WatchCommand, WatchEvent, WatchInput, WatchModel};
 use self::terminal::Terminal;
 use self::view::Theme;
+use crate::cluster::view::Severity;
 use crate::ctl::client::status;
+use crate::ctl::cluster;
 use crate::history::reader::{EventFilter, HistoryReader};
 use crate::os::thread::spawn;
 use crate::os::{clock, sysexits};
@@ -74,6 +76,7 @@ async fn run(watch: WatchOptions) -> io::Result<u8> {
     let mut continued = signal(SignalKind::from_raw(rustix::process::Signal::CONT.as_raw()))?;
     let mut terminal = Terminal::take()?;
     read_keys(sender.clone())?;
+    poll_cluster(watch.control.clone(), sender.clone())?;
     match watch.history.clone() {
         Ok(directory) => follow(directory, sender.clone())?,
         Err(why) => drop(sender.send(WatchInput::NoHistory(why))),
@@ -128,6 +131,19 @@ fn poll_daemon(watch: &WatchOptions, sender: UnboundedSender<WatchInput>) -> io:
     let (control, names) = (watch.control.clone(), watch.names.clone());
     let names = if names.is_empty() { vec![ALL_RESOURCES.to_string()] } else { names };
     spawn("ask", move || drop(sender.send(WatchInput::TimedReply(status(&control, &names)))))
+}
+
+/// Asks for the view of the cluster in a thread of its own, because a node that is down delays it.
+fn poll_cluster(control: PathBuf, sender: UnboundedSender<WatchInput>) -> io::Result<()> {
+    let lines = move || match cluster::fetch(&control) {
+        Ok(view) => cluster::lines(&view),
+        Err(error) => vec![(Severity::Warning, error.to_string())],
+    };
+    spawn("cluster", move || {
+        while sender.send(WatchInput::Cluster(lines())).is_ok() {
+            crate::ctl::sleep(model::POLL_INTERVAL);
+        }
+    })
 }
 
 /// Reads keys in a thread, until the terminal or the receiver is gone.

@@ -9,6 +9,8 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
+use crate::ctl::cluster::Line;
+
 /// The polling interval when nothing happens. The remaining lease time changes faster, so it is counted down locally in
 /// between.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +38,8 @@ pub(super) struct Now {
 pub(super) enum WatchInput {
     /// The result of polling the daemon.
     TimedReply(Result<Vec<Entry<ResourceStatus>>, String>),
+    /// The output of `hastmonctl cluster`.
+    Cluster(Vec<Line>),
     /// History events, oldest first. With `is_start`, they replace all earlier ones.
     Events { is_start: bool, events: Vec<WatchEvent> },
     /// The history cannot be read, and why.
@@ -118,6 +122,8 @@ pub(super) enum Mode {
     /// The table of resources.
     #[default]
     Table,
+    /// The whole cluster.
+    Cluster,
     /// The help screen.
     Help,
     /// Choosing a switchover target. `None` means the best ready node.
@@ -164,6 +170,7 @@ pub(super) struct WatchModel {
     last_poll: Option<Instant>,
     /// Something has happened since the last poll.
     is_stale: bool,
+    pub(super) cluster: Vec<Line>,
     pub(super) events: VecDeque<WatchEvent>,
     /// Why the history cannot be read.
     pub(super) no_history: Option<String>,
@@ -201,6 +208,7 @@ impl WatchModel {
         match input {
             WatchInput::TimedReply(answer) => self.on_answer(now, answer),
             WatchInput::Events { is_start, events } => self.on_events(is_start, events),
+            WatchInput::Cluster(lines) => self.cluster = lines,
             WatchInput::NoHistory(why) => self.no_history = Some(why),
             WatchInput::Key(key) => return self.on_key(key),
             WatchInput::Printed(line) => self.on_printed(line),
@@ -261,7 +269,7 @@ impl WatchModel {
         }
         match std::mem::replace(&mut self.mode, Mode::Table) {
             Mode::Table => self.on_table_key(key),
-            Mode::Help => None,
+            Mode::Help | Mode::Cluster => None,
             Mode::Choose { resource, targets, at } => {
                 self.on_choice_key(key, resource, targets, at);
                 None
@@ -283,6 +291,7 @@ impl WatchModel {
             Key::Char('q') => return Some(WatchAction::Quit),
             Key::Up | Key::Char('k') => self.select(usize::checked_sub),
             Key::Down | Key::Char('j') => self.select(usize::checked_add),
+            Key::Char('c') => self.mode = Mode::Cluster,
             Key::Char('?' | 'h') => self.mode = Mode::Help,
             // Dismiss the output of a finished command.
             Key::Escape => _ = self.running.take_if(|running| running.is_finished),
@@ -308,14 +317,10 @@ impl WatchModel {
         }
     }
 
-    /// Offers the secondaries as switchover targets. Only the node that runs the resource can hand it over.
+    /// Offers the secondaries as switchover targets.
     fn choose(&self, resource: String, status: &ResourceStatus) -> Result<Mode, String> {
-        if status.role != Role::Primary {
-            let runs_on = status.detail.as_ref().and_then(|detail| detail.runs_on.as_deref());
-            return Err(match runs_on {
-                Some(node) => format!("{resource} runs on {node}: switch it over there."),
-                None => format!("{resource} does not run here: start the switchover on the node that runs it."),
-            });
+        if status.role != Role::Primary && status.detail.as_ref().is_none_or(|detail| detail.runs_on.is_none()) {
+            return Err(format!("{resource} does not run here: start the switchover on the node that runs it."));
         }
         let is_standby = |node: &&NodeDetail| node.role == Some(Role::Secondary);
         let standbys = nodes(status).iter().filter(is_standby).cloned().map(Some);
@@ -628,9 +633,6 @@ pub(super) mod tests {
             model.notice.unwrap()
         };
         assert_eq!(notice(stopped("web")), "web does not run here: start the switchover on the node that runs it.");
-        let mut elsewhere = stopped("web");
-        elsewhere.outcome.as_mut().unwrap().detail.as_mut().unwrap().runs_on = Some("b".to_string());
-        assert_eq!(notice(elsewhere), "web runs on b: switch it over there.");
         let mut alone = entry("web");
         alone.outcome.as_mut().unwrap().detail.as_mut().unwrap().nodes.truncate(1);
         assert!(notice(alone).contains("no switchover target"));

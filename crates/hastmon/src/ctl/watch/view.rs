@@ -15,7 +15,8 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};
 
 use super::model::{Mode, Now, WatchModel, nodes};
-use crate::ctl::view::{StatusSummary, probe_line, summarize};
+use crate::cluster::view::Severity;
+use crate::ctl::view::{StatusSummary, probe_line, roughly, summarize};
 use crate::os::log::{clean, format_line};
 use crate::text::wrap;
 
@@ -40,15 +41,18 @@ const NODE_COLUMNS: [(&str, u16); 6] =
 const COMMAND_LINES: u16 = 8;
 /// Below this height, the table gets all lines.
 const SMALL_HEIGHT: u16 = 8;
+/// The cluster is shown above the events if at least this many lines remain for them.
+const EVENT_LINES: usize = 8;
 /// The maximum number of lines for the prompt at the bottom.
 const PROMPT_LINES: usize = 3;
 
-const KEYS: &str = "j/k select  s switch over  p pause  u resume  ? help  q quit";
-const HELP: [&str; 13] = [
+const KEYS: &str = "j/k select  s switch over  p pause  u resume  c cluster  ? help  q quit";
+const HELP: [&str; 14] = [
     "j, k, arrows   select a resource",
     "s              switch it over; prompts for the target node",
     "p              pause it: no start, stop or takeover",
     "u              resume it: end the pause",
+    "c              show the whole cluster; a tall window always does",
     "Esc            dismiss the output of a command",
     "Ctrl-L         redraw the screen",
     "Ctrl-Z         suspend; fg resumes",
@@ -148,6 +152,7 @@ pub(super) fn draw(model: &WatchModel, now: Now, theme: &Theme, frame: &mut Fram
     let body = page.area.height.saturating_sub(bottom);
     match &model.mode {
         Mode::Help => HELP.iter().for_each(|line| page.take(body).line(line, PLAIN)),
+        Mode::Cluster => cluster(&mut page.take(body), model, theme),
         Mode::Choose { targets, at, .. } => choice(&mut page.take(body), targets, *at),
         Mode::Table | Mode::Confirm(_) => parts(&mut page.take(body), model, now, theme),
     }
@@ -167,7 +172,7 @@ fn prompt(model: &WatchModel, width: usize) -> Vec<String> {
             format!("Move {} to which node? j/k, Enter; Esc = cancel", clean(resource))
         }
         (_, Some(notice)) => clean(notice),
-        (Mode::Help, None) => return vec!["Press any key to continue.".to_string()],
+        (Mode::Help | Mode::Cluster, None) => return vec!["Press any key to continue.".to_string()],
         (Mode::Table, None) => return vec![KEYS.to_string()],
     };
     wrap(&text, width).into_iter().take(PROMPT_LINES).collect()
@@ -226,7 +231,19 @@ fn parts(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
         debug_assert!(used <= page.area.height.saturating_sub(events), "a page takes no more than it has");
         page.take(used);
     }
+    if !model.cluster.is_empty() && usize::from(page.area.height) > model.cluster.len() + EVENT_LINES {
+        cluster(page, model, theme);
+    }
     events(page, model, theme);
+}
+
+/// Draws the output of `hastmonctl cluster`.
+fn cluster(page: &mut Page<'_>, model: &WatchModel, theme: &Theme) {
+    page.heading("Cluster");
+    for (level, text) in &model.cluster {
+        let style = if *level == Severity::Ok { PLAIN } else { theme.problem_style(*level == Severity::Critical) };
+        page.line(&clean(text), style);
+    }
 }
 
 fn table(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
@@ -301,17 +318,6 @@ fn paused(status: &ResourceStatus) -> Option<&str> {
 
 fn seconds(span: Duration) -> String {
     format!("{:.1} s", span.as_secs_f64())
-}
-
-/// Formats a duration in a single coarse unit.
-fn roughly(span: Duration) -> String {
-    let s = span.as_secs();
-    match s {
-        0..60 => format!("{s} s"),
-        60..3600 => format!("{} min", s / 60),
-        3600..172_800 => format!("{} h", s / 3600),
-        _ => format!("{} d", s / 86_400),
-    }
 }
 
 /// Draws the selected resource's problems, nodes and outbound connections. Returns the number of lines used.
@@ -494,7 +500,7 @@ mod tests {
 
 
 
-j/k select  s switch over  p pause  u resume  ? help  q quit";
+j/k select  s switch over  p pause  u resume  c cluster  ? help  q quit";
         let found = screen(&cluster(), at(400), (80, 24));
         assert_eq!(found, expected, "\n{found}");
     }

@@ -1,0 +1,50 @@
+//! The usage and help texts of the commands that act on the whole cluster, at most 80 columns wide.
+
+pub(super) const CLUSTER_USAGE: &str = "hastmonctl cluster [--json] [-d] [-c config] [-n node]";
+
+pub(super) const CLUSTER_HELP: &str = "\
+Asks all nodes, and shows whether anything is wrong, then a table of the nodes
+and a table of the resources. It works on any node, including a witness. The
+exit code is 0 whatever it finds; for monitoring, use status --probe.";
+
+pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-d] [-c config] [-n node] NODE";
+
+pub(super) const DRAIN_HELP: &str = "\
+Moves every resource off NODE, one at a time, and keeps resources off it through
+restarts and reboots, until undrain. NODE keeps voting. If a resource has
+nowhere to go, nothing is moved. An interrupted drain can be repeated.
+
+To reboot a host: drain it, reboot it, and undrain it when it is back.
+
+Run it on any node. It needs a quorum, and a secret in the configuration.
+Exit code 1 if NODE is not fully drained.";
+
+pub(super) const UNDRAIN_USAGE: &str = "hastmonctl undrain [-d] [-c config] [-n node] NODE";
+
+pub(super) const UNDRAIN_HELP: &str = "\
+Lets NODE run resources again. Nothing moves back, unless failback is on.";
+
+pub(super) const STOP_USAGE: &str = "hastmonctl stop [-d] [-c config] [-n node] all|name...";
+
+pub(super) const STOP_HELP: &str = "\
+Stops resources wherever they run, and keeps them down through restarts and
+power cuts, until start. A node that is away cannot start them when it returns.
+
+Run it on any node. It needs a quorum, and a secret in the configuration.
+Exit code 1 if a resource is not known to have stopped.";
+
+pub(super) const START_USAGE: &str = "hastmonctl start [-d] [-c config] [-n node] all|name...";
+
+pub(super) const START_HELP: &str = "\
+Ends a stop, and waits until the resources run. Run it on any node. It changes
+no role: for a node in the role init, use hastmonctl role secondary NAME there.
+
+Exit code 1 if a resource is not running.";
+
+pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-d] [-c config] [-n node] RESOURCE";
+
+pub(super) const RESTART_HELP: &str = "\
+Stops the resource and starts it again on the same node. Run it on any node. If
+the start fails, the resource is retried and fails over as usual.
+
+To restart hastmon itself, which interrupts nothing: systemctl restart hastmon";
