@@ -12,6 +12,7 @@ use hastmon_replica::{Position, Upstream};
 use super::cluster::{conninfo, slot_name};
 use super::files;
 use super::instance::{Instance, output};
+use super::torn_record::TornRecord;
 use super::wal::{History, Span, parse_lsn, timeline_of};
 
 /// How much WAL is compared. Each record has a checksum and the position of the one before it.
@@ -35,6 +36,7 @@ pub(super) struct Comparison {
     pub(super) need: Option<(Method, &'static str)>,
     /// The primary has finished a checkpoint on its timeline. Before that, `pg_rewind` succeeds and does nothing.
     pub(super) can_rewind: bool,
+    pub(super) torn_record: Option<TornRecord>,
     pub(super) database: String,
     pub(super) major: u32,
     pub(super) tablespaces: Vec<PathBuf>,
@@ -82,6 +84,7 @@ pub(super) fn compare(
     Ok(Comparison {
         need: local.map_or(Ok(Some((Method::Clone, "it has no usable data"))), |local| log.need(local))?,
         can_rewind: checkpointed == timeline.to_string(),
+        torn_record: local.and_then(|local| log.torn_record(local)),
         database: database.to_owned(),
         major: version / VERSION_DIVISOR,
         tablespaces: tablespaces.lines().map(PathBuf::from).filter(|path| path.is_absolute()).collect(),
@@ -107,6 +110,14 @@ impl RemoteLog<'_> {
         } else {
             Some((Method::Rewind, "it has WAL that the primary lacks"))
         })
+    }
+
+    fn torn_record(&self, local: Position) -> Option<TornRecord> {
+        let file = self
+            .local_history(local)
+            .segment_file(local.offset, self.segment_size)
+            .filter(|_| self.history.forks_at(local))?;
+        TornRecord::find(self.instance.data.join("pg_wal").join(file), local.offset, self.segment_size)
     }
 
     fn local_history(&self, last: Position) -> History {

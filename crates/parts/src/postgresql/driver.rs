@@ -140,7 +140,7 @@ impl Driver {
             let waiting = || follower.problem.clone().unwrap_or_else(|| "preparing a new clone".to_owned());
             return Ok(is_requested.then(|| report(CopyState::Preparing, waiting())));
         };
-        let reason = follower.problem.clone().filter(|_| !is_requested);
+        let reason = follower.problem.clone().filter(|_| !is_requested && self.control.is_some());
         self.running = None;
         if self.launcher.stop(instance)? {
             let method = if is_requested { Method::Clone } else { plan.method };

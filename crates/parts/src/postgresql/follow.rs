@@ -12,6 +12,7 @@ use super::rebuild::Mark;
 use super::settings::Source;
 use super::standby::Sample;
 use super::task::Task;
+use super::torn_record::TornRecord;
 use crate::program::now;
 
 /// How long a step waits for a comparison. Most take less, and the primary's commits may be waiting for this copy.
@@ -73,13 +74,14 @@ impl Follower {
         slot_name(&self.node, self.primary.member.copy)
     }
 
-    /// Compares a running standby with the primary, if it does not stream from it.
-    pub(super) fn on_sample(&mut self, instance: &Instance, sample: &Sample) {
+    /// Compares a running standby with the primary, if it does not stream from it. Returns a record that must be erased
+    /// before it can stream.
+    pub(super) fn on_sample(&mut self, instance: &Instance, sample: &Sample) -> Option<TornRecord> {
         let is_attached = sample.source.slot == self.slot();
         self.may_attach |= is_attached;
         if is_attached && sample.interrupted_for.is_none() && !self.is_diverged {
             (self.task, self.problem, self.delay) = (None, None, MIN_DELAY);
-            return;
+            return None;
         }
         // The end of the local WAL must not move during the comparison.
         let is_still = if is_attached {
@@ -87,41 +89,44 @@ impl Follower {
         } else {
             sample.source.conninfo.is_empty() && !sample.has_receiver
         };
-        if is_still && sample.awaits_wal && self.examine(instance, || Some(sample.replayed), None) {
-            self.may_attach = true;
+        if is_still && sample.awaits_wal {
+            let found = self.examine(instance, || Some(sample.replayed), None)?;
+            self.may_attach = found.torn_record.is_none();
             let log =
                 || format!("not streaming from {}: see {}", self.primary.member.node, instance.log_file().display());
             self.problem = is_attached.then(log);
+            return found.torn_record.filter(|record| record.offset == sample.replayed.offset);
         }
+        None
     }
 
     /// Continues to compare the copy, which ends at `local`, and plans a rebuild if it needs one. `otherwise` is the
-    /// rebuild to plan even if the logs match. Returns whether the copy has just been found able to stream.
+    /// rebuild to plan even if the logs match. Returns a new comparison that needs no rebuild.
     pub(super) fn examine(
         &mut self,
         instance: &Instance,
         local: impl FnOnce() -> Option<Position>,
         otherwise: Option<(Method, &'static str)>,
-    ) -> bool {
+    ) -> Option<Comparison> {
         let mut wait = Duration::ZERO;
         if self.task.is_none() && now() >= self.due {
             let (instance, node, primary, local) = (instance.clone(), self.node.clone(), self.primary.clone(), local());
             self.task = Some(Task::start(move || compare(&instance, &node, &primary, local)));
             wait = COMPARISON_WAIT;
         }
-        let Some(result) = self.task.as_ref().and_then(|task| task.result(wait)) else { return false };
+        let result = self.task.as_ref()?.result(wait)?;
         (self.task, self.plan, self.due) = (None, None, now() + self.delay);
         self.delay = (self.delay * 2).min(MAX_DELAY);
         self.problem = result.as_ref().err().cloned();
-        let Ok(comparison) = result else { return false };
+        let comparison = result.ok()?;
         let need = comparison.need.or(otherwise);
         self.is_diverged = need.is_some();
-        let Some((method, why)) = need else { return true };
+        let Some((method, why)) = need else { return Some(comparison) };
         // A second rewind would fail like the first.
         let was_rewound = Mark::unproven(instance).is_some_and(|mark| mark.method == Method::Rewind);
         let method = if was_rewound { Method::Clone } else { method };
         self.problem = Some(format!("the copy must be rebuilt from {}: {why}", self.primary.member.node));
         self.plan = (method == Method::Clone || comparison.can_rewind).then_some(Plan { method, comparison });
-        false
+        None
     }
 }

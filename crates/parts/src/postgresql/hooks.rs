@@ -104,6 +104,10 @@ fn checkpoint(instance: &Instance, postmaster: &Postmaster, within: Duration) ->
 /// Kills every process of a writable server. That loses no committed data.
 pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> {
     let until = now() + within;
+    // On a busy host, the search for all processes could use up the time.
+    if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
+        postmaster.kill();
+    }
     let mut was_signalled = false;
     loop {
         let left = processes::writers(instance)?;

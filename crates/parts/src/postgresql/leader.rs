@@ -11,7 +11,7 @@ use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::unchanged::Unchanged;
-use super::wal::{parse_lsn, timeline_of};
+use super::wal::{PAGE_BYTES, parse_lsn, timeline_of};
 
 /// A standby replies every second. After this long without a reply it no longer counts as a follower.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,8 +21,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOW_CHANGE: Duration = Duration::from_secs(5);
 /// The delay of the first checkpoint after the last change of the list. The checkpointer ignores reloads meanwhile.
 const CHECKPOINT_DELAY: Duration = Duration::from_millis(500);
-/// The size of a WAL page, and of its longest header.
-const PAGE_BYTES: u64 = 8192;
+/// The size of the longest header of a WAL page.
 const PAGE_HEADER_BYTES: u64 = 40;
 
 const POSITIONS: &str = "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_insert_lsn(),

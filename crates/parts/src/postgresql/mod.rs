@@ -3,7 +3,7 @@
 //!
 //! - `hooks`, `check`: the part
 //! - `driver`, `running`: one step of the replica
-//! - `launch`, `standby`, `follow`, `compare`, `rebuild`: starting a standby, and making it follow the primary
+//! - `launch`, `standby`, `follow`, `compare`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`: synchronous replication on the primary
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `account`, `processes`, `control`, `wal`: the server's files, user and processes
@@ -41,6 +41,7 @@ mod session;
 mod settings;
 mod standby;
 mod task;
+mod torn_record;
 mod unchanged;
 mod upkeep;
 mod wal;

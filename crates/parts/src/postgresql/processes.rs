@@ -56,6 +56,13 @@ impl Postmaster {
         signal(&[self.pid], Signal::HUP);
     }
 
+    /// Kills the postmaster and the children that the kernel lists for it.
+    pub(super) fn kill(&self) {
+        let children = files::text(&proc_file(self.pid, &format!("task/{}/children", self.pid)));
+        signal(&[self.pid], Signal::KILL);
+        signal(&children.split_whitespace().filter_map(parse_pid).collect::<Vec<_>>(), Signal::KILL);
+    }
+
     /// Requests a fast shutdown.
     pub(super) fn shut_down(&self) {
         signal(&[self.pid], Signal::INT);

@@ -104,7 +104,10 @@ impl Running {
             postmaster.shut_down();
         }
         if let Some(follower) = &mut follower {
-            follower.on_sample(instance, &sample);
+            if let Some(torn_record) = follower.on_sample(instance, &sample) {
+                postmaster.shut_down();
+                torn_record.erase()?;
+            }
             qualify(&mut report, follower, &sample);
         }
         // Without a known primary the standby stays attached: only the daemon may be restarting.

@@ -2,6 +2,9 @@
 
 use hastmon_replica::Position;
 
+/// The size of a WAL page.
+pub(super) const PAGE_BYTES: u64 = 8192;
+
 /// Parses a log sequence number such as `1/6B3A2F8`.
 pub(super) fn parse_lsn(text: &str) -> Option<u64> {
     let (high, low) = text.split_once('/')?;
@@ -43,6 +46,11 @@ impl History {
         let pairs = self.0.iter().zip(&other.0);
         let (ours, theirs) = pairs.take_while(|(a, b)| (a.timeline, a.begin) == (b.timeline, b.begin)).last()?;
         Some(Span { end: ours.end.min(theirs.end), ..*ours })
+    }
+
+    /// Whether a later timeline begins at this position.
+    pub(super) fn forks_at(&self, at: Position) -> bool {
+        self.0.iter().rev().skip(1).any(|span| (span.timeline, span.end) == (at.generation, at.offset))
     }
 
     /// The segment file that holds `offset`. A timeline's first segment starts with a copy of its parent's log.

@@ -116,6 +116,21 @@ fn copy_promoted_to_the_same_timeline_at_the_same_position_is_cloned() {
 }
 
 #[test]
+fn incomplete_record_at_the_fork_needs_no_rebuild() {
+    let (mut a, mut b) = pair();
+    b.reach(Goal::Stop, CopyState::Down);
+    // The record fills several segments, and the last one is lost.
+    let last = a.sql("SELECT pg_walfile_name(pg_logical_emit_message(true, 'long', repeat('x', 4000000)))");
+    a.part.kill(LIMIT).unwrap();
+    std::fs::remove_file(a.data.join("pg_wal").join(last)).unwrap();
+    b.shell(&format!("cp \"{}\"/pg_wal/0* \"$PGDATA/pg_wal\"", a.data.display()));
+    b.lead_alone();
+    b.sql("INSERT INTO t VALUES (2)");
+    a.follow(&mut b, Rebuild::Forbidden);
+    assert_eq!(a.sql(ROWS), "1,2");
+}
+
+#[test]
 fn lost_slot_and_interrupted_clone_lead_to_a_new_clone_with_the_same_wal_directory() {
     let (mut a, mut b) = pair();
     b.reach(Goal::Stop, CopyState::Down);
