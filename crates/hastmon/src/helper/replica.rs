@@ -29,10 +29,12 @@ use crate::os::{clock, file, process::self_program, sysexits, thread, title};
 
 /// The title of this process, which selects it.
 pub const TITLE: &str = "hastmon replica";
-/// The usual time between two steps of a built-in part, and the shortest for a script.
+/// The usual time between two steps of a built-in part.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two steps shortly after a change, when clients may be waiting for the next one.
 const FAST_INTERVAL: Duration = Duration::from_millis(20);
+/// The time between two steps of a script shortly after a change. Each step starts an interpreter.
+const FAST_SCRIPT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long steps stay fast. It covers a switchover.
 const FAST_TIME: Duration = Duration::from_secs(3);
 /// An unchanged report is repeated after this time, which shows that the helper works.
@@ -110,7 +112,7 @@ fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<(u64, Goal)>
 fn serve(setup: &HelperSetup, goals: &Receiver<Option<(u64, Goal)>>, mut output: File) {
     let Ok(Some((mut id, mut goal))) = goals.recv() else { return };
     let is_script = matches!(setup.part, Part::ReplicatedExec(_));
-    let (fast, usual) = if is_script { (INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
+    let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
     let (mut opened, mut last, mut is_ending) = (open(setup), None::<(u64, Report)>, false);
     let [mut changed_at, mut step_at, mut send_at] = [clock::now(); 3];
     loop {

@@ -18,7 +18,9 @@ fn cluster(before: &str) -> Option<Replicated> {
     fs::write(dir.join("log.py"), include_str!("../../../../examples/replicated-log.py")).unwrap();
     let ctl = format!("exec {} -c {} -n $HASTMON_NODE \"$@\"", hastmonctl().display(), cluster.lab.config().display());
     write_script(&dir.join("hastmonctl"), &ctl);
-    let variables = format!("lab={}\nexport PATH=$lab:$PATH LOG_DIRECTORY=$lab/$HASTMON_NODE/store", dir.display());
+    // The system's Python starts much faster than the wrapper of a version manager.
+    let variables =
+        format!("lab={}\nexport PATH=$lab:/usr/bin:$PATH LOG_DIRECTORY=$lab/$HASTMON_NODE/store", dir.display());
     write_script(&dir.join("script"), &format!("{variables}\n{before}\nexec python3 -S $lab/log.py \"$@\""));
     cluster.configure(&format!(
         "exec {}/script\nreplication sync\nheartbeat_interval 1\nlease 4\nkill_timeout 3",

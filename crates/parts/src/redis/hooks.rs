@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use super::client::{Client, Error};
 use super::instance::{BLOCKED, Instance, PROMOTED};
 use super::settings::{RedisLine, Settings};
@@ -20,8 +22,8 @@ const UNTIL_RESUMED: Duration = Duration::from_secs(365 * 24 * 3600);
 const MAX_DRAIN: Duration = Duration::from_secs(5);
 /// A `stop` does not wait for a replica that has been silent for more seconds than this.
 const MAX_SILENT_SECONDS: u64 = 2;
-/// The interval for polling the replicas' acknowledgements, during which writes wait.
-const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// The interval for polling the replicas' acknowledgements or the server's exit, during which writes wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The server's setting for the seconds between two pings to its replicas.
 const PING_PERIOD: &str = "repl-ping-replica-period";
 
@@ -44,11 +46,23 @@ impl Redis {
             if let Err(error) = self.demote(limit.min(drain + within / 3), drain)
                 && self.0.may_be_writable()
             {
+                self.0.server.signal(Signal::KILL);
                 eprintln!("the server cannot be made read-only and is KILLED: {error}");
-                self.0.server.kill(end.saturating_sub(now()))?;
+                self.wait_for_exit(end)?;
             }
         }
         self.0.remove(PROMOTED);
+        Ok(())
+    }
+
+    /// Waits only for the main process. Its children accept no writes, and a search for them may take too long.
+    fn wait_for_exit(&self, until: Duration) -> Result<(), String> {
+        while let Some(main) = self.0.server.main()? {
+            if now() >= until {
+                return Err(format!("process {main} has not exited yet after SIGKILL"));
+            }
+            sleep(POLL_INTERVAL);
+        }
         Ok(())
     }
 
@@ -86,7 +100,7 @@ fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> R
         if info.replica_offsets(MAX_SILENT_SECONDS).all(|offset| offset >= info.offset()) || now() >= until {
             return Ok(());
         }
-        sleep(DRAIN_POLL);
+        sleep(POLL_INTERVAL);
     }
 }
 
