@@ -205,6 +205,10 @@ impl Process {
     }
 
     fn kill_all(&self, record: &ProcessRecord, until: Duration) -> Result<(), String> {
+        // Without control groups, the search for the descendants may outlast the time limit on a busy host.
+        if record.runs() {
+            record.kill(&[record.main]);
+        }
         let left = Self::signal_until_gone(record, Signal::KILL, until)?;
         let Some(process) = left.first() else {
             self.output.release_reserve();

@@ -81,8 +81,6 @@ impl Server {
     /// # Errors
     /// If one is left after `within`.
     pub fn kill(&self, within: Duration) -> Result<(), String> {
-        // Without control groups, the search for the descendants may take all of `within` on a busy host.
-        self.signal(Signal::KILL);
         self.0.kill(within)
     }
 
