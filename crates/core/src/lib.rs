@@ -25,6 +25,7 @@ pub mod report;
 pub mod resource;
 pub mod restriction;
 pub mod role;
+pub mod rollout;
 mod scheduler;
 #[cfg(test)]
 mod testing;

@@ -24,7 +24,7 @@ mod values;
 pub use commands::{CtlArgs, CtlCommand};
 pub use import::ImportArgs;
 use values::parse_hosts;
-pub use values::{CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
+pub use values::{ApplyArgs, CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
 
 /// The daemon's PID file when `-P` is not given.
 pub const DEFAULT_PIDFILE: &str = "/var/run/hastmon.pid";
@@ -452,7 +452,7 @@ mod tests {
         }
         assert_eq!(ctl("hastmonctl dump -dd -c x").unwrap().common.debug, 2);
         let args = ctl("hastmonctl reload --control /run/old").unwrap();
-        assert_eq!((args.command, args.control), (CtlCommand::Reload, Some("/run/old".into())));
+        assert_eq!((args.command, args.control), (CtlCommand::Reload { dry_run: false }, Some("/run/old".into())));
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Locates and loads the configuration file, and determines this node's name. Changes nothing.
+//! Locates and loads the configuration file, and determines this node's name. Only `install` changes files.
 
 mod includes;
+pub(crate) mod install;
 pub(crate) mod secret_file;
+pub(crate) mod snapshot;
 pub(crate) mod text_file;
 
 use std::io;
@@ -10,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 
+use self::snapshot::Snapshot;
 use crate::cli::CommonArgs;
 
 use crate::os::{host, sysexits};
@@ -62,6 +65,11 @@ pub(crate) enum LoadError {
 }
 
 impl LoadError {
+    /// Whether this user may not read the file.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Unreadable { source, .. } if source.kind() == io::ErrorKind::PermissionDenied)
+    }
+
     /// The exit code for this error.
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
@@ -94,6 +102,18 @@ impl ConfigSource {
         Ok(config)
     }
 
+    /// Like [`load`](Self::load), for the daemon, which also keeps the files.
+    ///
+    /// # Errors
+    /// If the file cannot be read or has errors.
+    pub(crate) fn load_with_files(&self) -> Result<(Config, Snapshot), LoadError> {
+        let files = self.files()?;
+        let ((mut config, warnings), files) = (self.parse(&files)?, Snapshot::of(&files));
+        warnings.iter().for_each(|warning| log::warn!("{warning}"));
+        config.files_digest = config.remote_apply.then(|| files.digest());
+        Ok((config, files))
+    }
+
     /// Loads the configuration and returns its warnings, one line each.
     ///
     /// # Errors
@@ -107,8 +127,19 @@ impl ConfigSource {
     /// # Errors
     /// If the file cannot be read or has errors.
     pub(crate) fn read_as(&self, node: &NodeName) -> Result<(Config, Vec<String>), LoadError> {
-        let files = self.files()?;
-        let outcome = config::load_files(&files, node);
+        Self::parse_as(&self.files()?, node)
+    }
+
+    /// Loads files that have already been read, and returns their warnings.
+    ///
+    /// # Errors
+    /// If the files have errors.
+    pub(crate) fn parse(&self, files: &ConfigFiles) -> Result<(Config, Vec<String>), LoadError> {
+        Self::parse_as(files, &self.node)
+    }
+
+    fn parse_as(files: &ConfigFiles, node: &NodeName) -> Result<(Config, Vec<String>), LoadError> {
+        let outcome = config::load_files(files, node);
         let lines = outcome.diagnostics.iter().map(|diagnostic| files.one_line(diagnostic));
         match outcome.config {
             Some(config) => Ok((config, lines.collect())),
@@ -132,12 +163,16 @@ impl ConfigSource {
     /// # Errors
     /// If the file cannot be read.
     pub(crate) fn files(&self) -> Result<ConfigFiles, LoadError> {
-        let path =
-            if self.is_default { current_default_path(&self.path, DEFAULT_PATHS) } else { &self.path }.to_path_buf();
+        let path = self.current_path().to_path_buf();
         includes::read(&path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => LoadError::Missing { path: path.clone() },
             _ => LoadError::Unreadable { path: path.clone(), source },
         })
+    }
+
+    /// The path from which the file is read now.
+    pub(crate) fn current_path(&self) -> &Path {
+        if self.is_default { current_default_path(&self.path, DEFAULT_PATHS) } else { &self.path }
     }
 
     /// The possible control sockets of this node's daemon, most likely first. Works even if the file has errors.

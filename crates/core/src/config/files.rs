@@ -147,6 +147,11 @@ impl ConfigFiles {
         self.sources.push(SourceFile { name, text });
     }
 
+    /// The name and text of each file. The main file comes first.
+    pub fn sources(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.sources.iter().map(|source| (source.name.as_str(), source.text.as_str()))
+    }
+
     /// The length of all texts together, in bytes.
     pub const fn length(&self) -> usize {
         self.length

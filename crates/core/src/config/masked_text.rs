@@ -46,7 +46,7 @@ fn masked_word(word: &str) -> String {
     let after = |name: &str| word.to_ascii_lowercase().find(name).map(|at| at + name.len());
     let named = mask::secrets(word).first().map(|secret| secret.start);
     let attached = word.starts_with("secret\"").then_some("secret".len());
-    match [in_url, named, attached, after("authorization:")].into_iter().flatten().min() {
+    match [in_url, named, attached, after("authorization:"), after("community=")].into_iter().flatten().min() {
         Some(start) => format!("{}{MASK}", word.get(..start).unwrap_or_default()),
         None => word.into(),
     }
@@ -64,6 +64,7 @@ mod tests {
             "key { algorithm SHA256 secret # new\r\n \"a # hunter2\"}\n",
             "# secret \"hunter2\"\nnode a 192.0.2.1\n",
             "ocf heartbeat:x password=\"a hunter2\" token=a,hunter2",
+            "fence_agent b apc_snmp community=hunter2",
             "process /bin/x --password hunter2",
             "filesystem //h/s /mnt cifs user=me%hunter2",
             "check http \"https://hunter2@h/\"\ncheck http \"http://h/?sig=hunter2\"",

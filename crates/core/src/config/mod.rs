@@ -131,6 +131,10 @@ pub struct Config {
     /// Whether other nodes may replace this node's configuration.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub remote_apply: bool,
+    /// With `remote_apply`: a hash of the files without their secrets, by which a node is seen to be out of date. Only
+    /// the daemon sets it.
+    #[serde(skip)]
+    pub files_digest: Option<u64>,
     /// The Unix group whose members may run the read-only commands, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_group: Option<String>,

@@ -75,6 +75,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         metrics: layers.get(Name::Metrics, Value::try_as_address),
         http: layers.get(Name::Http, Value::try_as_address),
         remote_apply: inherited.switch(Name::RemoteApply, false),
+        files_digest: None,
         control_group: layers.get(Name::ControlGroup, Value::try_as_group),
         notify: layers.path(Name::Notify),
         realtime: layers.switch(Name::Realtime, false),

@@ -2,6 +2,7 @@
 
 mod apply;
 mod inherit;
+mod preview;
 mod rename;
 
 use alloc::string::{String, ToString};
@@ -11,6 +12,7 @@ use super::{Action, ConnId, Daemon, DaemonStep, PeerProtocol, STOPPING};
 use crate::config::Config;
 use crate::event::Event;
 use crate::lease::Voters;
+use crate::time::Instant;
 use crate::wire::reply::ReloadReply;
 
 /// Maximum number of clients waiting for a reload. There are few administrators, and a hanging file system must not use
@@ -69,16 +71,21 @@ impl Daemon {
         })
     }
 
+    /// Returns why a valid configuration would be refused now.
+    fn why_not_reload(&self, now: Instant, config: &Config) -> Option<String> {
+        if self.common.stopping {
+            return Some(STOPPING.to_string());
+        }
+        if config.resources.is_empty() && !self.resources.is_empty() {
+            return Some(NO_RESOURCE.to_string());
+        }
+        let legacy = config.why_not_legacy().filter(|_| self.protocol == PeerProtocol::Legacy);
+        legacy.or_else(|| self.why_not_change_nodes(config)).or_else(|| self.why_not_rename(now, config))
+    }
+
     /// Handles a newly loaded configuration.
     pub(super) fn on_config(&mut self, step: &mut DaemonStep<'_>, config: Config) {
-        if self.common.stopping {
-            self.on_reload_failed(step, STOPPING.to_string(), None);
-        } else if config.resources.is_empty() && !self.resources.is_empty() {
-            self.on_reload_failed(step, NO_RESOURCE.to_string(), None);
-        } else if let Some(why) = config.why_not_legacy().filter(|_| self.protocol == PeerProtocol::Legacy) {
-            self.on_reload_failed(step, why, None);
-        } else if let Some(why) = self.why_not_change_nodes(&config).or_else(|| self.why_not_rename(step.now, &config))
-        {
+        if let Some(why) = self.why_not_reload(step.now, &config) {
             self.on_reload_failed(step, why, None);
         } else {
             let changes = self.reload(step, config);

@@ -10,7 +10,8 @@ use hastmon_core::wire::request::ALL_RESOURCES;
 
 use super::import::{self, ImportArgs};
 use super::values::{
-    CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration, role_parser,
+    ApplyArgs, CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration,
+    role_parser,
 };
 use super::{cluster_help, help};
 use crate::ctl::man;
@@ -227,7 +228,14 @@ pub enum CtlCommand {
     History(HistoryArgs),
     /// Make the daemon reload its configuration
     #[command(after_help = help::RELOAD_HELP, override_usage = help::RELOAD_USAGE)]
-    Reload,
+    Reload {
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Put this node's configuration into effect on all nodes
+    #[command(after_help = help::APPLY_HELP, override_usage = help::APPLY_USAGE)]
+    Apply(ApplyArgs),
     /// Check the configuration and print it as understood
     #[command(after_help = help::DUMP_HELP, override_usage = help::DUMP_USAGE)]
     Dump {

@@ -63,7 +63,8 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
        hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE
        hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...
        hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE
-       hastmonctl reload [-d] [-c config] [-n node]
+       hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]
+       hastmonctl reload [--dry-run] [-d] [-c config] [-n node]
        hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]
        hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--witness NAME=ADDR]
@@ -233,7 +234,17 @@ bash: hastmonctl completion bash > /etc/bash_completion.d/hastmonctl
 zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
 fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 
-pub(super) const RELOAD_USAGE: &str = "hastmonctl reload [-d] [-c config] [-n node]";
+pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]";
+
+pub(super) const APPLY_HELP: &str = "\
+Every node validates this node's configuration and its included files. If one
+finds an error, nothing changes, and the exit code is 78. Otherwise the changes
+and their effects are shown. After you confirm, each node writes the files and
+reloads, in a safe order. The exit code is 75 if a node was not reached.
+
+The other nodes need `remote_apply on` and the secret in their configuration.";
+
+pub(super) const RELOAD_USAGE: &str = "hastmonctl reload [--dry-run] [-d] [-c config] [-n node]";
 
 pub(super) const RELOAD_HELP: &str = "\
 The daemon first checks the whole configuration. If it has errors, nothing

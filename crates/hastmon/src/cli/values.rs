@@ -160,6 +160,20 @@ fn rounds(word: &str) -> Result<u32, String> {
     if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("must be from 1 to {MAX_ROUNDS}")) }
 }
 
+/// The arguments of `hastmonctl apply`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
+pub struct ApplyArgs {
+    /// Only show what would change
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Return to the previous configuration
+    #[arg(long)]
+    pub rollback: bool,
+}
+
 /// The arguments of `hastmonctl drill`.
 #[derive(Args, Debug, PartialEq, Eq)]
 pub struct DrillArgs {

@@ -22,6 +22,9 @@ pub(crate) const CLUSTER_HISTORY: &str = "cluster_history";
 /// Asks for one node's history.
 pub(crate) const HISTORY: &str = "history";
 
+/// The field that replaces any reply on the control socket if the user may not send the request. It holds the reason.
+pub(crate) const DENIED: &str = "denied";
+
 /// A call looks like a control request with this command number, which earlier releases answer with "not implemented".
 const CMD_CALL: u8 = 200;
 

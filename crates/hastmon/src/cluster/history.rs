@@ -49,8 +49,8 @@ impl HistoryQuery {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Excerpt {
     /// Each line with its time in milliseconds since 1970.
-    lines: VecDeque<(u64, String)>,
-    is_truncated: bool,
+    pub(crate) lines: VecDeque<(u64, String)>,
+    pub(crate) is_truncated: bool,
     /// The node's clock when it read them.
     unix_ms: u64,
 }

@@ -110,7 +110,11 @@ fn node_view(
         drained: all.iter().find_map(|reports| reports.restrictions.drain_of(name)).map(Order::from),
         version: facts.map(|facts| facts.version.clone()),
         same_configuration: match facts {
-            Some(facts) => Some(has_settings_of(facts, own) && has_settings_of(own, facts)),
+            Some(facts) => {
+                let has_same_files =
+                    facts.files_digest.zip(own.files_digest).is_none_or(|(theirs, ours)| theirs == ours);
+                Some(has_same_files && has_settings_of(facts, own) && has_settings_of(own, facts))
+            }
             None => differences.any(|difference| difference.node == name).then_some(false),
         },
         links: links_of(name, all),

@@ -26,6 +26,8 @@ pub(crate) struct NodeReport {
 pub(super) struct NodeFacts {
     pub(super) name: String,
     pub(super) version: String,
+    /// A hash of the configuration files, if `apply` keeps them equal.
+    pub(super) files_digest: Option<u64>,
     pub(super) addresses: Vec<String>,
     pub(super) http: Option<String>,
     /// How long ago each other node was last heard.
@@ -56,6 +58,7 @@ impl NodeReport {
         };
         let facts = NodeFacts {
             name: daemon.own_name().to_string(),
+            files_digest: daemon.config().files_digest,
             version: env!("CARGO_PKG_VERSION").to_string(),
             addresses: addresses.map(ToString::to_string).collect(),
             http: daemon.config().http.as_ref().map(|address| match &address.host {

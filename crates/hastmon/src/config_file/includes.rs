@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::config_file::{secret_file, text_file};
 
 /// As in a shell, `*` matches neither `/` nor a leading dot.
-const MATCH: MatchOptions =
+pub(super) const MATCH: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
 
 /// Device and inode: the same for every path to one file.
@@ -109,9 +109,7 @@ impl IncludeReader {
         if !self.patterns.insert(whole.clone()) {
             return Ok(Vec::new());
         }
-        // Only a `*` in the written path is special.
-        let written: Vec<String> = include.path.split('*').map(Pattern::escape).collect();
-        let pattern = Path::new(&Pattern::escape(&directory.to_string_lossy())).join(written.join("*"));
+        let pattern = pattern(directory, include);
         let paths = glob::glob_with(&pattern.to_string_lossy(), MATCH).map_err(|error| error.to_string())?;
         let paths = paths.take(MAX_FILES + 1).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
         if paths.len() > MAX_FILES {
@@ -144,6 +142,12 @@ impl IncludeReader {
         self.bytes_left = bytes_left.unwrap_or(0);
         bytes_left.map(|_| (name, text)).ok_or_else(too_long)
     }
+}
+
+/// The glob pattern of an `include` in a file in `directory`. Only a `*` in the written path is special.
+pub(super) fn pattern(directory: &Path, include: &Include) -> PathBuf {
+    let written: Vec<String> = include.path.split('*').map(Pattern::escape).collect();
+    Path::new(&Pattern::escape(&directory.to_string_lossy())).join(written.join("*"))
 }
 
 /// A link to /dev/null is a common way to switch a file off.

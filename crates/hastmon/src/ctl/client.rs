@@ -15,7 +15,7 @@ use hastmon_core::wire::reply::{AboutReply, Entry, Reply, ResourceStatus, Status
 use hastmon_core::wire::request::{Request, Via};
 
 use crate::cli::CtlArgs;
-use crate::cluster::call::{CallError, Relay};
+use crate::cluster::call::{CallError, DENIED, Relay};
 use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::upgrade::service::how_to_start;
 use crate::history::since;
@@ -167,14 +167,26 @@ pub(crate) fn control_path(args: &CtlArgs) -> Result<PathBuf, ControlError> {
 pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
     match control_path(args) {
         Err(ControlError::Load(LoadError::Invalid { summary, report })) => match find_running_daemon(args) {
+            // This user may be unable to read an included file or the `secret_file`.
+            Some(found) if is_of_another_user(&found) => Ok(found),
             Some(found) => {
                 log::warn!("{summary}. The daemon keeps its previous configuration; hastmonctl check shows the errors");
                 Ok(found)
             }
             None => Err(LoadError::Invalid { summary, report: report + &no_daemon_advice() }.into()),
         },
+        // Members of `control_group` need not be able to read the configuration.
+        Err(ControlError::Load(error)) if error.is_denied() && args.common.config.is_none() => {
+            Ok(DEFAULT_CONTROL.into())
+        }
         found => found,
     }
+}
+
+/// Whether this user is neither root nor the owner of the control socket.
+pub(crate) fn is_of_another_user(control: &Path) -> bool {
+    let user = rustix::process::geteuid();
+    !user.is_root() && rustix::fs::stat(control).is_ok_and(|socket| socket.st_uid != user.as_raw())
 }
 
 /// Advice shown below the configuration errors when no daemon was found. A daemon may be running on a socket that the
@@ -257,6 +269,7 @@ pub(crate) fn call(control: &Path, node: Option<&str>, message: &List, timeout: 
     let reply = exchange(control, relay.as_ref().unwrap_or(message), |reply| Ok(reply.clone()), Some(timeout));
     let reply = reply.map_err(|error| match error {
         ControlError::NoAnswer { .. } => CallError::Lost(error.to_string()),
+        ControlError::Refused(why) => CallError::Refused(why),
         _ => CallError::Unreachable(error.to_string()),
     })?;
     match CallError::decode(&reply) {
@@ -294,6 +307,7 @@ fn read_reply<T>(
         io::ErrorKind::ConnectionReset => ControlError::Unread { path: path.into() },
         _ => no_answer(describe_error(&error)),
     })?;
+    reply.str(DENIED).map_or(Ok(()), |why| Err(ControlError::Refused(why.to_string())))?;
     decode(&reply).map_err(|error| no_answer(error.to_string()))
 }
 
@@ -358,7 +372,7 @@ fn write_request(
 fn why_unreachable(error: &io::Error, how_to_start: impl Fn() -> String) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "only the socket's owner may connect: become root, or the user that hastmon runs as".to_string()
+            "only the socket's owner may connect: become root, or the user that hastmon runs as. For monitoring, see control_group in hastmon.conf(5)".to_string()
         }
         io::ErrorKind::ConnectionRefused => format!(
             "hastmon has died. Each resource here keeps running until its lease ends and is then stopped, unless it is paused. If its worker was killed as well, nothing stops the resource, and another node may run it too. Start hastmon: {}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::report::replication::human_bytes;
 
 use crate::cluster::call::{self, CallError, checked, json_of, with_json};
-use crate::cluster::history::{HistoryQuery, MergedHistory};
+use crate::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
 use crate::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use crate::ctl::client::{self, ControlError, done};
 use crate::ctl::view::{Screen, roughly};
@@ -53,6 +53,17 @@ pub(crate) fn history(control: &Path, query: &HistoryQuery, json: bool) -> Resul
         log::warn!("The events of {node} are missing: {why}");
     }
     Ok(code)
+}
+
+/// Shows this node's history to a member of `control_group`, who cannot read the state directory.
+pub(crate) fn own_history(control: &Path, query: &HistoryQuery, json: bool) -> Result<u8, ControlError> {
+    let request = with_json(call::op(call::HISTORY), query);
+    let found: Excerpt = json_of(&checked(client::call(control, None, &request, TIMEOUT)?)?)?;
+    if found.is_truncated {
+        log::warn!("Older events are left out. Select fewer with --level info, --resource or --since.");
+    }
+    let lines: Vec<String> = found.lines.into_iter().map(|(_, line)| line).collect();
+    done(&format_lines(&lines, json)?)
 }
 
 /// The verdict, the two tables, and the problems with their commands.

@@ -132,7 +132,9 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             let reply = query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
             show_pause_reply(&reply)
         }
-        CtlCommand::Reload => reload(args),
+        CtlCommand::Reload { dry_run: false } => reload(args),
+        CtlCommand::Reload { dry_run: true } => crate::ctl::apply::preview_reload(args),
+        CtlCommand::Apply(options) => crate::ctl::apply::apply(args, *options),
     }
 }
 
@@ -283,10 +285,15 @@ fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, Contro
         // Only a warning: the resource may have existed earlier, so its events are still shown.
         log::warn!("{}", no_resource(name, config.resources.iter().map(|resource| resource.name.as_str())));
     }
-    if history.cluster {
+    let needs_daemon = history.statedir.is_none()
+        && !history.follow
+        && !rustix::process::geteuid().is_root()
+        && control_in_use(args).is_ok_and(|control| client::is_of_another_user(&control));
+    if history.cluster || needs_daemon {
         let EventFilter { since_ms, resource, level } = filter;
         let query = HistoryQuery { since_ms, resource, level, last: history.last, kinds: Vec::new() };
-        return cluster::history(&control_in_use(args)?, &query, history.json);
+        let show = if history.cluster { cluster::history } else { cluster::own_history };
+        return show(&control_in_use(args)?, &query, history.json);
     }
     let path = match (&history.statedir, config) {
         (Some(path), _) => path.clone(),

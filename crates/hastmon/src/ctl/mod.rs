@@ -2,6 +2,7 @@
 //! daemon. The code for the configuration, the history and the parts is shared with the daemon. Neither the daemon nor
 //! the worker uses this module.
 
+mod apply;
 mod check;
 mod client;
 mod cluster;

@@ -87,6 +87,7 @@ impl Shell {
         let (resolver, me) = (self.resolver.clone(), daemon.own_name().to_string());
         let is_local = matches!(call.caller, Caller::Local(_));
         match call.message.str("op").unwrap_or_default() {
+            crate::cluster::apply::OP => self.on_apply(daemon, call),
             call::REPORT => _ = call.reply.send(NodeReport::of(clock::now(), daemon).encode()),
             call::CLUSTER if is_local => {
                 let survey = Survey::new(daemon);

@@ -1,4 +1,4 @@
-//! The control socket. It is accessible only to its owner, taken over only from a dead daemon, and removed at exit.
+//! The control socket. It is created for its owner alone, taken over only from a dead daemon, and removed at exit.
 
 use std::fs::Permissions;
 use std::io;

@@ -10,6 +10,7 @@ mod unauthenticated;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::rc::Rc;
 
 use hastmon_core::config::Key;
 use hastmon_core::node::{Client, ConnId, Daemon, Input};
@@ -28,8 +29,10 @@ pub(super) use self::listeners::Accepted;
 use self::listeners::Listeners;
 use self::unauthenticated::{FirstRead, Unauthenticated};
 use super::LoopEvent;
+use super::control_group::{GroupAccess, READ_ONLY};
 use super::http;
 use super::sockets::Sockets;
+use crate::cluster::call::{DENIED, is_read_only};
 use crate::net::multipath::{ClosingLinks, DialError, LinkTask, MultipathAcceptor, PeerLink};
 use crate::net::outbox::{OutboxError, outbox};
 use crate::net::secure::{Session, refuse};
@@ -66,6 +69,7 @@ pub(super) struct InboundConnections {
     /// The protocol 1 connections that use several network paths.
     joined: MultipathAcceptor,
     listeners: Listeners,
+    pub(super) group: Rc<GroupAccess>,
     limits: ConnectionLimits,
     unauthenticated: Unauthenticated,
     /// First messages that have already authenticated a peer, to detect replays.
@@ -77,6 +81,7 @@ impl InboundConnections {
     pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, sockets: Sockets, descriptors: Option<u64>) -> Self {
         Self {
             last_id: 0,
+            group: Rc::default(),
             open: HashMap::new(),
             calls: HashMap::new(),
             links: HashMap::new(),
@@ -107,6 +112,9 @@ impl InboundConnections {
             Accepted::Metrics(stream) => {
                 self.serve_metrics(stream);
                 return None;
+            }
+            Accepted::Control(stream) if self.group.is_reader(&stream) => {
+                (ClientStream::Control(stream), ClientGroup::Readers)
             }
             Accepted::Control(stream) => (ClientStream::Control(stream), ClientGroup::Control),
             Accepted::Network(stream, peer) if daemon.is_known_address(peer.ip()) => {
@@ -181,6 +189,10 @@ impl InboundConnections {
     pub(super) fn to_input(&mut self, first: FirstMessage) -> Option<Input> {
         let FirstMessage { conn, client, message } = first;
         match (message, client) {
+            (Ok((_, message, stream, slot)), _) if slot.is_reader && !is_read_only(&message) => {
+                stream.try_send(&List::new().with_str(DENIED, READ_ONLY));
+                None
+            }
             (Ok((Version::V1, message, stream, slot)), client) => {
                 if let Some(path) = PathHeader::decode(&message).filter(|path| self.joined.is_for(*path)) {
                     if let ClientStream::Network(stream) = stream {

@@ -1,7 +1,9 @@
 //! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::node::Daemon`], and
 //! executes the resulting actions. Makes no decisions itself.
 
+mod apply;
 mod calls;
+mod control_group;
 mod control_socket;
 mod events;
 mod feeder;
@@ -64,6 +66,7 @@ use self::votes::VoteStore;
 use self::web::Web;
 use self::workers::Workers;
 use crate::cluster::call::Call;
+use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, LoadError};
 use crate::net::resolver::{REFRESH_INTERVAL, Resolver};
 use crate::os::alarm::Alarm;
@@ -109,7 +112,9 @@ enum LoopEvent {
     /// A request of the HTTP server.
     Web(web::Query),
     /// The result of reloading the configuration and opening its sockets.
-    Loaded(Result<(Box<Config>, Sockets), ReloadError>),
+    Loaded(Result<(Box<Config>, Sockets, Snapshot), ReloadError>),
+    /// A configuration for `apply` or a dry run has passed the checks on this host.
+    Validated(Box<apply::Validated>),
 }
 
 /// The event queues of the main loop. Senders take turns, so a link, which carries all leases, must not share a queue
@@ -149,6 +154,7 @@ impl Signals {
 /// The I/O side of the daemon, which executes the core's actions.
 struct Shell {
     source: ConfigSource,
+    apply: apply::ApplyState,
     inbound: InboundConnections,
     /// Starts processes without this process's raised priority.
     starter: Rc<Starter>,
@@ -241,7 +247,7 @@ impl Shell {
             let actions = daemon.handle(clock::now(), input);
             ended = self.execute(&daemon, actions);
             // Close the sockets of a configuration that was not applied.
-            self.opened = None;
+            (self.opened, self.apply.loaded) = (None, None);
             self.events.worker_time = None;
         }
         self.web.stop();
@@ -267,6 +273,7 @@ impl Shell {
         }
         self.look_up_names(daemon);
         self.files.check(&mut self.inbound, &self.workers);
+        self.inbound.group.update(daemon.config().control_group.as_ref(), &self.inbound.sockets().control);
         // Skip this during shutdown, when the core forgets the resources that have ended.
         if !is_stopping {
             self.roles.iter_mut().for_each(|note| note.save(SavedRoles::from_resources(daemon.resources())));
@@ -288,7 +295,9 @@ impl Shell {
         ::log::info!("reading the configuration again");
         self.manager.reloading();
         self.resolver.expire();
-        let read = reload::read(daemon, self.source.clone(), self.inbound.sockets(), Rc::clone(&self.starter));
+        let source = self.source.clone();
+        let load = move || Ok(source.load_with_files()?);
+        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
         let to_loop = self.to_loop.clone();
         tokio::task::spawn_local(async move { to_loop.send(LoopEvent::Loaded(read.await)).await });
     }
@@ -305,6 +314,7 @@ impl Shell {
             self.set_node(&daemon.config().node, &sockets);
             self.inbound.adopt(sockets);
         }
+        self.keep_loaded_files(daemon);
         let wanted = daemon.config().realtime;
         if wanted != self.workers.realtime {
             let wanted = if wanted { "on" } else { "off" };
@@ -381,32 +391,35 @@ impl Shell {
                 self.inbound.to_input(heard).and_then(|input| self.take_call(daemon, input))
             }
             LoopEvent::Call(call) => self.route_call(daemon, *call),
+            LoopEvent::Validated(validated) => {
+                validated.answer(daemon);
+                None
+            }
             LoopEvent::Loaded(outcome) => Some(self.reload_input(daemon, outcome)),
         }
     }
 
     /// Converts the result of a reload into an input for the core.
-    fn reload_input(&mut self, daemon: &Daemon, outcome: Result<(Box<Config>, Sockets), ReloadError>) -> Input {
+    fn reload_input(
+        &mut self,
+        daemon: &Daemon,
+        outcome: Result<(Box<Config>, Sockets, Snapshot), ReloadError>,
+    ) -> Input {
         self.manager.ready();
         match outcome {
-            Ok((mut config, sockets)) => {
+            Ok((mut config, sockets, files)) => {
                 self.source.warn_of_weak_secrets(&config);
                 // As at startup, `-s` overrides the configured directory.
                 if self.statedir_wanted.as_ref().is_none_or(|wanted| *wanted == config.statedir) {
                     config.statedir.clone_from(&daemon.config().statedir);
                 }
-                self.opened = Some(sockets);
+                (self.opened, self.apply.loaded) = (Some(sockets), Some(files));
                 Input::Reload(config)
             }
             Err(error) => {
                 let why = error.to_string();
                 let is_faulty = matches!(error, ReloadError::Load(LoadError::Invalid { .. }));
-                let report = match error {
-                    ReloadError::Load(LoadError::Invalid { report, .. }) => report,
-                    ReloadError::Parts(faults) => faults.join("\n"),
-                    _ => why.clone(),
-                };
-                Input::ReloadFailed { why, report, is_faulty }
+                Input::ReloadFailed { why, report: error.report(), is_faulty }
             }
         }
     }

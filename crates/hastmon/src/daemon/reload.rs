@@ -13,7 +13,7 @@ use hastmon_core::types::Role;
 
 use super::part_checks;
 use super::sockets::{SocketError, Sockets, listen_addresses};
-use crate::config_file::{ConfigSource, LoadError};
+use crate::config_file::LoadError;
 use crate::helper::{fence_agent, probes};
 use crate::net::why_nobody_reaches;
 use crate::os::realtime::Starter;
@@ -35,13 +35,24 @@ pub(super) enum ReloadError {
     Parts(Vec<String>),
 }
 
-/// Loads the configuration, and opens the sockets that it needs in addition to those in use.
-pub(super) fn read(
+impl ReloadError {
+    /// The full text for the operator.
+    pub(super) fn report(self) -> String {
+        match self {
+            Self::Load(LoadError::Invalid { report, .. }) => report,
+            Self::Parts(faults) => faults.join("\n"),
+            other => other.to_string(),
+        }
+    }
+}
+
+/// Runs `load` in a thread, checks its configuration, and opens the sockets that it needs in addition to those in use.
+pub(super) fn read<T: Send + 'static, F: FnOnce() -> Result<(Config, T), ReloadError> + Send + 'static>(
     daemon: &Daemon,
-    source: ConfigSource,
+    load: F,
     in_use: Sockets,
     starter: Rc<Starter>,
-) -> impl Future<Output = Result<(Box<Config>, Sockets), ReloadError>> + use<> {
+) -> impl Future<Output = Result<(Box<Config>, Sockets, T), ReloadError>> + use<T, F> {
     let parts = part_checks::check_targets(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
     let fences = needed.clone().map(|of| (of.settings().name.clone(), of.settings().fence.clone())).collect();
@@ -52,7 +63,7 @@ pub(super) fn read(
     let agents = daemon.config().fence_agents.clone();
     let listens = daemon.config().listen.clone();
     let load = move || -> Result<_, ReloadError> {
-        let config = source.load()?;
+        let (config, extra) = load()?;
         let listen = listen_addresses(&config.listen)?;
         let scripts = config.resources.iter().filter_map(|new| fault_of_new_script(new, &needed));
         let scripts = scripts.chain(config.resources.iter().filter_map(|new| fault_of_new_fence(new, &fences)));
@@ -61,16 +72,16 @@ pub(super) fn read(
         let probes = config.resources.iter().flat_map(|new| faults_of_new_probes(new, probed.get(&new.name)));
         let faults: Vec<_> =
             scripts.chain(probes).chain(faults_of_new_agents(&config, &agents)).chain(listen_fault).collect();
-        Ok((config, listen, faults))
+        Ok((config, listen, faults, extra))
     };
     async move {
-        let (config, listen, mut faults) = thread::run("configuration", load).await??;
+        let (config, listen, mut faults, extra) = thread::run("configuration", load).await??;
         faults.extend(part_checks::faults_of_new(&starter, &config, &parts).await);
         if !faults.is_empty() {
             return Err(ReloadError::Parts(faults));
         }
         let sockets = Sockets::open(&config, &listen, Some(&in_use))?;
-        Ok((Box::new(config), sockets))
+        Ok((Box::new(config), sockets, extra))
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
 use self::previous::WorkerLocation;
+use super::apply::ApplyState;
 use super::fork_server::WorkerSpawner;
 use super::notify::Notifier;
 use super::sockets::{SocketError, Sockets, listen_addresses_cached};
@@ -150,9 +151,10 @@ fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLoca
     })
 }
 
-fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<Config, StartError> {
-    let config = source.load()?;
-    config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(config), |why| Err(StartError::NeedsLease(why)))
+fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<(Config, ApplyState), StartError> {
+    let (config, files) = source.load_with_files()?;
+    config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(()), |why| Err(StartError::NeedsLease(why)))?;
+    Ok((config, ApplyState::new(files)))
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
@@ -160,7 +162,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     title::set_short_name();
     let again = fork_server::restart_args(args.foreground)?;
     let source = ConfigSource::new(&args.common)?;
-    let mut config = load(&source, args)?;
+    let (mut config, apply) = load(&source, args)?;
     let limit = process::raise_descriptor_limit()?;
 
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, previous_exit_timeout(&config))?));
@@ -198,6 +200,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let (parts_changed, reloaded) = start_part_tasks(&to_loop, &starter, args);
         let shell = Shell {
             source,
+            apply,
             inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),

@@ -24,6 +24,7 @@ use crate::support::process::{self, descriptors, title};
 use crate::support::time::{now_ns, seconds, wait_for, wait_some, wait_some_within};
 
 mod addresses;
+mod apply;
 mod parameters;
 
 /// The exit code for an invalid configuration.

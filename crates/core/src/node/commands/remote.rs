@@ -11,6 +11,7 @@ use crate::event::RoleReason;
 use crate::io::caller::{Client, Credentials, NEEDS_SECRET, RemoteOperator};
 use crate::node::{ConnId, Daemon, DaemonStep};
 use crate::resource::Supervisor;
+use crate::restriction::Scope;
 use crate::time::{Duration, Instant};
 use crate::wire::nv::List;
 use crate::wire::operation::Operation;
@@ -50,9 +51,11 @@ impl Daemon {
                 step.log_command(Some(&resource), command.trim_end(), from);
                 return self.on_switchover(step, conn, &resource, to);
             }
-            Ok(Request::Operate { resources, operation: operation @ Operation::Restart, .. })
-                if resources.iter().all(|name| self.may_change(from, name)) =>
-            {
+            Ok(Request::Operate {
+                resources,
+                operation: operation @ (Operation::Restart | Operation::Restrict(Scope::Everywhere)),
+                ..
+            }) if resources.iter().all(|name| self.may_change(from, name)) => {
                 return self.on_operation(step, conn, &auth, (&resources, operation), (&from.by, &from.node));
             }
             Ok(Request::Reload) if self.may_change(from, &from.resource) => {

@@ -40,6 +40,8 @@ _hastmonctl() {
             watch) choice+=' -s --statedir' ;;
             history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow' ;;
             check) choice+=' --run --json' ;;
+            apply) choice+=' --dry-run --rollback -y --yes' ;;
+            reload) choice+=' --dry-run' ;;
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
             setup) choice+=' --witness --instance --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
@@ -48,7 +50,7 @@ _hastmonctl() {
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup import help' ;;
+            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
             switchover:0|drill:0|explain:0|test-exec:0|replica:1|in-sync:0)

@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history reload dump setup import help
+set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -14,7 +14,7 @@ complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -a "$comma
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary watchdog'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica' -l yes -d 'Do not ask'
-complete -c hastmonctl -n '__fish_seen_subcommand_from drill' -s y -l yes -d 'Do not ask'
+complete -c hastmonctl -n '__fish_seen_subcommand_from drill apply' -s y -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume' -a all
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume switchover drill explain test-exec replica in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
@@ -29,6 +29,8 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l since -x -d '
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l resource -x -a '(hastmonctl complete-names resources 2>/dev/null)' -d 'Only events of this resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l level -x -a 'debug info warning error' -d 'Minimum level'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -s f -l follow -d 'Follow new events'
+complete -c hastmonctl -n '__fish_seen_subcommand_from apply reload' -l dry-run -d 'Only show what would change'
+complete -c hastmonctl -n '__fish_seen_subcommand_from apply' -l rollback -d 'Return to the previous configuration'
 complete -c hastmonctl -n '__fish_seen_subcommand_from dump' -l short -d 'Shortest equivalent form'
 complete -c hastmonctl -n '__fish_seen_subcommand_from dump' -s o -l output -r -F -d 'Write to this file'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l witness -x -d 'Host that votes and runs nothing'

@@ -55,7 +55,7 @@ impl ClientStream {
 pub(super) async fn read_first_message(mut stream: ClientStream, slot: ConnectionSlot, conn: ConnId) -> FirstMessage {
     let (client, message) = match &mut stream {
         ClientStream::Control(stream) => {
-            let mut reader = MessageReader::new(CONTROL_LIMIT);
+            let mut reader = MessageReader::new(if slot.is_reader { NETWORK_LIMIT } else { CONTROL_LIMIT });
             let operator = stream
                 .peer_cred()
                 .ok()

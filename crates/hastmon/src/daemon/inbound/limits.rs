@@ -25,8 +25,10 @@ const MAX_COLLECTORS: usize = 8;
 /// A group of clients that share one connection limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum ClientGroup {
-    /// All clients of the control socket.
+    /// The clients of the control socket that may send any request.
     Control,
+    /// The members of `control_group`, who must not be able to lock out root.
+    Readers,
     /// All clients at one configured address.
     Address(IpAddr),
     /// A node that has proved its key from another address. Several nodes may be behind one NAT.
@@ -37,7 +39,7 @@ impl ClientGroup {
     /// The group's network address.
     pub(super) const fn address(&self) -> Option<IpAddr> {
         match self {
-            Self::Control => None,
+            Self::Control | Self::Readers => None,
             Self::Address(address) | Self::Node(address, _) => Some(*address),
         }
     }
@@ -48,6 +50,8 @@ impl ClientGroup {
 pub(super) struct ConnectionSlot {
     _count: Rc<()>,
     pub(super) address: Option<IpAddr>,
+    /// The client may send only requests that change nothing.
+    pub(super) is_reader: bool,
 }
 
 /// The connection counts.
@@ -81,13 +85,13 @@ impl ConnectionLimits {
         if is_full || Rc::strong_count(count) > limit {
             return Err(format!("more than {limit} connections from this address, or {all} in total"));
         }
-        Ok(ConnectionSlot { _count: Rc::clone(count), address })
+        Ok(ConnectionSlot { _count: Rc::clone(count), address, is_reader: *group == ClientGroup::Readers })
     }
 
     /// Takes a slot for a metrics collector.
     pub(super) fn for_collector(&self) -> Option<ConnectionSlot> {
         let is_free = Rc::strong_count(&self.collectors) <= MAX_COLLECTORS;
-        is_free.then(|| ConnectionSlot { _count: Rc::clone(&self.collectors), address: None })
+        is_free.then(|| ConnectionSlot { _count: Rc::clone(&self.collectors), address: None, is_reader: true })
     }
 
     /// The number of descriptors available to network clients that are unused.

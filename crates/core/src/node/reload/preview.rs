@@ -1,0 +1,123 @@
+//! Predicts the effects of a reload, for `reload --dry-run` and `apply`. Changes nothing.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::config::{Config, Key, Part, Program, Resource};
+use crate::node::Daemon;
+use crate::resource::Supervisor;
+use crate::rollout::{Effect, Preview};
+use crate::time::Instant;
+use crate::types::{Role, State};
+
+impl Daemon {
+    /// The effects of reloading with `config`. `salt` is for [`Preview::secrets`].
+    ///
+    /// # Errors
+    /// Why the reload would be refused.
+    pub fn preview(&self, now: Instant, config: &Config, salt: u64) -> Result<Preview, String> {
+        self.why_not_reload(now, config).map_or(Ok(()), Err)?;
+        let mut wanted: BTreeMap<&str, &Resource> = config.resources.iter().map(|new| (&*new.name, new)).collect();
+        let mut preview = Preview {
+            hazards: self.moved_parts(&wanted),
+            secrets: config.resources.iter().map(|new| (new.name.clone(), secret_hash(new, salt))).collect(),
+            changes_addresses: (&config.control, &config.listen) != (&self.config.control, &self.config.listen),
+            is_same: config.digest() == self.digest,
+            ..Preview::default()
+        };
+        for old in self.resources.iter().filter(|old| !old.is_leaving()) {
+            preview.nodes.extend(old.settings().nodes.iter().cloned());
+            preview.is_primary |= old.role() == Role::Primary;
+            match wanted.remove(&*old.settings().name) {
+                Some(new) => add_changed(&mut preview, now, old, new),
+                None => add_removed(&mut preview, now, old),
+            }
+        }
+        for new in wanted.into_values() {
+            let starts =
+                new.role_on_start == Role::Primary || (new.role_on_start == Role::Secondary && new.auto_takeover);
+            preview.is_primary |= new.role_on_start == Role::Primary;
+            preview.changes_secret |=
+                !self.resources.iter().any(|old| Key::is_same(old.settings().key.as_ref(), new.key.as_ref()));
+            preview.effects.insert(new.name.clone(), if starts { Effect::Started } else { Effect::Added });
+        }
+        Ok(preview)
+    }
+
+    /// The parts that move to another resource while their old one remains. Each resource has its own lease, so such a
+    /// part could be started on one node before it is stopped on another.
+    fn moved_parts(&self, wanted: &BTreeMap<&str, &Resource>) -> Vec<String> {
+        let mut dropped = BTreeMap::new();
+        for old in self.resources.iter() {
+            let Some(new) = wanted.get(&*old.settings().name) else { continue };
+            let gone = parts(old.program()).iter().filter(|part| !parts(&new.exec).contains(part));
+            // One script may serve many resources.
+            dropped.extend(gone.filter(|part| !matches!(part, Part::Exec(_))).map(|part| (part, &new.name)));
+        }
+        let all = wanted.values().flat_map(|new| parts(&new.exec).iter().map(move |part| (part, &new.name)));
+        let hazard = |(part, to): (&Part, &String)| {
+            let from = dropped.get(part)?;
+            let had_it = self.find(to).is_some_and(|(_, old)| parts(old.program()).contains(part));
+            (!had_it).then(|| format!("{part} would move from resource {from} to {to}, and could run twice meanwhile. Remove it with one apply, and add it with the next"))
+        };
+        all.filter_map(hazard).collect()
+    }
+}
+
+fn parts(program: &Program) -> &[Part] {
+    if let Program::Parts(parts) = program { parts } else { &[] }
+}
+
+/// The node that runs the resource, or may still do so.
+fn holder(now: Instant, of: &Supervisor) -> Option<&str> {
+    let is_here = (of.role() == Role::Primary && of.state() != Some(State::Stopped)) || of.may_still_run();
+    let bound = || Some(of.inbound().bound(now)?.holder);
+    is_here.then(|| of.inbound().me()).or_else(|| of.inbound().runs_on_now(now, of.settings())).or_else(bound)
+}
+
+fn add_removed(preview: &mut Preview, now: Instant, old: &Supervisor) {
+    let name = &old.settings().name;
+    preview.effects.insert(name.clone(), if old.runs_here() { Effect::Stopped } else { Effect::Removed });
+    let Some(node) = holder(now, old) else { return };
+    preview.removed_from.insert(name.clone(), node.to_string());
+    if old.is_paused() {
+        preview
+            .hazards
+            .push(format!("resource {name} would be removed, but is paused. Next: hastmonctl resume {name}"));
+    }
+}
+
+fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Resource) {
+    let (settings, name) = (old.settings(), &new.name);
+    let has_same_key = Key::is_same(settings.key.as_ref(), new.key.as_ref());
+    preview.changes_secret |= !has_same_key;
+    preview.changes_addresses |= settings.addresses().any(|address| new.addresses().all(|new| new != address));
+    if let Some(node) = holder(now, old).filter(|node| new.nodes.iter().all(|new| new != node)) {
+        preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
+    }
+    let effect = if old.is_restarted_by(new) {
+        Effect::Restarted
+    } else if old.runs_here() && *old.program() != new.exec {
+        if old.is_paused() { Effect::AfterPause } else { Effect::Readdressed }
+    } else if has_same_key && *settings == (Resource { key: settings.key.clone(), ..new.clone() }) {
+        return;
+    } else if old.runs_here() && new.role_on_start == Role::Witness {
+        Effect::MustMove
+    } else {
+        Effect::Changed
+    };
+    preview.effects.insert(name.clone(), effect);
+}
+
+fn secret_hash(resource: &Resource, salt: u64) -> u64 {
+    let mut hash = Sha256::new();
+    hash.update(resource.key.as_ref().map(|key| key.secret.as_bytes()).unwrap_or_default());
+    // Two blocks of salt also overwrite the secret in the hasher's buffer.
+    [salt; 16].iter().for_each(|salt| hash.update(salt.to_be_bytes()));
+    let [a, b, c, d, e, f, g, h, ..] = <[u8; 32]>::from(hash.finalize());
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}

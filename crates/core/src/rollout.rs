@@ -1,0 +1,136 @@
+//! The decisions of `hastmonctl apply`: whether a new configuration can be put into effect on all nodes, and in which
+//! order. Each node contributes a [`Preview`].
+
+mod lock;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub use lock::{ApplyLock, LOCK_TIME};
+use serde::{Deserialize, Serialize};
+
+/// The effect of a reload on one resource of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    /// The settings change, and nothing is interrupted.
+    Changed,
+    /// The resource is new, and this node would not start it by itself.
+    Added,
+    /// The resource is new, and this node may start it.
+    Started,
+    /// The resource is removed, and does not run here.
+    Removed,
+    /// Addresses of the running resource are added or removed.
+    Readdressed,
+    /// The running resource gets its new parts when its pause ends.
+    AfterPause,
+    /// The resource keeps running here although this node becomes its witness.
+    MustMove,
+    /// The running resource is stopped and started.
+    Restarted,
+    /// The running resource is removed.
+    Stopped,
+}
+
+/// The effects that a reload would have on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Preview {
+    /// The resources that would change.
+    pub effects: BTreeMap<String, Effect>,
+    /// The node on which each of the removed resources runs, as far as this node knows.
+    pub removed_from: BTreeMap<String, String>,
+    /// The nodes that this node's resources have now.
+    pub nodes: BTreeSet<String>,
+    /// Why no order of reloads would be safe for the cluster, although this node would accept its own.
+    pub hazards: Vec<String>,
+    /// A salted hash of the new secret of each resource. A `secret_file` may differ between nodes.
+    pub secrets: BTreeMap<String, u64>,
+    /// A secret would be set, replaced or removed.
+    pub changes_secret: bool,
+    /// The control socket or the address of a peer would change.
+    pub changes_addresses: bool,
+    /// The node is a primary, or would be the first choice for a new resource.
+    pub is_primary: bool,
+    /// The resolved configuration is the one in effect.
+    pub is_same: bool,
+}
+
+/// The steps of an `apply`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Plan<'a> {
+    /// The removed resources, each with its primary. They are stopped first, while all nodes still vote for them. A
+    /// renamed resource therefore cannot run under both names.
+    pub stops: BTreeMap<&'a str, &'a str>,
+    /// The order in which the nodes reload.
+    pub order: Vec<&'a str>,
+}
+
+/// Plans an `apply` from the node `me`. `previews` are those of the nodes that have answered, including `me`.
+///
+/// # Errors
+/// The reasons why nothing may be changed.
+pub fn plan<'a>(me: &str, previews: &BTreeMap<&'a str, &'a Preview>, absent: &[&str]) -> Result<Plan<'a>, Vec<String>> {
+    let mut faults: BTreeSet<String> = previews.values().flat_map(|preview| preview.hazards.iter().cloned()).collect();
+    let is_new = |node: &str| previews.values().any(|preview| !preview.nodes.contains(node));
+    if absent.len() > previews.len() {
+        let (reached, all) = (previews.len(), previews.len() + absent.len());
+        faults.insert(format!("only {reached} of {all} nodes answer. To change this node alone: hastmonctl reload"));
+    }
+    faults.extend(absent.iter().filter(|node| is_new(node)).map(|node| {
+        format!("the new node {node} does not answer, but would count towards the quorum. Copy the configuration to it, and start hastmon there first")
+    }));
+    let removed = previews.values().copied().flat_map(|preview| &preview.removed_from);
+    let stops: BTreeMap<&str, &str> = removed.map(|(resource, node)| (resource.as_str(), node.as_str())).collect();
+    faults.extend(stops.iter().filter(|(_, node)| !previews.contains_key(*node)).map(|(resource, node)| {
+        format!("resource {resource} would be removed, but may still run on {node}, which cannot be asked to stop it. Next: hastmonctl explain {resource}")
+    }));
+    let own = previews.get(me);
+    let differs =
+        |(name, hash): (&String, &u64)| own.and_then(|own| own.secrets.get(name)).is_some_and(|own| own != hash);
+    faults.extend(previews.iter().filter(|(_, preview)| preview.secrets.iter().any(differs)).map(|(node, _)| {
+        format!(
+            "{node} would have a different secret than {me}. A secret_file is not copied: update it on each node first"
+        )
+    }));
+    if !faults.is_empty() {
+        return Err(faults.into_iter().collect());
+    }
+    // Requests go through the local daemon, which must keep the old secret and addresses until the others have changed.
+    let is_last = |node: &str| node == me && own.is_some_and(|own| own.changes_secret || own.changes_addresses);
+    // New nodes come first because the others count on their votes. Two nodes can grow to three without losing
+    // failover only if the primary changes first.
+    let mut order: Vec<&str> = previews.keys().copied().collect();
+    order.sort_by_key(|node| (is_last(node), !is_new(node), !previews.get(node).is_some_and(|of| of.is_primary)));
+    Ok(Plan { stops, order })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standby() -> Preview {
+        Preview { nodes: ["a", "b", "w"].map(String::from).into(), ..Preview::default() }
+    }
+
+    #[test]
+    fn new_nodes_reload_first_and_then_primaries_unless_they_relay_with_the_old_secret() {
+        for (changes_secret, order) in [(false, ["c", "b", "a", "w"]), (true, ["c", "a", "w", "b"])] {
+            let (other, b) = (standby(), Preview { is_primary: true, changes_secret, ..standby() });
+            let all = [("a", &other), ("b", &b), ("c", &other), ("w", &other)].into();
+            assert_eq!(plan("b", &all, &[]).unwrap().order, order);
+        }
+    }
+
+    #[test]
+    fn a_node_may_be_absent_unless_it_is_new_or_runs_a_removed_resource() {
+        let (a, w) = (standby(), Preview { removed_from: [("web".into(), "b".into())].into(), ..standby() });
+        assert!(plan("a", &[("a", &a), ("w", &a)].into(), &["b"]).is_ok());
+        assert!(plan("a", &[("a", &a), ("w", &a)].into(), &["c"]).is_err());
+        assert!(plan("a", &[("a", &a), ("w", &w)].into(), &["b"]).is_err());
+        assert!(plan("a", &[("a", &a)].into(), &["b", "w"]).is_err());
+    }
+}

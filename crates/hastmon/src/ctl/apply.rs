@@ -1,0 +1,148 @@
+//! `hastmonctl apply` and `reload --dry-run`: has the configuration validated, shows its effects, and asks.
+
+mod commit;
+mod nodes;
+mod summary;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use hastmon_core::config::Config;
+use hastmon_core::rollout::plan;
+use rustix::fs::{FlockOperation, OFlags, flock};
+
+use self::commit::Commit;
+use self::nodes::{Nodes, TIMEOUT};
+use super::client::{ControlError, call, confirm, control_in_use, done, print};
+use crate::cli::{ApplyArgs, CtlArgs};
+use crate::cluster::apply::{Report, Step, files, request};
+use crate::cluster::call::{CallError, checked, json_of};
+use crate::config_file::ConfigSource;
+use crate::config_file::install::Installation;
+use crate::config_file::snapshot::Snapshot;
+use crate::os::file::open_own;
+use crate::os::{log as log_sink, sysexits};
+
+const DRY_RUN: &str = "This was a dry run: nothing was changed.\n";
+
+/// Runs `hastmonctl reload --dry-run`.
+pub(super) fn preview_reload(args: &CtlArgs) -> Result<u8, ControlError> {
+    match checked(call(&control_in_use(args)?, None, &request(Step::Validate { salt: 0 }, None), TIMEOUT)?) {
+        Ok(reply) => done(&(summary::text(&[("this node", json_of(&reply)?)].into()) + DRY_RUN)),
+        Err(why) => Ok(refuse(&[why.to_string()])),
+    }
+}
+
+/// Runs `hastmonctl apply`.
+pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlError> {
+    let (config, files) = load(args, options.rollback)?;
+    let control = control_in_use(args)?;
+    let nodes = Nodes::of(&control, &config);
+    let Validation { reports, absent, faults } = validate(&nodes, &files)?;
+    let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
+    let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
+        Ok(plan) => plan,
+        Err(faults) => return Ok(refuse(&faults)),
+    };
+    let reached = reports.keys().copied().collect::<Vec<_>>().join(", ");
+    if reports.values().all(|report| report.is_current && report.preview.is_same) {
+        print(&format!("Nothing to do: the configuration is already in effect on {reached}.\n"))?;
+        return Ok(report_absent(&absent));
+    }
+    print(&(summary::text(&reports) + &notes(&config, &nodes, &reports, &absent)))?;
+    if options.dry_run {
+        return print(DRY_RUN).map(|()| report_absent(&absent));
+    }
+    if !options.yes && !confirm("", "you want these changes", &format!("apply this on {reached}"))? {
+        return Ok(sysexits::USAGE);
+    }
+    let _lock = lock(&control)?;
+    if let Err(why) =
+        (Commit { nodes: &nodes, plan: &plan, files: &files, is_rollback: options.rollback }).run(&reports)
+    {
+        log_sink::report(&why);
+        return Ok(sysexits::REFUSED);
+    }
+    print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
+    Ok(report_absent(&absent))
+}
+
+/// The configuration to apply, as resolved for this node, and its files.
+fn load(args: &CtlArgs, is_rollback: bool) -> Result<(Config, Snapshot), ControlError> {
+    let source = ConfigSource::new(&args.common)?;
+    let found = if is_rollback {
+        let reply = checked(call(&control_in_use(args)?, None, &request(Step::Previous, None), TIMEOUT)?)?;
+        let previous = files(&reply).unwrap_or_default();
+        Installation::new(source.current_path(), &previous).map_err(ControlError::Refused)?.1
+    } else {
+        source.files()?
+    };
+    Ok((source.parse(&found)?.0, Snapshot::of(&found)))
+}
+
+/// The answers of all nodes.
+#[derive(Default)]
+struct Validation<'a> {
+    reports: BTreeMap<&'a str, Report>,
+    absent: Vec<&'a str>,
+    faults: Vec<String>,
+}
+
+fn validate<'a>(nodes: &'a Nodes<'_>, files: &Snapshot) -> Result<Validation<'a>, ControlError> {
+    let salt = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+    let mut found = Validation::default();
+    for (node, reply) in nodes.each(&nodes.names(), Step::Validate { salt }, Some(files)) {
+        match reply.and_then(|reply| json_of(&reply)) {
+            Ok(report) => _ = found.reports.insert(node, report),
+            Err(error @ CallError::Unreachable(_)) if node == nodes.me => return Err(error.into()),
+            Err(CallError::Unreachable(why)) => {
+                log::warn!("{why}");
+                found.absent.push(node);
+            }
+            Err(error) => found.faults.push(error.to_string()),
+        }
+    }
+    Ok(found)
+}
+
+/// The consequences that leave work for the operator.
+fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, absent: &[&str]) -> String {
+    let (names, previews) = (nodes.names(), || reports.values().map(|report| &report.preview));
+    let before: BTreeSet<&str> = previews().flat_map(|preview| &preview.nodes).map(String::as_str).collect();
+    let removed = before.into_iter().filter(|node| !names.contains(node));
+    let mut text: String =
+        removed.map(|node| format!("{node} will leave the cluster: stop hastmon there afterwards.\n")).collect();
+    if !absent.is_empty() && previews().any(|preview| preview.changes_secret) {
+        text.extend(["warning: the old secret stays valid until it is changed on ", &absent.join(", "), "\n"]);
+    }
+    if !config.remote_apply && names.len() > 1 {
+        text += "warning: without `remote_apply on`, a node accepts no further apply or rollback from another node\n";
+    }
+    text
+}
+
+fn refuse(faults: &[String]) -> u8 {
+    log_sink::report(&format!("{}\nNothing was changed.", faults.join("\n").trim_end()));
+    sysexits::CONFIG
+}
+
+/// Names the nodes that were not reached, and returns the exit code.
+fn report_absent(absent: &[&str]) -> u8 {
+    for node in absent {
+        log::warn!("{node} was not reached and may be out of date. When it is back, run hastmonctl apply here again");
+    }
+    if absent.is_empty() { sysexits::OK } else { sysexits::TEMPFAIL }
+}
+
+/// Excludes other runs on this node until the file is closed.
+fn lock(control: &Path) -> Result<File, ControlError> {
+    let mut path = control.to_owned();
+    path.as_mut_os_string().push("~apply");
+    let file = open_own(&path, OFlags::RDWR | OFlags::CREATE);
+    let file = file.map_err(|error| ControlError::Write { path, source: error.into() })?;
+    let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+    locked.map_err(|_| ControlError::Refused("another apply is running on this node. Nothing was changed.".into()))?;
+    Ok(file)
+}

@@ -1,0 +1,84 @@
+//! Sends the requests of `apply` to the nodes of the new configuration.
+
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_core::config::Config;
+use hastmon_core::wire::nv::List;
+use tokio::task::LocalSet;
+
+use crate::cluster::apply::{Step, request};
+use crate::cluster::call::{CallError, checked};
+use crate::cluster::peer::Peer;
+use crate::config_file::snapshot::Snapshot;
+use crate::ctl::client::{call, operator};
+use crate::net::resolver::Resolver;
+use crate::script::printable;
+
+/// The time for a step that reads files or checks parts, both of which may hang.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for a step that a daemon answers from memory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This node and its peers.
+pub(super) struct Nodes<'a> {
+    pub(super) control: &'a Path,
+    pub(super) me: &'a str,
+    peers: Vec<Peer>,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) fn of(control: &'a Path, config: &'a Config) -> Self {
+        let me = config.resources.first().map_or(config.node.as_str(), |first| first.own_name(&config.node));
+        Self { control, me, peers: Peer::all(config, &config.resources) }
+    }
+
+    pub(super) fn names(&self) -> Vec<&str> {
+        self.peers.iter().map(|peer| peer.name.as_str()).chain([self.me]).collect()
+    }
+
+    /// Sends a request through the local daemon. A node that it cannot reach may be new, or already have its new
+    /// address or secret, so that node is called directly.
+    pub(super) fn send(&self, node: &str, message: &List, timeout: Duration) -> Result<List, CallError> {
+        let peer = self.peers.iter().find(|peer| peer.name == node);
+        match (call(self.control, peer.map(|_| node), message, timeout), peer) {
+            (Err(CallError::Unreachable(why)), Some(peer)) => {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                let runtime = runtime.map_err(|_| CallError::Unreachable(why))?;
+                let direct = async { peer.call(&Resolver::new(), &operator(), message, timeout).await };
+                LocalSet::new().block_on(&runtime, direct)
+            }
+            (reply, _) => reply,
+        }
+    }
+
+    pub(super) fn step(&self, node: &str, step: Step, files: Option<&Snapshot>) -> Result<List, CallError> {
+        let timeout = if matches!(step, Step::Renew | Step::Unlock) { LOCK_TIMEOUT } else { TIMEOUT };
+        self.send(node, &request(step, files), timeout).and_then(checked).map_err(|error| match error {
+            CallError::Refused(why) => refusal(node, &why),
+            other => other,
+        })
+    }
+
+    /// Takes a step on several nodes at once.
+    pub(super) fn each<'n>(
+        &self,
+        nodes: &[&'n str],
+        step: Step,
+        files: Option<&Snapshot>,
+    ) -> Vec<(&'n str, Result<List, CallError>)> {
+        std::thread::scope(|scope| {
+            let spawn =
+                |&node: &&'n str| std::thread::Builder::new().spawn_scoped(scope, move || self.step(node, step, files));
+            let threads: Vec<_> = nodes.iter().map(spawn).collect();
+            let replies = threads.into_iter().map(|thread| thread.ok()?.join().ok());
+            let no_thread = || Err(refusal(self.me, "cannot start a thread"));
+            nodes.iter().copied().zip(replies.map(|reply| reply.unwrap_or_else(no_thread))).collect()
+        })
+    }
+}
+
+/// Names the node that has sent a refusal.
+pub(super) fn refusal(node: &str, why: &str) -> CallError {
+    CallError::Refused(format!("node {node}: {}", printable::text(why.trim_end())))
+}

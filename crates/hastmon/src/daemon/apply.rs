@@ -1,0 +1,190 @@
+//! One node's side of `hastmonctl apply`: authorizes each step, and runs its file I/O outside the main loop.
+
+mod disk;
+
+use std::rc::Rc;
+
+use hastmon_core::config::{Config, Key};
+use hastmon_core::event::Event;
+use hastmon_core::node::Daemon;
+use hastmon_core::rollout::{ApplyLock, LOCK_TIME};
+use hastmon_core::wire::nv::List;
+use tokio::sync::oneshot;
+
+use self::disk::Disk;
+use super::{LoopEvent, Shell, reload, seed};
+use crate::cluster::apply::{self, Report, Step};
+use crate::cluster::call::{Call, Caller, failure, json_of, with_json};
+use crate::config_file::snapshot::Snapshot;
+use crate::os::{clock, thread};
+
+/// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
+const MAX_READERS: usize = 4;
+const BUSY: &str = "an earlier step of an apply is still using the files: does a disk hang?";
+
+/// The state that lasts from one step to the next.
+#[derive(Debug)]
+pub(super) struct ApplyState {
+    /// The files of the configuration in effect. Those on disk may have been edited since.
+    in_effect: Snapshot,
+    /// The files of a reload that the core has not accepted yet.
+    pub(super) loaded: Option<Snapshot>,
+    generation: u64,
+    lock: ApplyLock,
+    /// Each step in progress holds a clone of one of these counters.
+    readers: Rc<()>,
+    writers: Rc<()>,
+}
+
+impl ApplyState {
+    pub(super) fn new(in_effect: Snapshot) -> Self {
+        let (readers, writers, lock) = Default::default();
+        Self { in_effect, loaded: None, generation: seed(), lock, readers, writers }
+    }
+
+    /// Whether `origin` may take this step now. Takes, renews or releases the lock.
+    fn admit(&mut self, step: Step, origin: &str) -> Result<(), String> {
+        let now = clock::now();
+        let refusal = match step {
+            Step::Previous | Step::Validate { .. } => (Rc::strong_count(&self.readers) > MAX_READERS).then_some(BUSY),
+            Step::Lock { generation } => {
+                self.lock.take(now, origin).map_err(|holder| {
+                    let seconds = LOCK_TIME.as_secs();
+                    format!("another apply is running on {holder}. If it was interrupted, run it again there, or wait {seconds} s")
+                })?;
+                (generation != self.generation).then_some("its configuration was reloaded meanwhile: run apply again")
+            }
+            Step::Unlock => {
+                self.lock.release(origin);
+                None
+            }
+            _ if !self.lock.renew(now, origin) => Some("hastmon was restarted, or another apply has begun"),
+            Step::Renew => None,
+            Step::Write | Step::Undo => (Rc::strong_count(&self.writers) > 1).then_some(BUSY),
+        };
+        refusal.map_or(Ok(()), |why| Err(why.to_string()))
+    }
+}
+
+/// A configuration that can work on this host. The core has yet to judge it.
+#[derive(Debug)]
+pub(super) struct Validated {
+    config: Box<Config>,
+    report: Report,
+    salt: u64,
+    reply: oneshot::Sender<List>,
+}
+
+impl Validated {
+    pub(super) fn answer(self, daemon: &Daemon) {
+        let Self { config, report, salt, reply } = self;
+        let preview = daemon.preview(clock::now(), &config, salt);
+        answer(reply, preview.map(|preview| with_json(List::new(), &Report { preview, ..report })));
+    }
+}
+
+impl Shell {
+    /// Handles one step.
+    pub(super) fn on_apply(&mut self, daemon: &Daemon, Call { caller, message, reply }: Call) {
+        let admitted = json_of(&message).map_err(|error| error.to_string()).and_then(|step| {
+            self.apply.admit(step, authorize(daemon, &caller, step)?)?;
+            Ok(step)
+        });
+        let (disk, files) = (self.disk(daemon), apply::files(&message));
+        match (admitted, files) {
+            (Err(why), _) => answer(reply, Err(why)),
+            (Ok(Step::Lock { .. } | Step::Renew | Step::Unlock), _) => answer(reply, Ok(List::new())),
+            (Ok(Step::Validate { salt }), files) => self.validate(daemon, files, salt, reply),
+            (Ok(Step::Previous), _) => {
+                in_thread(&self.apply.readers, reply, move || Ok(apply::with_files(List::new(), &disk.previous()?)));
+            }
+            (Ok(Step::Write), None) => answer(reply, Err("the request has no configuration".to_string())),
+            (Ok(Step::Write), Some(files)) => {
+                self.events.emit(daemon, None, Event::Commanded { command: "apply".into(), who: caller.to_string() });
+                in_thread(&self.apply.writers, reply, move || disk.write(&files).map(|()| List::new()));
+            }
+            (Ok(Step::Undo), _) => in_thread(&self.apply.writers, reply, move || disk.undo().map(|()| List::new())),
+        }
+    }
+
+    /// Records the files of a reload that has succeeded.
+    pub(super) fn keep_loaded_files(&mut self, daemon: &Daemon) {
+        self.apply.generation = self.apply.generation.wrapping_add(1);
+        let Some(loaded) = self.apply.loaded.take().filter(|loaded| *loaded != self.apply.in_effect) else { return };
+        // A rollback must not skip a plain reload. An `apply` has already saved the previous files.
+        let is_idle = !self.apply.lock.is_held(clock::now()) && Rc::strong_count(&self.apply.writers) == 1;
+        if daemon.config().remote_apply && is_idle {
+            let disk = self.disk(daemon);
+            let save = move || disk.save_previous().inspect_err(|why| log::warn!("{why}")).map(|()| List::new());
+            in_thread(&self.apply.writers, oneshot::channel().0, save);
+        }
+        self.apply.in_effect = loaded;
+    }
+
+    fn disk(&self, daemon: &Daemon) -> Disk {
+        let statedir = daemon.config().statedir.clone().into();
+        Disk { source: self.source.clone(), statedir, in_effect: self.apply.in_effect.clone() }
+    }
+
+    /// Runs all checks of a reload.
+    fn validate(&self, daemon: &Daemon, files: Option<Snapshot>, salt: u64, reply: oneshot::Sender<List>) {
+        let (disk, generation) = (self.disk(daemon), self.apply.generation);
+        let known = daemon.resources().iter().map(|of| of.settings().name.clone()).collect();
+        let load = move || match files {
+            Some(files) => disk.validate(&files, &known),
+            None => disk.validate_own(),
+        };
+        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
+        let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
+        tokio::task::spawn_local(async move {
+            // New sockets are closed again at once.
+            match read.await.map(|(config, _, report)| (config, Report { generation, ..report })) {
+                Ok((config, report)) => {
+                    let validated = Box::new(Validated { config, report, salt, reply });
+                    let _ = to_loop.send(LoopEvent::Validated(validated)).await;
+                }
+                Err(error) => answer(reply, Err(error.report())),
+            }
+            drop(counted);
+        });
+    }
+}
+
+/// Returns the node on which the operator runs `apply`. Even a validation runs programs that the configuration names,
+/// so every step needs the full authorization.
+fn authorize<'a>(daemon: &'a Daemon, caller: &'a Caller, step: Step) -> Result<&'a str, &'static str> {
+    let Caller::Remote(remote) = caller else { return Ok(daemon.own_name()) };
+    let used = daemon.resource(&remote.resource).and_then(|of| of.settings().key.as_ref());
+    let mut keys = daemon.resources().iter().filter_map(|of| of.settings().key.as_ref());
+    if !daemon.config().remote_apply {
+        Err(
+            "it accepts no configuration from other nodes. Add `remote_apply on` to its file, and run hastmonctl reload there",
+        )
+    } else if !remote.has_secret {
+        Err("apply needs a `secret`. Add the same one to the file on each node, and run hastmonctl reload there")
+    } else if !keys.all(|key| Key::is_same(Some(key), used)) {
+        Err("its resources have different keys, and apply needs one secret for all of them")
+    } else if matches!(step, Step::Previous) {
+        Err("only hastmonctl on that node may read its previous configuration")
+    } else {
+        Ok(&remote.node)
+    }
+}
+
+fn in_thread(
+    counter: &Rc<()>,
+    reply: oneshot::Sender<List>,
+    work: impl FnOnce() -> Result<List, String> + Send + 'static,
+) {
+    let counted = Rc::clone(counter);
+    tokio::task::spawn_local(async move {
+        let outcome = thread::run("configuration", work).await;
+        drop(counted);
+        answer(reply, outcome.unwrap_or_else(|error| Err(format!("cannot start a thread: {error}"))));
+    });
+}
+
+fn answer(reply: oneshot::Sender<List>, outcome: Result<List, String>) {
+    // The client may have disconnected.
+    let _ = reply.send(outcome.unwrap_or_else(|why| failure(&why)));
+}
