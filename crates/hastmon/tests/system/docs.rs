@@ -24,8 +24,8 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// A page that needs systemd and a real power loss. packaging/tutorial runs its commands.
-const TUTORIAL_PAGE: &str = "docs/tutorial.md";
+/// The pages that need systemd and a real power loss. packaging/tutorial runs their commands.
+const TUTORIAL_PAGES: [&str; 2] = ["docs/tutorial.md", "docs/postgresql.md"];
 
 /// The prefixes of commands that are not run here, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 1] =
@@ -217,7 +217,7 @@ fn documented_commands_print_the_documented_output() {
     let Some(mut site) = DocHosts::new() else { return };
     let write = std::env::var_os(WRITE_PAGES_VAR).is_some();
     let has_commands = pages().into_iter().filter(|(_, text)| text.contains("```console")).map(|(path, _)| path);
-    let tried = TESTED_PAGES.into_iter().chain([TUTORIAL_PAGE]).map(|page| root().join(page));
+    let tried = TESTED_PAGES.into_iter().chain(TUTORIAL_PAGES).map(|page| root().join(page));
     assert!(has_commands.eq(tried.collect::<BTreeSet<_>>()), "all pages with commands have their place");
     for page in TESTED_PAGES {
         let mut text: Vec<String> = fs::read_to_string(root().join(page)).unwrap().lines().map(str::to_owned).collect();
