@@ -5,7 +5,7 @@ groups:
   - name: hastmon
     rules:
       - alert: HastmonNobodyRuns
-        expr: sum by (resource) (hastmon_state{state="run"} * on (instance, resource) hastmon_role{role="primary"}) < 1
+        expr: sum by (resource) (hastmon_state{state="run"} * on (instance, resource) hastmon_role{role="primary"}) < 1 unless on (resource) hastmon_stopped == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -46,6 +46,14 @@ groups:
         annotations:
           summary: "{{ $labels.resource }} has been paused for more than 4 hours and will not fail over"
           description: "To see who paused it: hastmonctl status {{ $labels.resource }}. To end the pause: hastmonctl resume {{ $labels.resource }}"
+
+      - alert: HastmonDrainedLong
+        expr: max by (instance) (hastmon_drained) == 1
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has been drained for over a day and takes nothing over"
+          description: "To end the drain: hastmonctl undrain NODE"
 
       - alert: HastmonPausedVotesMissing
         expr: hastmon_paused == 1 and (hastmon_lease_held == 1) and hastmon_votes_kept * 2 <= hastmon_voters

@@ -1,5 +1,8 @@
 //! Fuzzes a whole daemon with real workers, among peers that send arbitrary messages.
 
+use hastmon_core::restriction::Scope;
+use hastmon_core::wire::operation::Operation;
+
 use super::called::OutboundPeers;
 use super::*;
 
@@ -215,7 +218,17 @@ impl LeaseDaemonHarness {
     fn operate(&mut self, input: &mut FuzzInput<'_>) {
         let conn = self.conn();
         let resources = vec![RESOURCE.to_string()];
-        let request = match input.byte() % 4 {
+        let choice = input.byte();
+        let request = match choice % 4 {
+            3 if choice >= 128 => {
+                let scope = if choice & 4 == 0 { Scope::Everywhere } else { Scope::Node(node(input)) };
+                let operation = match choice / 8 % 3 {
+                    0 => Operation::Restrict(scope),
+                    1 => Operation::Lift(scope),
+                    _ => Operation::Restart,
+                };
+                Request::Operate { resources, operation, by: "root".to_string() }
+            }
             0 | 1 => Request::SetRole { role: role(input), resources, force: input.flag() },
             2 => Request::Switchover { resource: RESOURCE.to_string(), to: input.flag().then(|| node(input)) },
             _ => Request::Status { resources },

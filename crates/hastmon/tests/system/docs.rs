@@ -32,8 +32,8 @@ const SKIPPED_COMMANDS: [(&str, &str); 1] =
     [("hastmonctl upgrade", "it takes systemd: packaging/check runs it on hosts that have it")];
 
 /// Read-only commands, which are repeated until their output matches the page.
-const READ_ONLY_COMMANDS: [&str; 4] =
-    ["hastmonctl status", "hastmonctl explain", "hastmonctl check", "hastmonctl history"];
+const READ_ONLY_COMMANDS: [&str; 5] =
+    ["hastmonctl cluster", "hastmonctl status", "hastmonctl explain", "hastmonctl check", "hastmonctl history"];
 
 /// If this variable is set, the pages are updated with the commands' output.
 const WRITE_PAGES_VAR: &str = "HASTMON_WRITE_PAGES";

@@ -35,10 +35,11 @@ _hastmonctl() {
             case $command in
             '') choice+=' -V --version' ;;
             role) choice+=' --force --yes' ;;
+            cluster) choice+=' --json' ;;
             pause) choice+=' --for' ;;
             status) choice+=' --json --probe -w --watch' ;;
             watch) choice+=' -s --statedir' ;;
-            history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow' ;;
+            history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow --cluster' ;;
             check) choice+=' --run --json' ;;
             apply) choice+=' --dry-run --rollback -y --yes' ;;
             reload) choice+=' --dry-run' ;;
@@ -50,12 +51,12 @@ _hastmonctl() {
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
+            :*|help:0) choice='role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
-            role:*|status:*|watch:*|pause:*|resume:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
-            switchover:0|drill:0|explain:0|test-exec:0|replica:1|in-sync:0)
+            role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
+            switchover:0|drill:0|explain:0|restart:0|test-exec:0|replica:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
-            switchover:1|drill:1|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
+            switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
             replica:0) choice='restart rebuild' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;

@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
+set -l commands role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -15,11 +15,11 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary se
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica' -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drill apply' -s y -l yes -d 'Do not ask'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume' -a all
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume switchover drill explain test-exec replica in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
-complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start' -a all
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover drill restart explain test-exec replica in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from pause' -l for -x -d 'Resume automatically after this time'
-complete -c hastmonctl -n '__fish_seen_subcommand_from status check history drill' -l json -d 'As JSON'
+complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status check history drill' -l json -d 'As JSON'
 complete -c hastmonctl -n '__fish_seen_subcommand_from status' -s w -l watch -d 'Show live changes'
 complete -c hastmonctl -n '__fish_seen_subcommand_from status' -l probe -d 'One line and an exit code'
 complete -c hastmonctl -n '__fish_seen_subcommand_from watch history' -s s -l statedir -r -F -d 'State directory'
@@ -53,3 +53,4 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from import' -F -a keepalived
 complete -c hastmonctl -n '__fish_seen_subcommand_from import' -l host -x -d 'Host of a file'
 complete -c hastmonctl -n '__fish_seen_subcommand_from import' -l witness -x -d 'Host that votes and runs nothing'
 complete -c hastmonctl -n '__fish_seen_subcommand_from import' -s o -l output -r -F -d 'Write to this file'
+complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l cluster -d 'Events of all nodes'

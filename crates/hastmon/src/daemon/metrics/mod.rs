@@ -278,6 +278,10 @@ fn leases(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
         "1 if the resource is paused: nothing is started, stopped or taken over.",
     );
     each(text, daemon, |supervisor| f64::from(u8::from(supervisor.is_paused())));
+    text.family("hastmon_stopped", MetricType::Gauge, "1 if an operator has stopped the resource on all nodes.");
+    each(text, daemon, |supervisor| f64::from(u8::from(supervisor.is_stopped())));
+    text.family("hastmon_drained", MetricType::Gauge, "1 if this node is drained.");
+    each(text, daemon, |of| f64::from(u8::from(of.restrictions().drain_of(daemon.own_name()).is_some())));
     text.family(
         "hastmon_votes_kept",
         MetricType::Gauge,

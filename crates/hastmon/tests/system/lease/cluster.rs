@@ -13,12 +13,12 @@ use crate::support::terminal::Terminal;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
 
 const SECRET: &str = "{ algorithm SHA256 secret \"k3Jx9QmT7vLp2WzR8nYb4HcD6sFg1AeU\" }";
-/// Longer than a cluster of this plan takes to elect a primary.
-const ELECTION: Duration = Duration::from_secs(6);
+/// Longer than the lease of this plan. A failover takes less than twice as long.
+const BEYOND_LEASE: Duration = Duration::from_secs(7);
 
 fn plan() -> Plan {
-    let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "500ms").set("lease", "3");
-    let plan = plan.set("stop_timeout", "3").set("role_on_start", "secondary");
+    let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "500ms").set("lease", "5");
+    let plan = plan.set("stop_timeout", "5").set("role_on_start", "secondary");
     plan.on("w", "role_on_start watchdog\n")
 }
 
@@ -124,7 +124,7 @@ fn stop_holds_through_a_power_cut_and_for_a_node_that_was_away() {
     refused(&lab, "b", "start res", "b reaches 1 of 3 nodes");
     lab.role("b", "primary");
     lab.start("w");
-    assert_stays(ELECTION, "nothing starts", || lab.count("b", "start res") == 0);
+    assert_stays(BEYOND_LEASE * 2, "nothing starts", || lab.count("b", "start res") == 0);
     assert_eq!(view(&lab, "b")["resources"][0]["health"], "stopped");
     assert_eq!(ok(&lab, "w", "start res"), "res: runs on b\n");
     assert_eq!(lab.running("b"), 1);
@@ -165,10 +165,10 @@ fn drained_node_votes_but_runs_nothing_until_it_is_forced() {
     refused(&lab, "w", "drain a", "res: it has nowhere to go; b is drained");
     refused(&lab, "a", "switchover res b", "b is drained by");
     assert_eq!(lab.stop("w"), 0);
-    assert_stays(ELECTION, "the vote of b keeps it running", || lab.count("a", "stop res") == 0);
+    assert_stays(BEYOND_LEASE, "the vote of b keeps it running", || lab.count("a", "stop res") == 0);
     lab.start("w");
     assert_eq!(lab.stop("a"), 0);
-    assert_stays(ELECTION, "b does not take over", || lab.count("b", "start res") == 0);
+    assert_stays(BEYOND_LEASE, "b does not take over", || lab.count("b", "start res") == 0);
     assert_eq!(view(&lab, "w")["level"], "critical");
     ok(&lab, "b", "role --force --yes primary res");
     lab.wait_runs("b");
@@ -236,7 +236,7 @@ mod last_release {
         lab.wait_runs("b");
         ok(&lab, "w", "stop res");
         start_old();
-        assert_stays(ELECTION * 2, "a gets no votes", || lab.count("a", "start res") == 1);
+        assert_stays(BEYOND_LEASE * 2, "a gets no votes", || lab.count("a", "start res") == 1);
     }
 }
 
