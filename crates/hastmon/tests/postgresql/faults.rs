@@ -62,6 +62,18 @@ impl Scene<'_> {
     }
 }
 
+/// Undoes any fault that was left unfinished.
+pub(crate) fn repair_all(db: &Database) {
+    db.hosts.heal();
+    for node in &db.nodes {
+        db.shell(node, "rm -rf disk/filler disk/snapshot");
+        process::signal_all(|| db.hosts.pids(node), Signal::CONT);
+        if db.hosts.pids(node).is_empty() {
+            db.start_daemon(node);
+        }
+    }
+}
+
 fn postmaster_killed(&Scene { db, primary, .. }: &Scene<'_>) {
     let postmaster = db.pid(primary, POSTMASTER);
     let all = process::tree(postmaster);

@@ -30,6 +30,7 @@ mod faults;
 mod random;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use database::Database;
@@ -67,21 +68,26 @@ fn prove(nodes: [&'static str; 3], mut next: impl FnMut(&mut Random) -> Option<F
     let seed = number("HASTMON_TEST_SEED", now_ns());
     println!("HASTMON_TEST_SEED={seed}");
     let (mut random, mut figures, mut checked) = (Random::new(seed), BTreeMap::<_, [Vec<f64>; 2]>::new(), 0);
+    let mut surprises = Vec::new();
     while let Some((name, inject)) = next(&mut random) {
         // Faults strike at any point between two heartbeats.
         support::time::pause(random.ms(0, 1000));
         let (scene, began, count) = (scene(&db, &mut random), now_ns(), db.clients.count());
         print!("{name} (primary {}, delay {:?}): ", scene.primary, scene.delay);
-        inject(&scene);
+        // On an overloaded machine a fault can take another course. The rows must be checked all the same.
+        if catch_unwind(AssertUnwindSafe(|| inject(&scene))).is_err() {
+            surprises.push(name);
+            faults::repair_all(&db);
+        }
         let repaired = now_ns();
         let primary = db.settle();
         let (gap, recovery) = (db.clients.longest_gap(began), seconds(now_ns() - repaired));
         println!("{gap:.2} s without writes, in sync {recovery:.1} s after the repair, primary {primary}");
         figures.entry(name).or_default().iter_mut().zip([gap, recovery]).for_each(|(all, one)| all.push(one));
-        assert_nothing_lost(&db, std::mem::replace(&mut checked, count));
+        assert_safe(&db, std::mem::replace(&mut checked, count));
     }
-    assert_nothing_lost(&db, 0);
-    assert!(db.clients.overlap().is_none(), "two servers were writable: {:?}", db.clients.overlap());
+    assert_safe(&db, 0);
+
     println!("{:28} runs  without writes  until in sync (median and maximum, seconds)", "fault");
     for (name, columns) in figures {
         let runs = columns[0].len();
@@ -92,12 +98,14 @@ fn prove(nodes: [&'static str; 3], mut next: impl FnMut(&mut Random) -> Option<F
         println!("{name:28} {runs:4}  {gap} {recovery}");
     }
     println!("{} rows were acknowledged, none was lost, and no two servers wrote at once", db.clients.count());
+    assert!(surprises.is_empty(), "these faults did not take the expected course: {surprises:?}");
 }
 
 #[track_caller]
-fn assert_nothing_lost(db: &Database, skipped: usize) {
+fn assert_safe(db: &Database, skipped: usize) {
     let lost = db.lost(skipped);
     assert!(lost.is_empty(), "{} acknowledged rows are LOST, the first is {:?}", lost.len(), lost[0]);
+    assert!(db.clients.overlap().is_none(), "two servers were writable: {:?}", db.clients.overlap());
 }
 
 #[test]
@@ -132,7 +140,7 @@ fn strict_replication_blocks_writes_without_a_standby() {
     let began = now_ns();
     assert_stays(Duration::from_secs(5), "writes wait", || db.clients.latest().unwrap().sent_ns < began);
     db.power_on(standby);
-    assert_nothing_lost(&db, 0);
+    assert_safe(&db, 0);
 }
 
 #[test]
