@@ -38,6 +38,8 @@ mod hostile;
 #[cfg(test)]
 mod hosts;
 #[cfg(test)]
+mod http;
+#[cfg(test)]
 mod known_faults;
 #[cfg(test)]
 mod lease;

@@ -1,8 +1,8 @@
 //! Removes command lines and the output of programs from what is served over HTTP, which has no authentication.
 //!
-//! Messages are plain sentences, also those from nodes of earlier releases. Output in them always follows a colon, and a
-//! command line always follows the keyword of a part. A sentence is therefore cut at its first colon, unless that colon
-//! is known to introduce hastmon's own words. A new or reworded message loses detail, but reveals nothing.
+//! Messages are plain sentences, also those from nodes of earlier releases. Output in them follows a colon or an opening
+//! parenthesis, and a command line follows the keyword of a part. A sentence is therefore cut at the first of these, unless
+//! it is known to introduce hastmon's own words. A new or reworded message loses detail instead of revealing output.
 
 use serde_json::Value;
 
@@ -35,6 +35,9 @@ const SAFE_ENDINGS: [&str; 20] = [
     "kill",
     "status",
 ];
+/// The beginnings of hastmon's own remarks in parentheses.
+const SAFE_REMARKS: [&str; 8] =
+    [" (reported by ", " (hastmonctl ", " (also ", " (os error ", " (uid ", " (pid ", " (restart ", " (replication strict)"];
 
 /// The fields of the status that hold names or fixed words.
 const PLAIN_FIELDS: [&str; 13] = [
@@ -60,7 +63,8 @@ pub(super) fn sentence(text: &str) -> String {
     let mut kept = String::new();
     for piece in text.split_inclusive(": ") {
         let clause = piece.strip_suffix(": ");
-        if let Some(head) = up_to_part(clause.unwrap_or(piece)) {
+        let cuts = [up_to_part, up_to_remark].into_iter().filter_map(|cut| cut(clause.unwrap_or(piece)));
+        if let Some(head) = cuts.min_by_key(|head| head.len()) {
             return format!("{kept}{head} {HIDDEN}");
         }
         kept += piece;
@@ -79,6 +83,16 @@ fn up_to_part(clause: &str) -> Option<&str> {
     clause.get(..clause.get(word_at..)?.find(' ').map_or(clause.len(), |length| word_at + length))
 }
 
+/// If the clause has a parenthesis with unknown content: the clause before it.
+fn up_to_remark(clause: &str) -> Option<&str> {
+    let mut remarks = clause.match_indices(" (").filter_map(|(at, _)| clause.split_at_checked(at));
+    let is_own = |before: &str, remark: &str| {
+        let follows_count = before.ends_with(|last: char| last.is_ascii_digit());
+        follows_count || before.ends_with("starts have failed") || SAFE_REMARKS.iter().any(|safe| remark.starts_with(safe))
+    };
+    remarks.find(|(before, remark)| !is_own(before, remark)).map(|(before, _)| before)
+}
+
 fn is_probe(before: &str) -> bool {
     before.ends_with("check ") || before.ends_with("require ")
 }
@@ -88,7 +102,7 @@ fn introduces_own_words(clause: &str) -> bool {
         ["check" | "require", target, .., "fails"] => *target != "command",
         ["on", nodes @ .., _] => nodes.iter().all(|node| node.ends_with(',')),
         [_, "of", _, "votes" | "votes,", ..] => !clause.contains('('),
-        ["restarting", "the", "resource", ..] => true,
+        ["no", "answer", "within", _] | ["restarting", "the", "resource", ..] => true,
         _ => SAFE_ENDINGS.iter().any(|ending| clause.ends_with(ending)),
     }
 }
@@ -104,13 +118,15 @@ pub(super) fn status(field: &str, value: &mut Value) {
     }
 }
 
-/// Redacts the sentences of the cluster view. Its parts and probes have no arguments.
+/// Redacts the sentences of the cluster view. Its parts and probes have no arguments, and the problems of nodes come
+/// from no program.
 pub(super) fn cluster(view: &mut ClusterView) {
-    if let Some(worst) = view.problems.first() {
+    if let Some(worst) = view.problems.first().filter(|worst| !worst.resources.is_empty()) {
         let (before, after) = view.summary.split_once(&worst.text).unwrap_or_default();
         view.summary = format!("{before}{}{after}", sentence(&worst.text));
     }
-    let problems = view.problems.iter_mut().map(|problem| &mut problem.text);
+    let problems = view.problems.iter_mut().filter(|problem| !problem.resources.is_empty());
+    let problems = problems.map(|problem| &mut problem.text);
     let reasons = view.resources.iter_mut().filter_map(|resource| resource.no_takeover.as_mut());
     problems.chain(reasons).for_each(|text| *text = sentence(text));
 }
@@ -128,6 +144,7 @@ mod tests {
                 "its starts have failed (start: exec /x/start: hunter2)",
                 "its starts have failed (start: exec /x/start […]",
             ),
+            ("the copy has failed (hunter2)", "the copy has failed […]"),
             ("ocf heartbeat:x pin=hunter2", "ocf heartbeat:x […]"),
             ("on a: check command /bin/c fails: hunter2", "on a: check command /bin/c fails: […]"),
             ("a message of a later release: hunter2", "a message of a later release: […]"),

@@ -91,7 +91,7 @@ function headline() {
   if (!all.length) return view.summary;
   const states = { down: "down", failing: "failing", unknown: "not known to run", starting: "starting", stopping: "stopping", stopped: "stopped" };
   const outage = Object.entries(states).map(([state, what]) => say(all, ({ health }) => health === state, what)).find(Boolean);
-  const away = say(nodes, ({ up }) => !up, "unreachable");
+  const away = say(nodes, ({ up }) => !up, "unreachable") || say(nodes, ({ error }) => error, "not reporting");
   if (outage) return away ? `${outage}, and ${away}` : outage;
   const running = all.length > 3 ? `${all.length} resources are running` : say(all, Boolean, "running");
   if (view.level === "ok") return `All is well: ${running}`;

@@ -62,8 +62,10 @@ function reconcile(periods, view, resource) {
 /** The periods of a resource, oldest first. `events` are those of this resource. */
 export function periodsOf(view, past, resource, events) {
   const periods = new Periods(past.since_ms);
+  // A witness records the state in the whole cluster as its own. If a node's role is unknown, only a start rules that out.
+  const starters = new Set(events.filter(({ old }) => old === "starting").map(({ node }) => node));
   const isWitness = (name) =>
-    view.nodes.some((node) => node.name === name && node.witness) ||
+    view.nodes.some((node) => node.name === name && (node.witness ?? !starters.has(name))) ||
     resource.nodes.some(({ node, role }) => node === name && ["witness", "watchdog"].includes(role));
   // Until when the events of each unreachable node are known.
   const knownUntil = new Map(past.missing.map((name) => [name, events.findLast(({ node }) => node === name)?.unix_ms ?? 0]));

@@ -15,7 +15,7 @@ const MAX_INCIDENTS = 4;
 const MAX_REASONS = 2;
 // Resources that make the same move within this time share one entry, because a failed node moves all of them.
 const SAME_INCIDENT_MS = 15_000;
-// The approximate share of the panel's width that one character of a label needs, times that width in pixels.
+// A generous width of one character, to decide whether a label fits.
 const CHARACTER_PIXELS = 13;
 
 const percent = (share) => `${(share * 100).toFixed(2)}%`;
@@ -33,8 +33,9 @@ function bar(view, { name, periods, incidents }, scale, width) {
     );
   };
   // A gap of seconds is narrower than a pixel, so each gets a marker with its number in the list.
-  const marker = ({ from, group }) => {
-    const x = percent(scale(from));
+  const marker = ({ from, to, group }) => {
+    const isNarrow = (scale(to) - scale(from)) * width < 4 * CHARACTER_PIXELS;
+    const x = percent(scale(isNarrow ? (from + to) / 2 : from));
     return svg(
       "g",
       "marker",
@@ -85,7 +86,9 @@ function groupIncidents(rows) {
 function reasonOf({ reasons }) {
   // Each node's first event names the cause, and its later ones the consequences.
   const first = reasons.filter((event) => reasons.find(({ node }) => node === event.node) === event);
-  return first.slice(0, MAX_REASONS).map(({ node, text }) => `${node}: ${text}`).join(" · ") || "No reason was recorded.";
+  // A takeover without a wait is only the consequence of the other reasons.
+  const causes = first.filter((event, at) => at === 0 || event.silent_ms !== 0);
+  return causes.slice(0, MAX_REASONS).map(({ node, text }) => `${node}: ${text}`).join(" · ") || "No reason was recorded.";
 }
 
 function entry(view, group) {

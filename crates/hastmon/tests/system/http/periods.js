@@ -1,0 +1,28 @@
+// Checks the timeline for histories that are hard to produce with real nodes. Evaluates to the list of failures.
+import("/periods.js").then(({ periodsOf }) => {
+  const event = (kind, second, node, more) => ({ kind, unix_ms: second * 1000, node, ...more });
+  const state = (second, node, old, next) => event("state_changed", second, node, { old, new: next });
+  const started = (second, node) => state(second, node, "starting", "run");
+  const takeover = [
+    event("vote_freed", 50, "b", { peer: "a" }),
+    event("role_changed", 50, "b", { silent_ms: 3000 }),
+    started(51, "b"),
+  ];
+  // Each case has the events, the nodes whose history is missing, and the expected periods with their start times.
+  const cases = {
+    "no history": [[], [], "unknown 0, b 90"],
+    "a primary from before the history fails": [takeover, ["a"], "a 0, gap 47, b 51"],
+    "votes stand in for a lost history": [[event("vote_given", 9, "w", { peer: "a" }), ...takeover], ["a"], "unknown 0, a 9, gap 47, b 51"],
+    "the witness is cut off": [[started(9, "b"), event("vote_freed", 20, "w", { peer: "b" }), started(30, "w")], [], "unknown 0, b 9"],
+    "the daemon restarts": [[started(9, "b"), state(20, "b", "unknown", "run")], [], "unknown 0, b 9"],
+    "all hosts lose power": [[started(9, "b"), state(40, "b", "unknown", "stopped"), started(45, "b")], [], "unknown 0, b 9, unknown 9, gap 40, b 45"],
+    "the old primary thaws late": [[started(9, "a"), ...takeover, state(60, "a", "run", "stopping")], [], "unknown 0, a 9, gap 47, b 51"],
+  };
+  const view = { unix_ms: 100_000, nodes: [{ name: "w", witness: true }] };
+  const resource = { runs_on: "b", running_seconds: 10, nodes: [] };
+  return Object.entries(cases).flatMap(([name, [events, missing, expected]]) => {
+    const periods = periodsOf(view, { since_ms: 0, missing }, resource, events);
+    const found = periods.map(({ kind, node, from }) => `${node ?? kind} ${from / 1000}`).join(", ");
+    return found === expected ? [] : [`${name}: ${found}`];
+  });
+});
