@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cluster::{
     hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by, with_cheap_script,
 };
-use crate::figure::{Figure, ManyOptions, Measurement};
+use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::{OBSERVE_TIME, SETTLE_TIME, START_TIMEOUT, idle};
 use crate::keepalived;
 use crate::support::lab::{Lab, hastmonctl};
@@ -42,7 +42,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "1 resource: hastmonctl status", unit: "ms", goal: None },
         ],
         measure: |_| one(plan()),
-        keepalived: Some(|_| keepalived::one()),
+        peer: Some((Peer::Keepalived, |_| keepalived::one())),
     },
     Measurement {
         figures: &[
@@ -51,7 +51,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "with a key: bytes per heartbeat", unit: "B", goal: None },
         ],
         measure: |_| one(plan().in_resource("key {\n algorithm SHA256\n secret \"correct horse battery staple\"\n}")),
-        keepalived: None,
+        peer: None,
     },
     Measurement {
         figures: &[
@@ -72,7 +72,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} resources: CPU share of the workers", unit: "us", goal: None },
         ],
         measure: |options: &ManyOptions| many(options.resources, options.watch),
-        keepalived: Some(|options| keepalived::many(options.resources)),
+        peer: Some((Peer::Keepalived, |options| keepalived::many(options.resources))),
     },
     Measurement {
         figures: &[
@@ -81,7 +81,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "hook: CPU time of the script per call", unit: "us", goal: None },
         ],
         measure: |_| hooks(),
-        keepalived: None,
+        peer: None,
     },
 ];
 

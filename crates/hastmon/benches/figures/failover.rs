@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cluster::{hosts, plan, running, status_is_answered, with_cheap_script};
-use crate::figure::{Figure, Measurement};
+use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
 use crate::support::command::run;
 use crate::support::events::overlaps;
@@ -18,41 +18,46 @@ use crate::support::time::{now_ns, pause, seconds};
 
 /// Defines a measurement with a single figure.
 macro_rules! alone {
-    ($name:literal, $goal:literal, $measure:expr, $keepalived:expr) => {
+    ($name:literal, $goal:literal, $measure:expr, $peer:expr) => {
         Measurement {
             figures: &[Figure { name: $name, unit: "s", goal: Some($goal) }],
             measure: |_| vec![$measure],
-            keepalived: $keepalived,
+            peer: $peer,
         }
     };
 }
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
-    alone!("failover: power loss", 4.0, host_dies(plan()), Some(|_| vec![keepalived::host_dies("1")])),
+    alone!(
+        "failover: power loss",
+        4.0,
+        host_dies(plan()),
+        Some((Peer::Keepalived, |_| vec![keepalived::host_dies("1")]))
+    ),
     alone!(
         "failover: power loss, fast kill",
         2.9,
         host_dies(plan().in_resource("kill_timeout 333ms")),
-        Some(|_| vec![keepalived::host_dies("1")])
+        Some((Peer::Keepalived, |_| vec![keepalived::host_dies("1")]))
     ),
     alone!(
         "failover: power loss, 100 ms heartbeat, fast kill",
         0.3,
         host_dies(beats("100ms", "300ms").in_resource("kill_timeout 33ms")),
-        Some(|_| vec![keepalived::host_dies("0.1")])
+        Some((Peer::Keepalived, |_| vec![keepalived::host_dies("0.1")]))
     ),
     alone!(
         "failover: power loss, 100 ms heartbeat",
         0.4,
         host_dies(beats("100ms", "300ms")),
-        Some(|_| vec![keepalived::host_dies("0.1")])
+        Some((Peer::Keepalived, |_| vec![keepalived::host_dies("0.1")]))
     ),
     // keepalived counts in hundredths of a second.
     alone!(
         "failover: power loss, 25 ms heartbeat",
         0.12,
         host_dies(beats("25ms", "75ms")),
-        Some(|_| vec![keepalived::host_dies("0.02")])
+        Some((Peer::Keepalived, |_| vec![keepalived::host_dies("0.02")]))
     ),
     alone!("downtime: primary's daemon killed and restarted", 0.0, restarted(&["a"]), None),
     alone!("downtime: all daemons killed and restarted", 0.0, restarted(&["a", "b", "w"]), None),
@@ -63,12 +68,17 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         "failover: daemon killed and not restarted",
         4.0,
         daemon_ends(|lab| lab.kill("a")),
-        Some(|_| vec![keepalived::daemon_killed()])
+        Some((Peer::Keepalived, |_| vec![keepalived::daemon_killed()]))
     ),
     alone!("switchover: without the time of stop", 0.1, switchover(), None),
-    alone!("recovery: service dies", 1.1, resource_dies(plan()), Some(|_| vec![keepalived::resource_dies()])),
+    alone!(
+        "recovery: service dies",
+        1.1,
+        resource_dies(plan()),
+        Some((Peer::Keepalived, |_| vec![keepalived::resource_dies()]))
+    ),
     alone!("recovery: service dies, 100 ms heartbeat", 0.11, resource_dies(beats("100ms", "300ms")), None),
-    alone!("overlap: primary isolated", 0.0, isolated(), Some(|_| vec![keepalived::isolated()])),
+    alone!("overlap: primary isolated", 0.0, isolated(), Some((Peer::Keepalived, |_| vec![keepalived::isolated()]))),
     alone!("overlap: frozen primary resumes", 0.1, frozen(), None),
     alone!("overlap: primary and one standby isolated", 0.0, keeps_one(), None),
     alone!("overlap: primary isolated, slow stop", 0.0, slow_stop(), None),

@@ -17,12 +17,32 @@ pub(crate) struct Figure {
     pub(crate) goal: Option<f64>,
 }
 
+/// Another product that is measured for comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Peer {
+    Keepalived,
+    Sentinel,
+    Patroni,
+}
+
+impl Peer {
+    pub(crate) fn named(name: &str) -> Option<Peer> {
+        [Peer::Keepalived, Peer::Sentinel, Peer::Patroni].into_iter().find(|peer| peer.name() == name)
+    }
+
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+type Measure = fn(&ManyOptions) -> Vec<f64>;
+
 /// One lab setup, which yields a value or NaN for each of its figures.
 pub(crate) struct Measurement {
     pub(crate) figures: &'static [Figure],
-    pub(crate) measure: fn(&ManyOptions) -> Vec<f64>,
-    /// The same measurement for keepalived, if it has an equivalent.
-    pub(crate) keepalived: Option<fn(&ManyOptions) -> Vec<f64>>,
+    pub(crate) measure: Measure,
+    /// The same measurement for another product, if one has an equivalent.
+    pub(crate) peer: Option<(Peer, Measure)>,
 }
 
 impl Measurement {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::cluster::await_moment;
-use crate::figure::{Figure, Measurement};
+use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
 use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, seconds};
 use crate::support::web::{FLOATING, Site, UPLINK, get};
@@ -33,17 +33,17 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         figures: &[Figure { name: "health check: service hangs", unit: "s", goal: None }],
         measure: |_| vec![with_check(HANG)],
-        keepalived: Some(|_| vec![with_keepalived(HANG)]),
+        peer: Some((Peer::Keepalived, |_| vec![with_keepalived(HANG)])),
     },
     Measurement {
         figures: &[Figure { name: "health check: service answers 500 on one host", unit: "s", goal: None }],
         measure: |_| vec![with_check(ERROR)],
-        keepalived: Some(|_| vec![with_keepalived(ERROR)]),
+        peer: Some((Peer::Keepalived, |_| vec![with_keepalived(ERROR)])),
     },
     Measurement {
         figures: &[Figure { name: "health check: required link loses its carrier", unit: "s", goal: Some(0.2) }],
         measure: |_| vec![with_requirement(NO_CARRIER)],
-        keepalived: Some(|_| vec![with_keepalived(NO_CARRIER)]),
+        peer: Some((Peer::Keepalived, |_| vec![with_keepalived(NO_CARRIER)])),
     },
 ];
 

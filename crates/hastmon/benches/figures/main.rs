@@ -14,6 +14,14 @@ fn main() {
 }
 
 #[cfg(test)]
+#[path = "../../tests/postgresql/clients.rs"]
+#[expect(dead_code, reason = "the figures use a part of what the tests use")]
+mod clients;
+#[cfg(test)]
+#[path = "../../tests/postgresql/database.rs"]
+#[expect(dead_code, reason = "the figures use a part of what the tests use")]
+mod database;
+#[cfg(test)]
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "the figures use a part of what the tests use")]
 mod support;
@@ -35,7 +43,13 @@ mod keepalived;
 #[cfg(test)]
 mod overload;
 #[cfg(test)]
+mod patroni;
+#[cfg(test)]
+mod postgresql;
+#[cfg(test)]
 mod programs;
+#[cfg(test)]
+mod redis;
 #[cfg(test)]
 mod run;
 #[cfg(test)]

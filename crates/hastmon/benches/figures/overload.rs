@@ -22,7 +22,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} overloaded: time to recover", unit: "s", goal: None },
         ],
         measure: |options: &ManyOptions| overload(options.resources),
-        keepalived: None,
+        peer: None,
     },
     Measurement {
         figures: &[
@@ -30,7 +30,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "{N} restarted: services stopped, all daemons", unit: "", goal: Some(0.0) },
         ],
         measure: |options: &ManyOptions| restarts(options.resources),
-        keepalived: None,
+        peer: None,
     },
 ];
 

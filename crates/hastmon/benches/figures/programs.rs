@@ -14,7 +14,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
         Figure { name: "{N} programs: time to move all after a power loss", unit: "s", goal: None },
     ],
     measure: |options: &ManyOptions| programs(options),
-    keepalived: None,
+    peer: None,
 }];
 
 fn programs(options: &ManyOptions) -> Vec<f64> {

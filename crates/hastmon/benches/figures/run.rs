@@ -6,16 +6,18 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::MOMENT;
-use crate::figure::{Figure, ManyOptions, Measurement};
+use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::support::lab::{hastmon, hastmonctl};
 use crate::support::time::now_ns;
 use crate::table::{Column, Table};
-use crate::{costs, failover, health, overload, programs, start};
+use crate::{costs, failover, health, overload, postgresql, programs, redis, start};
 
 fn measurements() -> impl Iterator<Item = &'static Measurement> {
     [
         failover::MEASUREMENTS,
         health::MEASUREMENTS,
+        postgresql::MEASUREMENTS,
+        redis::MEASUREMENTS,
         costs::MEASUREMENTS,
         programs::MEASUREMENTS,
         overload::MEASUREMENTS,
@@ -25,14 +27,14 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
     .flatten()
 }
 
-const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived] [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
+const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni]... [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
 #[derive(Clone, Debug)]
 enum Measured {
     /// A directory with `hastmon` and `hastmonctl`.
     Programs(PathBuf),
-    Keepalived,
+    Peer(Peer),
 }
 
 pub(crate) struct Options {
@@ -64,7 +66,7 @@ impl Options {
             list: false,
             one: None,
         };
-        let mut peer = None;
+        let mut peers = Vec::new();
         while let Some(arg) = arguments.next() {
             match arg.as_str() {
                 "--bench" => {}
@@ -74,7 +76,7 @@ impl Options {
                     let (name, dir) = value.split_once('=')?;
                     options.columns.push((name.to_owned(), Measured::Programs(PathBuf::from(dir))));
                 }
-                "--peer" => peer = Some(arguments.next().filter(|peer| peer == "keepalived")?),
+                "--peer" => peers.push(Peer::named(&arguments.next()?)?),
                 "--runs" => options.runs = arguments.next()?.parse().ok().filter(|runs| *runs > 0)?,
                 "--once" => options.once.push(arguments.next()?),
                 "--resources" => options.many.push(arguments.next()?.parse().ok().filter(|count| *count > 0)?),
@@ -88,7 +90,7 @@ impl Options {
             let dir = Path::new(env!("CARGO_BIN_EXE_hastmon")).parent()?;
             options.columns.push(("this tree".to_owned(), Measured::Programs(dir.to_owned())));
         }
-        options.columns.extend(peer.map(|name| (name, Measured::Keepalived)));
+        options.columns.extend(peers.into_iter().map(|peer| (peer.name(), Measured::Peer(peer))));
         options.resources = *options.many.first().unwrap_or(&options.resources);
         Some(options)
     }
@@ -114,9 +116,9 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
             command.env("HASTMON_TEST_PROGRAMS", dir);
             dir.display().to_string()
         }
-        Measured::Keepalived => {
-            command.args(["--peer", "keepalived"]);
-            "keepalived".to_owned()
+        Measured::Peer(peer) => {
+            command.args(["--peer", &peer.name()]);
+            peer.name()
         }
     };
     let output = command.output().unwrap();
@@ -125,7 +127,7 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
         let text = String::from_utf8_lossy(&output.stdout);
         return Some(text.lines().map(|line| line.parse().unwrap()).collect());
     }
-    let peer = if matches!(what, Measured::Keepalived) { "-keepalived" } else { "" };
+    let peer = if matches!(what, Measured::Peer(_)) { "-peer" } else { "" };
     let file = std::env::temp_dir().join(format!("hastmon-figures-{}-{at}{peer}.log", std::process::id()));
     std::fs::write(&file, output.stderr).unwrap();
     eprintln!("  a run with {name} has failed: see {}", file.display());
@@ -149,7 +151,7 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
         for offset in 0..options.columns.len() {
             let which = (run + offset) % options.columns.len();
             let what = &options.columns[which].1;
-            if matches!(what, Measured::Keepalived) && measurement.keepalived.is_none() {
+            if matches!(what, Measured::Peer(peer) if measurement.peer.is_none_or(|(known, _)| known != *peer)) {
                 continue;
             }
             let values = measure_in_child(options, at, what, moment);
@@ -170,7 +172,7 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
 fn make(options: &Options, at: usize) {
     let measurement = measurements().nth(at).expect("a measurement");
     let values = match options.columns.last() {
-        Some((_, Measured::Keepalived)) => (measurement.keepalived.expect("it has such a thing"))(&ManyOptions {
+        Some((_, Measured::Peer(_))) => (measurement.peer.expect("the peer has this measurement").1)(&ManyOptions {
             resources: options.resources,
             watch: options.watch,
         }),
@@ -196,7 +198,7 @@ pub(crate) fn main() {
         return;
     }
     let names: Vec<&str> = options.columns.iter().map(|(name, _)| name.as_str()).collect();
-    let has_peer = options.columns.iter().any(|(_, what)| matches!(what, Measured::Keepalived));
+    let has_peer = options.columns.iter().any(|(_, what)| matches!(what, Measured::Peer(_)));
     let table = Table::begin(&names, !has_peer);
     for (at, measurement) in measurements().enumerate().filter(|(_, measurement)| !measurement.is_of_many()) {
         measure(&options, &table, at, measurement);

@@ -27,7 +27,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "size: hastmonctl", unit: "kB", goal: None },
         ],
         measure: |_| vec![size_kb(&hastmon()), size_kb(&hastmonctl())],
-        keepalived: None,
+        peer: None,
     },
     Measurement {
         figures: &[
@@ -35,17 +35,17 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "startup: hastmon --version", unit: "ms", goal: Some(5.0) },
         ],
         measure: |_| vec![version(Command::new(hastmonctl())), version(Command::new(hastmon()))],
-        keepalived: None,
+        peer: None,
     },
     Measurement {
         figures: &[Figure { name: "startup: daemon", unit: "ms", goal: Some(5.0) }],
         measure: |_| vec![daemon(1)],
-        keepalived: None,
+        peer: None,
     },
     Measurement {
         figures: &[Figure { name: "startup: daemon with {N} resources", unit: "ms", goal: None }],
         measure: |options: &ManyOptions| vec![daemon(options.resources)],
-        keepalived: None,
+        peer: None,
     },
 ];
 

@@ -1,0 +1,98 @@
+//! Runs a test database under Patroni in synchronous mode, with the shortest timing that Patroni supports. Each of the
+//! three hosts is a member of etcd.
+
+use std::fs::{self, File};
+use std::process::Stdio;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::database::{Database, address, bin};
+use crate::support::command::run;
+use crate::support::time::wait_for;
+use crate::support::web::get;
+
+pub(crate) fn start(nodes: &[&'static str]) -> Option<Database> {
+    let db = Database::create(nodes, "", "")?;
+    db.shell(nodes[0], "echo 'host replication postgres samenet trust' >>disk/data/pg_hba.conf");
+    nodes.iter().for_each(|node| spawn_etcd(&db, node));
+    db.start_clients();
+    // The node with the data must be first, or the other would create a new database.
+    for node in db.data_nodes() {
+        configure(&db, node);
+        spawn_patroni(&db, node);
+        db.await_write(|_| true);
+    }
+    wait_for("the standby is synchronous", || patronictl(&db, nodes[0], &["list"]).contains("Sync Standby"));
+    Some(db)
+}
+
+pub(crate) fn boot(db: &Database, node: &str) {
+    spawn_etcd(db, node);
+    spawn_patroni(db, node);
+}
+
+pub(crate) fn switch_from(db: &Database, primary: &str) {
+    let standby = db.data_nodes().find(|node| *node != primary).unwrap();
+    patronictl(db, primary, &["switchover", "--force", "--candidate", standby]);
+    db.await_write(|server| server == standby);
+}
+
+fn patronictl(db: &Database, node: &str, arguments: &[&str]) -> String {
+    run(db.hosts.command(node, "patronictl").arg("-c").arg(db.path(node, "patroni.yml")).args(arguments)).stdout
+}
+
+fn configure(db: &Database, node: &str) {
+    let (ip, user) = (address(node), json!({ "username": "postgres" }));
+    let config = json!({
+        "scope": "db",
+        "name": node,
+        "restapi": { "listen": format!("{ip}:8008"), "connect_address": format!("{ip}:8008") },
+        "etcd3": { "hosts": [format!("{ip}:2379")], "use_proxies": true },
+        "watchdog": { "mode": "off" },
+        "bootstrap": { "dcs": {
+            "ttl": 20,
+            "loop_wait": 1,
+            "retry_timeout": 3,
+            "synchronous_mode": true,
+            "postgresql": { "use_pg_rewind": true, "parameters": { "wal_keep_size": "16MB" } },
+        } },
+        "postgresql": {
+            "listen": format!("{ip}:5432"),
+            "connect_address": format!("{ip}:5432"),
+            "data_dir": db.path(node, "disk/data"),
+            "bin_dir": bin(),
+            "pgpass": db.path(node, "disk/pgpass"),
+            "authentication": { "superuser": user, "replication": user },
+            "basebackup": { "checkpoint": "fast" },
+        },
+    });
+    fs::write(db.path(node, "patroni.yml"), format!("{config:#}")).unwrap();
+}
+
+fn spawn_patroni(db: &Database, node: &str) {
+    // Patroni exits if etcd has not agreed on its version yet.
+    let version = || get((address(node), 2379).into(), "/version", Duration::from_secs(1));
+    db.hosts.inside(node, || wait_for("etcd is ready", || version().is_some_and(|text| !text.contains("not_decided"))));
+    spawn(db, node, "runuser", "-u postgres -- patroni patroni.yml");
+}
+
+fn spawn_etcd(db: &Database, node: &str) {
+    let url = |node: &str, port: u16| format!("http://{}:{port}", address(node));
+    let members: Vec<String> = db.nodes.iter().map(|node| format!("{node}={}", url(node, 2380))).collect();
+    let (clients, peers, members) = (url(node, 2379), url(node, 2380), members.join(","));
+    let arguments = format!(
+        "--name {node} --data-dir etcd --initial-cluster {members} --listen-client-urls {clients} \
+         --advertise-client-urls {clients} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}"
+    );
+    spawn(db, node, "etcd", &arguments);
+}
+
+fn spawn(db: &Database, node: &str, program: &str, arguments: &str) {
+    let log = File::options().append(true).create(true).open(db.path(node, "log")).unwrap();
+    let mut command = db.hosts.command(node, program);
+    command.args(arguments.split(' ')).current_dir(db.path(node, ""));
+    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+    std::thread::spawn(move || child.wait());
+}
