@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::support::command::run;
 use crate::support::redis::{self, call};
 use crate::support::replicated::{Acknowledged, Replicated, Writer, assert_stored};
 use crate::support::time::{assert_stays, wait_for, wait_some};
 use crate::support::{process, web};
 
 const PAIR: &[&str] = &["a", "b", "w"];
-/// A lease that a busy machine does not lose.
-const LEASE: &str = "lease 5";
+/// Time limits that a busy machine keeps.
+const LEASE: &str = "lease 5\nkill_timeout 2";
 
 fn start(cluster: &Replicated) -> (&str, Writer) {
     cluster.lab.start_all();
@@ -68,6 +69,19 @@ fn switchover_loses_nothing_and_keeps_the_servers() {
         let sample = format!("hastmon_copy_{metric}{{resource=\"{}\",copy=\"{second}\"}} {value}", cluster.name());
         assert!(metrics.contains(&sample), "{sample}");
     }
+}
+
+#[test]
+fn switchover_to_a_replica_that_receives_nothing_loses_nothing() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let rule = "-w -I INPUT -i eth0 -p tcp --sport 6379 -j DROP".split(' ');
+    assert_eq!(run(cluster.lab.hosts().command(cluster.other(primary), "iptables").args(rule)).code, 0);
+    writer.wait_writes(primary);
+    assert_ne!(cluster.lab.ctl(primary, &["switchover", cluster.name()]).code, 0);
+    writer.wait_writes(primary);
+    assert_eq!(writer.primaries(), [primary]);
+    assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
 }
 
 #[test]

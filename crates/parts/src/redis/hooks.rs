@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::client::{Client, Error};
-use super::instance::{BLOCKED, Instance, PROMOTED};
+use super::instance::{BLOCKED, HUNG, Instance, PROMOTED};
 use super::settings::{RedisLine, Settings};
 use crate::process::Launcher;
 use crate::program::{now, sleep};
@@ -43,7 +43,12 @@ impl Redis {
         self.0.remove(BLOCKED);
         if self.0.server.main()?.is_some() {
             let limit = if self.0.may_be_writable() { drain + HUNG_AFTER } else { STANDBY_TIMEOUT };
-            if let Err(error) = self.demote(limit.min(drain + within / 3), drain)
+            // Waiting again could use up the time limit of every retry on a busy host.
+            let limit = if self.0.has(HUNG) { Duration::ZERO } else { limit.min(drain + within / 3) };
+            if drain.is_zero() && self.0.has(PROMOTED) {
+                let _ = self.0.write(HUNG, "");
+            }
+            if let Err(error) = self.demote(limit, drain)
                 && self.0.may_be_writable()
             {
                 self.0.server.signal(Signal::KILL);
@@ -52,6 +57,7 @@ impl Redis {
             }
         }
         self.0.remove(PROMOTED);
+        self.0.remove(HUNG);
         Ok(())
     }
 
@@ -127,6 +133,7 @@ impl Part for Redis {
         let _lock = self.0.lock()?;
         let mut client = self.0.connect(HUNG_AFTER)?;
         let is_writable = client.info()?.is_writable();
+        self.0.remove(HUNG);
         self.0.write(PROMOTED, "")?;
         client.call_if_allowed(&["CONFIG", "SET", PING_PERIOD, "1"])?;
         if !is_writable {

@@ -24,6 +24,8 @@ const ACCESS: &str = "access";
 pub(super) const PROMOTED: &str = "promoted";
 /// The file that exists while a promoted server still delays writes.
 pub(super) const BLOCKED: &str = "blocked";
+/// The file that exists once the server is known to hang, or has had its one chance to obey a `kill`.
+pub(super) const HUNG: &str = "hung";
 /// The children of a dead server, which write its data files, exit within this time after SIGKILL.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of bytes read from the end of the server's log for an error message.

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal};
 use super::client::{Client, Error, Info};
 use super::history::History;
 use super::hooks::HUNG_AFTER;
-use super::instance::{BLOCKED, Instance, PROMOTED};
+use super::instance::{BLOCKED, HUNG, Instance, PROMOTED};
 use super::settings::{REPLICATION_USER, RedisLine, Settings};
 use crate::process::Account;
 use crate::program::now;
@@ -118,6 +118,9 @@ impl RedisReplica {
             Ok(answer) => answer,
             Err(error) => return self.unanswered(&error, main),
         };
+        if now() - self.answered_at >= HUNG_AFTER {
+            self.instance.remove(HUNG);
+        }
         self.answered_at = now();
         self.last = self.describe(goal, &info)?;
         if self.last.position.is_some() {
@@ -161,6 +164,9 @@ impl RedisReplica {
 
     fn unanswered(&self, error: &Error, main: Pid) -> Result<Report, String> {
         if now() - self.answered_at >= HUNG_AFTER && !error.is_full() {
+            if self.instance.has(PROMOTED) {
+                let _ = self.instance.write(HUNG, "");
+            }
             return Err(format!("{error} (process {main})"));
         }
         match (&self.launch_error, self.instance.has(PROMOTED)) {
