@@ -9,6 +9,8 @@ use serde_json::Value;
 use super::released::program_of;
 use crate::support::lab::{self, Lab};
 use crate::support::plan::Plan;
+use crate::support::redis;
+use crate::support::replicated::{Writer, assert_stored};
 use crate::support::terminal::Terminal;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
 
@@ -202,6 +204,48 @@ fn resource_added_later_inherits_the_drain() {
     lab.nodes().for_each(|node| drop(ok(&lab, node, "reload")));
     wait_for("b runs both", || lab.running("b") == 2);
     assert!(ok(&lab, "a", "status new").contains("  drained: a by "));
+}
+
+#[test]
+fn drain_ends_and_the_resource_returns_if_it_does_not_start_elsewhere() {
+    let lab = running(plan().set("key", SECRET).set("attempts", "1"));
+    lab.before_hook("b", "start", "exit 3");
+    refused(&lab, "w", "drain a", "a is NOT fully drained");
+    lab.wait_runs("a");
+}
+
+#[test]
+fn replicated_resource_shows_its_lag_and_keeps_its_data() {
+    let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", "lease 5\nkill_timeout 2") else { return };
+    let (lab, name) = (&cluster.lab, cluster.name());
+    lab.start_all();
+    let (first, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
+    let second = cluster.other(first);
+    writer.wait_writes(first);
+    wait_for("the witness shows the lag", || {
+        let replica = &view(lab, "w")["resources"][0]["replicas"][0];
+        replica["node"] == second && replica["lag_bytes"].is_u64()
+    });
+    ok(lab, "w", &format!("drain {first}"));
+    writer.wait_writes(second);
+    for command in ["stop", "start", "restart"] {
+        ok(lab, "w", &format!("{command} {name}"));
+    }
+    writer.wait_writes(second);
+    assert_stored(&writer.acknowledged(), &redis::call(cluster, second, "SMEMBERS numbers"));
+}
+
+#[test]
+fn node_with_another_secret_gets_no_history() {
+    let lab = plan().set("key", SECRET).loopback();
+    lab.start("a");
+    lab.write_config(&lab.standard_config().replace("k3Jx", "typo"));
+    lab.start("w");
+    wait_for("the reason is shown", || {
+        let output = history(&lab, "w", &[]);
+        assert!(!output.stdout.contains("started on node a"), "{output:?}");
+        output.stderr.contains("a cannot be reached: the keys differ")
+    });
 }
 
 #[test]
