@@ -22,6 +22,7 @@ mod drill;
 #[cfg(test)]
 mod examples;
 #[cfg(test)]
+mod existing;
 mod failover;
 #[cfg(test)]
 mod hardware_watchdog;

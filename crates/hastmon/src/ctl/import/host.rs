@@ -166,7 +166,10 @@ impl Service {
 
     fn add_address<'a>(&mut self, line: &'a Statement, mut interface: Option<&'a str>) {
         let (ip, prefix) = line.keyword().split_once('/').unwrap_or((line.keyword(), ""));
-        let Some(ip) = self.ip(line, ip) else { return };
+        let Some(ip) = self.ip(line, ip) else {
+            // The result must not be valid without the address.
+            return self.addresses.push((IpAddr::from([0_u8; 4]), "address FILL-IN".to_owned()));
+        };
         let prefix = match prefix {
             "" if ip.is_ipv4() => "32",
             "" => "128",
@@ -195,6 +198,10 @@ impl Service {
     }
 
     fn add_script(&mut self, script: &Statement, block: &Statement, file: &Statement) {
+        let first = block.block.iter().find(|other| other.keyword() == script.keyword());
+        if first.is_some_and(|first| !std::ptr::eq(first, script)) {
+            return script.not_converted("it is given twice, and only the first is used", &mut self.remarks);
+        }
         let user = tracking::user(script.words.get(2..).unwrap_or_default(), file);
         let words: Vec<_> = commands::arguments(script.word(1), user).iter().map(|word| shell_quote(word)).collect();
         let command = words.join(" ");
