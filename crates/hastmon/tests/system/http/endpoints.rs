@@ -65,7 +65,7 @@ fn resource_of_requirements_alone_follows_the_node_that_meets_them() {
     let lab = three_nodes().loopback();
     let name = lab.dir().file_name().unwrap().to_str().unwrap();
     let broken = |node| lab.node_dir(node).join("broken");
-    let line = |node| format!("on {node} {{\nrequire command /usr/bin/test ! -e {}\n}}\n", broken(node).display());
+    let line = |node| format!("on {node} {{\nrequire command /usr/bin/test \"!\" -e {}\n}}\n", broken(node).display());
     configure(&lab, &format!("resource {name} {{\n{}{}}}\n", line("a"), line("b")));
     lab.start_all();
     let path = format!("/primary/{name}");

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{address, config_with_http, get, send, start, three_nodes, wait_reply};
 use crate::support::lab::Lab;
-use crate::support::time::{WAIT_TIMEOUT, wait_for};
+use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
 use crate::support::web::write_script;
 
 fn connect(lab: &Lab, node: &str, request: &str) -> TcpStream {
@@ -72,8 +72,11 @@ fn output_and_arguments_of_programs_are_not_served() {
     let check = |node: &str, output: &str| {
         wait_for(output, || lab.ctl(node, &["status", "--json"]).stdout.contains(output));
         for node in lab.nodes() {
-            let events = BufReader::new(connect(&lab, node, "GET /events HTTP/1.0\r\n\r\n")).lines();
-            let history = events.map(Result::unwrap).skip_while(|line| line != "event: history").nth(1).unwrap();
+            // On an overloaded machine, a stream can time out before its first event.
+            let history = wait_some("the history arrives", || {
+                let events = BufReader::new(connect(&lab, node, "GET /events HTTP/1.0\r\n\r\n")).lines();
+                events.map_while(Result::ok).skip_while(|line| line != "event: history").nth(1)
+            });
             let documents = ["/status.json", "/cluster.json", "/metrics"].map(|path| get(&lab, node, path).body);
             for text in documents.into_iter().chain([history]) {
                 assert!(text.contains("\"res\"") && !text.contains("Hidden"), "{text}");

@@ -86,8 +86,8 @@ function groupIncidents(rows) {
 function reasonOf({ reasons }) {
   // Each node's first event names the cause, and its later ones the consequences.
   const first = reasons.filter((event) => reasons.find(({ node }) => node === event.node) === event);
-  // A takeover without a wait is only the consequence of the other reasons.
-  const causes = first.filter((event, at) => at === 0 || event.silent_ms !== 0);
+  // A takeover without a wait is only a consequence, and so is a command that was passed on to another node.
+  const causes = first.filter((event, at) => at === 0 || (event.silent_ms !== 0 && event.kind !== "commanded"));
   return causes.slice(0, MAX_REASONS).map(({ node, text }) => `${node}: ${text}`).join(" · ") || "No reason was recorded.";
 }
 
