@@ -1,6 +1,6 @@
 //! hastmonctl. `commands.rs` dispatches the command line to a module for each command, and `client.rs` talks to the
-//! daemon. The code for the configuration, the history and the parts is shared with the daemon. Neither the daemon nor
-//! the worker uses this module.
+//! daemon. The code for the configuration, the history and the parts is shared with the daemon. The daemon uses only
+//! `view::json` from this module, for /status.json.
 
 mod apply;
 mod check;

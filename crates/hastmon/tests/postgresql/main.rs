@@ -25,6 +25,7 @@ mod support {
 mod clients;
 mod database;
 mod faults;
+mod haproxy;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;
