@@ -24,8 +24,9 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// The pages that need systemd and a real power loss. packaging/tutorial runs their commands.
-const TUTORIAL_PAGES: [&str; 2] = ["docs/tutorial.md", "docs/postgresql.md"];
+/// The pages that need systemd and a real power loss. packaging/tutorial and packaging/migration run their commands.
+const TUTORIAL_PAGES: [&str; 4] =
+    ["docs/tutorial.md", "docs/migrating.md", "docs/shared-witness.md", "docs/postgresql.md"];
 
 /// The prefixes of commands that are not run here, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 1] =

@@ -1,0 +1,169 @@
+# Shell functions that run the commands of a documentation page on three hosts with a real systemd. The script that sources them sets
+# `build`, `service`, `packages` and `patience`.
+#
+# In the page's `console` blocks, `a# COMMAND` is run on host a, as root, on a terminal. The command must succeed. If the page shows output,
+# the actual output must have the same words, with these exceptions:
+#   - `...` matches any number of words.
+#   - Dates, times, durations (2026-12-18, 18:02:33.485, 3.4 s, 480ms), versions and epochs may differ. Addresses may not.
+#   - A `lateness:` line may appear, because a busy machine causes one for a minute.
+#   - A read-only command is repeated until its output matches, for as long as a reader would wait.
+# The lines `(pull the plug of a)` and `(switch a on again)` power the host off and on.
+export HASTMON_HOSTS=${HASTMON_HOSTS:-/tmp/hastmon-hosts}
+hosts=packaging/hosts
+nodes='a b w'
+backups=/var/lib/pgbackrest
+declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3)
+looks='^(curl|pg_lsclusters|journalctl|hastmonctl (status|explain|check|history)) '
+reading_time=1.2 # seconds: longer than a heartbeat, so that all nodes know of the last change, yet short enough to start all three within 4 s
+
+say() { printf '\n-- %s\n' "$*"; }
+fail() {
+    echo "FAILED: $*" >&2
+    for node in $nodes; do
+        echo "-- the journal of $node" >&2
+        $hosts on "$node" journalctl --no-pager -u 'hastmon*' -n 30 >&2 || :
+    done
+    exit 1
+}
+on() { $hosts on "$@"; }
+
+# Each host also gets the address that the page uses. A host without power must have no address, so that nothing answers for it.
+plug_in() { # NODE
+    ip -n "$tag-$1" addr add "${address[$1]}/24" dev eth0
+}
+pull_the_plug() { # NODE
+    $hosts off "$1"
+    ip -n "$tag-$1" addr flush dev eth0
+}
+
+# Downloads the Debian packages that the pages assume, with their missing dependencies, from the hosts' mirror. They are cached like the base image.
+download() {
+    local base=${HASTMON_HOSTS_BASE:-$HASTMON_HOSTS/base}
+    local apt=(apt-get -qq -o Dir::Etc::sourcelist="$base/etc/apt/sources.list" -o Dir::Etc::sourceparts=- -o Dir::State::lists="$debs/lists"
+        -o Dir::State::status="$base/var/lib/dpkg/status" -o Dir::Cache::archives="$debs" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache=)
+    rm -rf "$debs"
+    mkdir -p "$debs/partial" "$debs/lists/partial"
+    "${apt[@]}" update || return 1
+    "${apt[@]}" install -y --no-install-recommends --download-only $packages curl openssh-client openssh-server || return 1
+    rm -r "$debs/lists"
+    touch "$debs/made"
+}
+
+# Sets up the page's prerequisites: the service on a and b, the package in /root, and root's SSH access from a to the other hosts.
+prepare() { # NODE
+    local root=$HASTMON_HOSTS/$1/root
+    plug_in "$1"
+    mkdir "$root/root/debs"
+    cp "$debs"/*.deb "$root/root/debs/"
+    [ "$1" != w ] || rm -f "$root"/root/debs/{nginx,postgresql,pgbackrest}*
+    # dpkg does not order pre-dependencies, and those of Python are two deep.
+    on "$1" sh -c 'for _ in 1 2 3; do DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -E -i /root/debs/*.deb && exit; done' || return 1
+    cp target/packages/hastmon_*_"$(dpkg --print-architecture)".deb "$root/root/"
+}
+share_backups() {
+    $hosts off b
+    mount --bind "$HASTMON_HOSTS"/{a,b}/root$backups
+    $hosts boot b
+}
+let_a_copy() {
+    on a ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+    for node in b w; do
+        on "$node" sh -c 'mkdir -p -m 700 /root/.ssh && cat >/root/.ssh/authorized_keys' <"$HASTMON_HOSTS/a/root/root/.ssh/id_ed25519.pub"
+        echo "${address[$node]} $(cat "$HASTMON_HOSTS/$node/root/etc/ssh/ssh_host_ed25519_key.pub")"
+    done >"$HASTMON_HOSTS/a/root/etc/ssh/ssh_known_hosts"
+}
+
+# Runs a command on a terminal, and prints the text that remains visible.
+types() { # NODE COMMAND
+    TERM=xterm timeout $((patience * 3)) $hosts on "$1" env NO_COLOR=1 PAGER=cat SHELL=/bin/bash script -qec "stty cols 100 rows 50; cd; $2" /dev/null </dev/null |
+        sed 's/\x1b\[[0-9;]*m//g; s/\r*$//; s/.*\r//'
+}
+
+# Normalises a text: surrounds each word with spaces, and replaces the values that may differ with fixed ones.
+words() {
+    sed '/^ *lateness: /d' | tr -s ' \t\n' ' ' | sed -E 's/\b([0-9]+)\.([0-9]+)\.([0-9]+)\.([0-9]+)\b/\1_\2_\3_\4/g
+        s/\b[0-9]{4}-[0-9]{2}-[0-9]{2}\b/DATE/g; s/\b[0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]+)?)?\b/TIME/g
+        s/\b[0-9]+(\.[0-9]+)? ?(ms|s)\b/LENGTH/g; s/\b[0-9]+(\.[0-9]+)+/NUMBER/g; s/\bepoch [0-9]+/epoch NUMBER/g
+        s/^ *| *$//g; s/ /  /g; s/^.*$/ & /'
+}
+fits() { # EXPECTED ACTUAL
+    local pattern
+    pattern=$(words <<<"$1" | sed 's/[][\\*?()|!@+]/\\&/g; s/ \.\.\. /*/g')
+    [[ $(words <<<"$2") == $pattern ]]
+}
+
+try() { # LINE NODE COMMAND SHOWN
+    local came code end=$((SECONDS + patience))
+    echo "$2# $3"
+    while :; do
+        code=0
+        came=$(types "$2" "$3") || code=$?
+        if [ $code = 0 ] && { [ -z "$4" ] || fits "$4" "$came"; }; then break; fi
+        if ! [[ "$3 " =~ $looks ]] || [ $SECONDS -ge $end ]; then
+            fail "$page:$1: $2# $3"$'\n'"-- the page shows"$'\n'"$4-- actual output, with exit code $code"$'\n'"$came"
+        fi
+        sleep 0.2
+    done
+    [ -z "$came" ] || echo "$came"
+    if [[ "$3 " =~ $looks ]]; then sleep $reading_time; fi
+}
+
+# Runs all steps of the page in order.
+follow() { # PAGE
+    local page=$1
+    local lines inside='' at=0 steps=0 line shown
+    local is_typed='^([abw])# (.+)$' is_pulled='^\(pull the plug of ([abw])\)$' is_switched_on='^\(switch ([abw]) on again\)$'
+    mapfile -t lines <$page
+    while [ $at -lt ${#lines[@]} ]; do
+        line=${lines[at]}
+        at=$((at + 1))
+        case $line in
+        '```console') inside=yes && continue ;;
+        '```') inside= && continue ;;
+        esac
+        [ -n "$inside" ] || continue
+        steps=$((steps + 1))
+        if [[ $line =~ $is_pulled ]]; then
+            echo "$line"
+            pull_the_plug "${BASH_REMATCH[1]}"
+        elif [[ $line =~ $is_switched_on ]]; then
+            echo "$line"
+            plug_in "${BASH_REMATCH[1]}"
+            $hosts boot "${BASH_REMATCH[1]}" || fail "$page:$at: $line"
+        elif [[ $line =~ $is_typed ]]; then
+            local typed_at=$at node=${BASH_REMATCH[1]} command=${BASH_REMATCH[2]}
+            shown=
+            until [[ ${lines[at]-'```'} =~ $is_typed|$is_pulled|$is_switched_on|^'```' ]]; do
+                shown+=${lines[at]}$'\n'
+                at=$((at + 1))
+            done
+            try $typed_at "$node" "$command" "$shown"
+        else
+            fail "$page:$at: neither a command nor a known action: $line"
+        fi
+    done
+    [ $steps -gt 0 ] || fail "$page has no commands"
+}
+
+# Boots and prepares the hosts. Builds the package if $build is set.
+set_up_hosts() {
+    say "tools"
+    sh tests/tools debootstrap:debootstrap systemd-nspawn:systemd-container ip:iproute2 pgrep:procps
+
+    say "hosts and packages"
+    tag=${HASTMON_HOSTS##*/}
+    debs=$HASTMON_HOSTS/debs-$service
+    trap '{ umount "$HASTMON_HOSTS"/b/root$backups || :; $hosts down; } >/dev/null 2>&1' EXIT
+    mkdir -p "$HASTMON_HOSTS"
+    $hosts up >"$HASTMON_HOSTS/log" 2>&1 &
+    if [ -n "$build" ]; then rm -rf target/packages && packaging/build --profile dev; fi
+    wait $! || { tail "$HASTMON_HOSTS/log" && exit 1; }
+    [ -e "$debs/made" ] || download >"$HASTMON_HOSTS/log" 2>&1 || { tail "$HASTMON_HOSTS/log" && exit 1; }
+    declare -A preparing
+    for node in $nodes; do
+        prepare "$node" >"$HASTMON_HOSTS/$node/log" 2>&1 &
+        preparing[$node]=$!
+    done
+    for node in $nodes; do wait "${preparing[$node]}" || { tail "$HASTMON_HOSTS/$node/log" && exit 1; }; done
+    let_a_copy
+}
