@@ -73,6 +73,9 @@ fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
     let loss = match (own, set) {
         (None, _) => return format!("{me} has no copy of the data, so it cannot become primary."),
         (_, None) => format!("{me} has no record of which copies are in sync, so it may lack any number of writes."),
+        _ if supervisor.copy_report().is_some_and(|report| report.copy.is_none()) => {
+            format!("The data on {me} has been replaced, so it may lack any number of writes.")
+        }
         (Some(own), _) if own.is_in_sync => {
             format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
         }
