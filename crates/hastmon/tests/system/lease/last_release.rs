@@ -152,3 +152,37 @@ fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways() {
 fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways() {
     fail_over_both_ways(&["a"]);
 }
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn apply_changes_nothing_while_a_node_has_the_release() {
+    let lab = plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").loopback();
+    lab.nodes().for_each(|node| start(&lab, node, node == "b", &[]));
+    lab.write_config(&(lab.standard_config() + "max_hooks 7\n"));
+    let output = lab.ctl("a", &["apply", "--yes"]);
+    assert!(output.code == 78 && output.stderr.contains("b runs an earlier release"), "{output:?}");
+    assert!(lab.ctl("a", &["reload", "--dry-run"]).stdout.contains("+max_hooks 7"));
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn the_worker_of_the_release_gets_a_new_address_by_a_restart() {
+    let Some(lab) = plan(&["a"]).hosts() else { return };
+    let head = format!("lease 30s\nnode a {}\ncontrol {}\n", lab.ip("a"), lab.control_socket("a").display());
+    let config =
+        |host| format!("{head}resource res {{\naddress 10.77.0.{host}/24\nexec {}\n}}\n", lab.script("a").display());
+    lab.write_config(&config(100));
+    let program = program_of(RELEASE, "hastmon");
+    let [config_file, pidfile, state] = [lab.config(), lab.pidfile("a"), lab.state_dir("a")];
+    let mut command = lab.hosts().command("a", program.to_str().unwrap());
+    command.args(["-F", "-n", "a", "-c"]).arg(config_file).arg("-P").arg(pidfile).arg("-s").arg(state);
+    let mut old = command.stderr(std::process::Stdio::null()).spawn().unwrap();
+    lab.wait_status("a", "primary", "run");
+    assert_eq!(lab.ctl("a", &["leave"]).code, 0);
+    old.wait().unwrap();
+    lab.start("a");
+    lab.wait_status("a", "primary", "run");
+    lab.write_config(&config(101));
+    assert!(lab.ctl("a", &["reload"]).stdout.contains("Restarts here: res"));
+    lab.wait_call("a", "up res", 2);
+}
