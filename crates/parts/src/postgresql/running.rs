@@ -39,7 +39,7 @@ impl Running {
     pub(super) fn new(postmaster: &Postmaster, is_promoted: bool) -> Self {
         Self {
             session: Session::new(postmaster, is_promoted),
-            upkeep: Upkeep::default(),
+            upkeep: Upkeep::new(is_promoted),
             standby: Standby::default(),
             leader: None,
             next_pause_check: Duration::ZERO,

@@ -35,6 +35,7 @@ const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(
 /// Runs the rounds of upkeep for one server in one role.
 #[derive(Default)]
 pub(super) struct Upkeep {
+    is_promoted: bool,
     task: Option<Task<()>>,
     due: Duration,
     has_succeeded: bool,
@@ -43,6 +44,10 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
+    pub(super) fn new(is_promoted: bool) -> Self {
+        Self { is_promoted, ..Self::default() }
+    }
+
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
             self.due = now() + if result.is_ok() { INTERVAL } else { RETRY_DELAY };
@@ -53,14 +58,14 @@ impl Upkeep {
             return;
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
-        let is_first = !self.has_succeeded;
+        let (is_first, is_promoted) = (!self.has_succeeded, self.is_promoted);
         self.task = Some(Task::start(move || {
             rotate_log(&instance.own_log());
             let mut connection = Connection::open(&instance, &postmaster)?.with_timeout(STATEMENT_TIMEOUT);
             let slots = keep_slots(&mut connection, &cluster, copy);
-            let [is_standby, hba_file, role] = connection
-                .row(&format!("SELECT pg_is_in_recovery(), current_setting('hba_file'), to_regrole('{ROLE}')"))?;
-            if is_standby == "f" && (is_first || role.is_empty()) {
+            let [hba_file, role] =
+                connection.row(&format!("SELECT current_setting('hba_file'), to_regrole('{ROLE}')"))?;
+            if is_promoted && (is_first || role.is_empty()) {
                 set_role(&mut connection, if role.is_empty() { "CREATE" } else { "ALTER" }, &cluster.password)?;
             }
             if admit_peers(&instance, &cluster, Path::new(&hba_file))? || is_first {

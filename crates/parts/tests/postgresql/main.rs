@@ -116,6 +116,25 @@ fn copy_promoted_to_the_same_timeline_at_the_same_position_is_cloned() {
 }
 
 #[test]
+fn diverged_copy_that_cannot_start_is_rewound_across_a_restart_of_the_helper() {
+    let (mut a, mut b) = pair();
+    b.reach(Goal::Stop, CopyState::Down);
+    a.sql("INSERT INTO t VALUES (2); CHECKPOINT");
+    a.part.kill(LIMIT).unwrap();
+    b.lead_alone();
+    b.sql("INSERT INTO t VALUES (3)");
+    // The server refuses to start once the archive shows it a timeline that forks before its checkpoint.
+    a.shell(&format!("mkdir archive; cp \"{}\"/pg_wal/*.history archive", b.data.display()));
+    a.configure("restore_command = 'cp ../archive/%f %p'");
+    a.reach(Goal::Standby, CopyState::Failed);
+    a.follow_until(&mut b, Rebuild::IfNeeded, |a| a.report.copy.is_none());
+    a.restart_helper();
+    a.follow(&mut b, Rebuild::IfNeeded);
+    assert_eq!(a.sql(ROWS), "1,3");
+    assert!(a.side_file("rebuild.log").contains("pg_rewind: Done"), "{}", a.side_file("rebuild.log.1"));
+}
+
+#[test]
 fn incomplete_record_at_the_fork_needs_no_rebuild() {
     let (mut a, mut b) = pair();
     b.reach(Goal::Stop, CopyState::Down);
