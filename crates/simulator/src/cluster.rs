@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use hastmon_core::config::{self, Config, NodeName};
+use hastmon_core::config::{self, Config, NodeName, ReplicationMode};
 use hastmon_core::types::Role;
 
 use crate::kernel::Kernel;
@@ -14,6 +14,9 @@ use crate::kernel::scripts::ScriptProfile;
 use crate::rng::Rng;
 use crate::trace::{Trace, TraceLevel};
 use crate::world::World;
+
+/// A store reports at least this often, as its interface demands.
+const MAX_STORE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
@@ -50,6 +53,8 @@ pub(crate) struct Cluster {
     pub(crate) uses_node_lines: bool,
     /// The number of identical resources. More than one requires the lease and does not work with `uses_node_lines`.
     pub(crate) resources: usize,
+    /// Set if the resource is a replicated database. It must then be the only one, without `uses_node_lines`.
+    pub(crate) replication: Option<ReplicationMode>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +96,7 @@ impl Cluster {
             probes: String::new(),
             uses_node_lines: false,
             resources: 1,
+            replication: None,
         }
     }
 
@@ -124,13 +130,17 @@ impl Cluster {
         let mut text = String::new();
         let ms = |duration: Duration| format!("{}ms", duration.as_millis());
         let is_witness = |node: &Node| node.role == Role::Witness;
-        if self.key {
+        let program = match self.replication {
+            Some(mode) => format!("postgresql /data\n replication {}", mode.as_str()),
+            None => format!("exec /bin/{RESOURCE}"),
+        };
+        if self.key || self.replication.is_some() {
             text += "key { algorithm SHA256 secret \"a secret of the simulation\" }\n";
         }
         let _ = write!(
             text,
             "heartbeat_interval {}\ncomplaint_count {}\ncomplaint_interval {}\ntimeout {}\nattempts {}\n\
-             resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n start_timeout {}\n stop_timeout {}\n status_timeout {}\n hook_timeout {}\n",
+             resource {RESOURCE} {{\n {program}\n start_timeout {}\n stop_timeout {}\n status_timeout {}\n hook_timeout {}\n",
             ms(self.heartbeat),
             self.complaint_count,
             ms(self.complaint_interval),
@@ -213,6 +223,13 @@ impl Cluster {
         let trace = Trace::new(detail);
         let mut kernel = Kernel::new(rng, trace, hosts, self.delay);
         kernel.lease = self.lease;
+        if let Some(mode) = self.replication {
+            let has_data = |host: &HostId| self.nodes[host.0].role != Role::Witness;
+            let hosts: Vec<HostId> = (0..self.nodes.len()).map(HostId).filter(has_data).collect();
+            kernel.create_database(&hosts, (self.heartbeat / 2).min(MAX_STORE_PERIOD));
+            kernel.database.may_lose_writes = mode == ReplicationMode::Async;
+            kernel.database.is_strict = mode == ReplicationMode::Strict;
+        }
         World::new(kernel, &self.spare)
     }
 }

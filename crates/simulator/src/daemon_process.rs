@@ -130,7 +130,12 @@ impl DaemonProcess {
         match event {
             ProcessEvent::Wake(generation) => self.waker.is_current(generation).then_some(Input::Timer),
             ProcessEvent::Accepted(end) => self.accept(kernel, end),
-            ProcessEvent::Started => None,
+            ProcessEvent::Started => kernel
+                .has_store(self.host)
+                .then(|| Input::PartsChecked { resource: ResourceId::FIRST.name(), result: Ok(()) }),
+            ProcessEvent::CopyReport(id, report) => {
+                Some(Input::CopyReport { resource: ResourceId::FIRST.name(), id, report: *report })
+            }
             ProcessEvent::Readable(end) | ProcessEvent::Closed(end) => {
                 self.links.handle(kernel, end, &event).or_else(|| self.read_client(kernel, end))
             }
@@ -304,6 +309,8 @@ impl DaemonProcess {
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
+            Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order.id, order.goal),
+            Action::EndCopy(_) => unreachable!("no run removes its database"),
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),
             Action::StartWorker { id, setup } => self.start_worker(kernel, id, setup),
@@ -438,15 +445,6 @@ fn request_name(request: &Request) -> String {
         Request::Handshake { priority, .. } => format!("handshake with priority {priority}"),
         Request::HandshakeToken { .. } => "token".to_string(),
         Request::Complaint { .. } => "complaint".to_string(),
-        Request::SetRole { .. }
-        | Request::Status { .. }
-        | Request::Reload
-        | Request::Leave
-        | Request::Explain { .. }
-        | Request::Switchover { .. }
-        | Request::Operate { .. }
-        | Request::Pause { .. }
-        | Request::Resume { .. }
-        | Request::About => "control".to_string(),
+        _ => "control".to_string(),
     }
 }

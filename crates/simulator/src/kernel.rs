@@ -11,6 +11,7 @@ pub(crate) mod ids;
 pub(crate) mod network;
 pub(crate) mod probes;
 pub(crate) mod scripts;
+pub(crate) mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,6 +34,7 @@ use crate::kernel::host::{Host, LATENESS, SiteState};
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
 use crate::kernel::network::{Endpoint, EndpointId, Packet};
 use crate::kernel::scripts::{Script, ScriptId, ScriptStep};
+use crate::kernel::store::{Database, StoreEvent};
 use crate::rng::Rng;
 use crate::trace::Trace;
 
@@ -59,6 +61,7 @@ pub(crate) enum SimEvent {
         host: HostId,
         setup: Box<WorkerSetup>,
     },
+    Store(HostId, StoreEvent),
     Fault(Fault),
 }
 
@@ -82,6 +85,8 @@ pub(crate) enum ProcessEvent {
     ProbeDue(u64),
     /// An attempt of a probe has ended.
     ProbeEnded(ResourceId, u64, ProbeOutcome),
+    /// The helper of a copy reports under the goal with this number.
+    CopyReport(u64, Box<hastmon_replica::Report>),
     /// The fence script starts for a node.
     FenceBegins(ResourceId, String),
     /// The fence script has exited.
@@ -129,6 +134,7 @@ pub(crate) struct Kernel {
     pub(super) slow: BTreeMap<(HostId, HostId), Duration>,
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
+    pub(crate) database: Database,
     /// Tracks where the first resource runs.
     pub(crate) exclusion: ExclusionChecker,
     /// Tracks where the other resources run.
@@ -165,6 +171,7 @@ impl Kernel {
             slow: BTreeMap::new(),
             scripts: BTreeMap::new(),
             fences: Fences::default(),
+            database: Database::default(),
             exclusion: ExclusionChecker::default(),
             lease: false,
             channels: BTreeMap::new(),

@@ -18,6 +18,7 @@ use crate::kernel::ids::HostId;
 use crate::probe_faults::ProbeFaults;
 use crate::probe_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
+use crate::replicated_runs;
 use crate::rng::Rng;
 use crate::trace::TraceLevel;
 use crate::world::World;
@@ -92,6 +93,9 @@ pub(crate) struct RunOutcome {
     checks: usize,
     adoptions: usize,
     probe_attempts: usize,
+    /// The writes, promotions and rebuilds of a replicated resource.
+    replication: BTreeMap<&'static str, usize>,
+    has_lost_writes: bool,
 }
 
 impl RunOutcome {
@@ -110,6 +114,8 @@ impl RunOutcome {
             checks: world.kernel.checks,
             adoptions: world.kernel.adoptions,
             probe_attempts: world.kernel.probe_attempts,
+            replication: world.kernel.database.counts.clone(),
+            has_lost_writes: world.kernel.exclusion.has_lost_writes,
             ..Self::default()
         }
     }
@@ -251,12 +257,18 @@ pub(crate) fn run_one(
     }
     let mut generator = random_generator(seed, mode);
     generator.cluster.resources = resources.map_or(generator.cluster.resources, NonZero::get);
+    if mode == FaultMode::Replicated {
+        replicated_runs::configure(seed, &mut generator);
+    }
     let mut world = generator.cluster.build(seed, detail);
     let beat = generator.cluster.heartbeat;
     // A fenced host is powered on again, automatically or by an administrator.
     world.kernel.fences.reboot_after = generator.fences.as_mut().map(|rng| rng.between((beat, beat * 40)));
-    world.skips_unsupported_faults = mode == FaultMode::Covered;
+    world.skips_unsupported_faults = mode != FaultMode::Beyond;
     world.run_for(beat * 8);
+    if mode == FaultMode::Replicated {
+        replicated_runs::plan_faults(seed, &mut world, beat, beat * FAULT_BEATS);
+    }
     generator.inject_until(&mut world, beat * FAULT_BEATS);
     world.run_for(beat * SETTLE_BEATS);
     generator.settle_voters(&mut world);
@@ -271,6 +283,9 @@ pub(crate) fn run_one(
         world.run_for(beat * RESUME_BEATS);
         // Role changes are refused during a pause, so set the roles again.
         world.recover(&roles, &off, beat);
+    }
+    if mode == FaultMode::Replicated {
+        return finish_replicated(world, &mut generator);
     }
     let since = world.now();
     let steady = beat * MIN_UPTIME_BEATS;
@@ -296,6 +311,15 @@ pub(crate) fn run_one(
         recovered_in: Some(recovered_in),
         ..RunOutcome::of(&world)
     };
+    (world, outcome)
+}
+
+/// The last phase of a run whose resource replicates.
+fn finish_replicated(mut world: World, generator: &mut FaultGenerator) -> (World, RunOutcome) {
+    let result = replicated_runs::verify(&mut world, generator);
+    let recovered_in = result.clone().ok().flatten().map(|took| took.div_duration_f64(generator.cluster.heartbeat));
+    let violations = world.kernel.violations().into_iter().chain(result.err()).collect();
+    let outcome = RunOutcome { violations, recovered_in, ..RunOutcome::of(&world) };
     (world, outcome)
 }
 
@@ -330,6 +354,7 @@ pub(crate) struct Summary {
     checks: usize,
     adoptions: usize,
     probe_attempts: usize,
+    replication: BTreeMap<&'static str, usize>,
     overlaps: usize,
     longest_overlap: (Duration, u64),
     /// The recovery time in heartbeats and the seed of each run.
@@ -361,12 +386,15 @@ impl Summary {
         for (name, count) in outcome.faults {
             *self.faults.entry(name).or_default() += count;
         }
+        for (name, count) in outcome.replication {
+            *self.replication.entry(name).or_default() += count;
+        }
         // Under faults outside the lease's guarantee, only a failure to recover counts as a violation.
         let is_broken = match options.mode {
             // Epochs alone do not prevent two primaries. Their guarantee is that they never decrease.
             _ if options.mutation.as_deref() == Some("[Epochs]") => !outcome.violations.is_empty(),
-            _ if options.mutation.is_some() => outcome.overlaps > 0,
-            FaultMode::Fair | FaultMode::Covered => !outcome.violations.is_empty(),
+            _ if options.mutation.is_some() => outcome.overlaps > 0 || outcome.has_lost_writes,
+            FaultMode::Fair | FaultMode::Covered | FaultMode::Replicated => !outcome.violations.is_empty(),
             FaultMode::Beyond => outcome.is_stuck,
         };
         if is_broken {
@@ -390,6 +418,10 @@ impl Summary {
             "{} workers adopted, {} status runs for steady resources, {} probe attempts",
             self.adoptions, self.checks, self.probe_attempts
         );
+        if !self.replication.is_empty() {
+            let counts: Vec<_> = self.replication.iter().map(|(name, count)| format!("{count} {name}")).collect();
+            println!("replication: {}", counts.join(", "));
+        }
         if !self.recoveries.is_empty() {
             println!(
                 "recovery after the faults end: median {median:.1}, worst {worst:.1} heartbeats (seed {worst_seed})"
@@ -428,7 +460,9 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     println!("seeds from {}", options.seed);
     let mut summary = run_many(options);
     summary.print();
-    print_takeover_times();
+    if options.mode != FaultMode::Replicated {
+        print_takeover_times();
+    }
     match &summary.first_failure {
         None => ExitCode::SUCCESS,
         Some((seed, violations, _)) => {
@@ -450,6 +484,7 @@ fn report_violations(seed: u64, options: &Options, violations: &[String]) -> Exi
     let mode = match options.mode {
         FaultMode::Fair => " --fair",
         FaultMode::Covered => "",
+        FaultMode::Replicated => " --replicated",
         FaultMode::Beyond => " --beyond",
     };
     println!(

@@ -13,6 +13,7 @@
 //! - [`kernel`]: the environment of the processes: hosts, disks, scripts and the network.
 //! - `lease_runs`: many random runs with the lease. `legacy_runs`: the same with protocol 0, in tests.
 //!   `rule_scenarios`: scripted scenarios for single rules. `probe_runs`: the guarantees of health probes.
+//! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
@@ -21,6 +22,8 @@ mod cluster;
 mod daemon_process;
 mod event_queue;
 mod fair_runs;
+#[cfg(any(test, feature = "mutations"))]
+mod in_sync_scenarios;
 mod kernel;
 mod lease_runs;
 #[cfg(test)]
@@ -32,6 +35,7 @@ mod probe_faults;
 mod probe_runs;
 mod process;
 mod random_faults;
+mod replicated_runs;
 mod restarts;
 mod rng;
 #[cfg(any(test, feature = "mutations"))]
@@ -76,16 +80,18 @@ use kernel::faults::FaultMode;
 use lease_runs::Options;
 
 const USAGE: &str = "\
-usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--mixed] [--resources N] [--trace]
+usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond | --replicated] [--mixed]
+                         [--resources N] [--trace]
   --hours N      simulate N cluster hours (default: 10)
   --seed S       use the seeds S, S + 1, ... for the runs (default: random)
   --threads N    execute N runs in parallel (default: one per processor)
   --fair         simulate maintenance and everyday faults, and check the manual's limits on downtime
   --beyond       add faults outside the lease's guarantee; two primaries are counted but are not a failure
+  --replicated   simulate one database with writing clients, and check that no acknowledged write is lost
   --mixed        use only the seeds that combine fencing with wrong configurations (one in 28)
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
-  --mutation R   disable the lease rule R and expect two primaries, then enable it and expect none;
+  --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;
                  R+S: both together; R,S: one after the other; all: each in turn (needs --features mutations)";
 
 fn main() -> ExitCode {
@@ -120,10 +126,14 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--mutation" => options.mutation = Some(number()?),
             "--fair" => options.mode = FaultMode::Fair,
             "--beyond" => options.mode = FaultMode::Beyond,
+            "--replicated" => options.mode = FaultMode::Replicated,
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: unknown option")),
         }
+    }
+    if options.mode == FaultMode::Replicated && options.resources.is_some() {
+        return Err("--replicated simulates one resource; omit --resources".to_string());
     }
     Ok(options)
 }

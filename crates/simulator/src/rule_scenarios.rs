@@ -41,7 +41,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
         Rule::PendingVoters => two_reloads,
         Rule::VotersRecorded => restart_with_two_more,
         Rule::EpochsOfSteps => new_quorum,
-        _ => return None,
+        _ => return crate::in_sync_scenarios::run_scenario(rule),
     };
     let run_seed = |seed| {
         let mut world = cluster().build(seed, TraceLevel::Off);

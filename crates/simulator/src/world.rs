@@ -27,6 +27,7 @@ mod daemons;
 mod faults;
 mod probes;
 mod recovery;
+mod replication;
 mod unsupported_faults;
 
 /// More events than this per resource in one simulated second indicate a busy loop.
@@ -146,7 +147,7 @@ impl World {
             SimEvent::Packet { host, .. } | SimEvent::Spawn { host, .. } | SimEvent::Disk { host, .. } => Some(*host),
             SimEvent::Script(id, _) => self.kernel.host_of_script(*id),
             SimEvent::Fence(id, _) => self.kernel.host_of_fence(*id),
-            SimEvent::Fault(_) => None,
+            SimEvent::Store(..) | SimEvent::Fault(_) => None,
         };
         if let Some(host) = host
             && self.kernel.host(host).paused
@@ -173,6 +174,7 @@ impl World {
                     self.deliver(pid, ProcessEvent::Wake(0));
                 }
             }
+            SimEvent::Store(host, event) => self.kernel.advance_store(host, event),
             SimEvent::Fault(fault) => self.apply(fault),
         }
     }

@@ -17,6 +17,8 @@ pub(crate) struct ExclusionChecker {
     pub(crate) violations: Vec<(Time, String)>,
     /// Set once a record was lost or an operator forced a start. Epochs may then decrease.
     pub(crate) epochs_may_decrease: bool,
+    /// One of the violations concerns the writes of a replicated resource.
+    pub(crate) has_lost_writes: bool,
 }
 
 impl ExclusionChecker {

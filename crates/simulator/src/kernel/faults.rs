@@ -95,6 +95,25 @@ pub(crate) enum Fault {
     Hangup(HostId),
     /// SIGHUP after the configured `exec` and times were changed or restored.
     Reload(HostId),
+    Store(HostId, StoreFault),
+}
+
+/// A fault of one host's copy of a replicated database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StoreFault {
+    /// The server dies, whether it is writable or a standby.
+    Crash,
+    /// The server dies, and its data is gone.
+    LoseData,
+    BackUp,
+    /// The last backup replaces the data, with the ID that the copy had then.
+    Restore,
+    /// The last backup replaces the data, and gets a new ID.
+    Replace,
+    /// Whether replication traffic to this host is dropped.
+    Block(bool),
+    /// Whether the clients of all hosts stop writing.
+    Idle(bool),
 }
 
 impl Fault {
@@ -141,7 +160,13 @@ impl Fault {
             Self::FillStartSlots(_, is_crowded) => is_crowded.then_some("full start slots"),
             Self::ChangeTimes(_) => Some("timing changes"),
             Self::Reload(_) => Some("reloads"),
-            Self::Boot(_)
+            Self::Store(_, StoreFault::Crash) => Some("database crashes"),
+            Self::Store(_, StoreFault::LoseData) => Some("lost copies"),
+            Self::Store(_, StoreFault::Restore) => Some("restored copies"),
+            Self::Store(_, StoreFault::Replace) => Some("replaced copies"),
+            Self::Store(_, StoreFault::Block(is_blocked)) => is_blocked.then_some("blocked replications"),
+            Self::Store(_, StoreFault::BackUp | StoreFault::Idle(_))
+            | Self::Boot(_)
             | Self::StartDaemon(_)
             | Self::Thaw(_)
             | Self::Resume(_)
@@ -166,6 +191,8 @@ pub(crate) enum FaultMode {
     Fair,
     /// All faults under which the lease guarantees at most one primary.
     Covered,
+    /// The covered faults, and those of a replicated database.
+    Replicated,
     /// Also faults outside that guarantee: a node suspended for longer than the lease, a failing `stop`, a host that
     /// cannot start processes, daemon and worker killed together, and an operator's `--force`.
     Beyond,

@@ -176,6 +176,7 @@ impl Host {
             resource.remotes.clone_from(&new.remotes);
             resource.friends.clone_from(&new.friends);
             resource.peer_names.clone_from(&new.peer_names);
+            resource.replication.clone_from(&new.replication);
             resource.shared.clone_from(&new.shared);
         }
     }
@@ -198,9 +199,10 @@ impl Host {
         }
     }
 
-    /// Changes the configured `exec` and heartbeat interval, or restores them if they are already changed.
+    /// Changes the configured `exec` and heartbeat interval, or restores them if they are already changed. A
+    /// database stays as it is.
     pub(crate) fn change_config(&mut self) {
-        for resource in &mut self.config.resources {
+        for resource in self.config.resources.iter_mut().filter(|resource| resource.replication.is_none()) {
             let exec = resource.exec.to_string();
             let first = exec.strip_suffix(".new");
             let changed = first.is_some();

@@ -198,6 +198,11 @@ impl Kernel {
         match step {
             ScriptStep::Effect if !std::mem::replace(&mut script.done, true) => {
                 match hook {
+                    Hook::Start if self.has_store(host) && !self.promote(host) => return,
+                    Hook::Stop if self.has_store(host) => self.send_log(host),
+                    _ => {}
+                }
+                match hook {
                     Hook::Start => self.set_runs(site, true, "started"),
                     Hook::Stop | Hook::Kill => self.set_runs(site, false, "stopped"),
                     _ => return,
@@ -214,6 +219,9 @@ impl Kernel {
                 self.scripts.remove(&id);
                 let exit = match (hook, exit) {
                     (Hook::Status, Exit::Code(0)) => Exit::Code(i32::from(!self.site_state(site).runs)),
+                    (Hook::Start, Exit::Code(0)) if self.has_store(host) && !self.site_state(site).runs => {
+                        Exit::Code(1)
+                    }
                     (_, exit) => exit,
                 };
                 self.log_verbose(host, "script", || format!("{hook} ends after {took:.3?}: {exit:?}"));
@@ -226,6 +234,9 @@ impl Kernel {
     pub(crate) fn set_runs(&mut self, site @ (host, resource): Site, runs: bool, why: &str) {
         if self.site_state(site).runs == runs {
             return;
+        }
+        if !runs {
+            self.end_writes(host);
         }
         let changed = self.site_state_mut(site);
         (changed.runs, changed.is_hung) = (runs, false);

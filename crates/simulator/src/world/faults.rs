@@ -7,7 +7,7 @@ use hastmon_core::wire::request::Request;
 
 use super::{Process, World};
 use crate::kernel::ProcessEvent;
-use crate::kernel::faults::{Fault, FreezeTarget};
+use crate::kernel::faults::{Fault, FreezeTarget, StoreFault};
 use crate::kernel::host::{Files, LATENESS, RESOURCE};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
@@ -67,6 +67,7 @@ impl World {
                 std::mem::replace(&mut files.snapshot, (files.record.clone(), files.pause.clone()))
             }),
             Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
+            Fault::Store(host, fault) => self.kernel.apply_store_fault(host, fault),
             Fault::SetRole(..)
             | Fault::Force(_)
             | Fault::PauseResource(..)
@@ -172,6 +173,7 @@ impl World {
             (site.state_file, site.lock, site.has_crashed) = (None, None, false);
             self.kernel.set_runs((host, resource), false, "no power");
         }
+        self.kernel.apply_store_fault(host, StoreFault::Crash);
     }
 
     pub(super) fn boot(&mut self, host: HostId) {

@@ -1,0 +1,77 @@
+//! The replicated log, and the record of which writes clients were told are safe.
+
+use std::collections::BTreeMap;
+
+use hastmon_replica::Position;
+
+/// The writes that one promotion added to a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Segment {
+    /// Identifies the promotion. The generation cannot: as in PostgreSQL, two promotions may choose the same one.
+    promotion: u64,
+    pub(crate) end: Position,
+}
+
+/// The content of a copy. Each write takes one byte.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Log(Vec<Segment>);
+
+impl Log {
+    /// The log of a database that was just created.
+    pub(crate) fn new() -> Self {
+        Self(vec![Segment { promotion: 0, end: Position { generation: 1, offset: 1 } }])
+    }
+
+    pub(crate) fn tip(&self) -> Segment {
+        *self.0.last().unwrap()
+    }
+
+    /// Begins the next generation with a record that no client has written.
+    pub(crate) fn promote(&mut self, promotion: u64) {
+        let Position { generation, offset } = self.tip().end;
+        self.0.push(Segment { promotion, end: Position { generation: generation + 1, offset: offset + 1 } });
+    }
+
+    pub(crate) fn append(&mut self) {
+        self.0.last_mut().unwrap().end.offset += 1;
+    }
+
+    /// Whether this log has everything of the log that ends in `tip`.
+    pub(crate) fn has(&self, tip: Segment) -> bool {
+        self.0.iter().rev().any(|own| own.promotion == tip.promotion && own.end >= tip.end)
+    }
+}
+
+/// The last acknowledged write of each promotion.
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledged(BTreeMap<u64, Segment>);
+
+impl Acknowledged {
+    /// Records that the primary with `log` has acknowledged its writes up to `offset`.
+    pub(crate) fn record(&mut self, log: &Log, offset: u64) {
+        let Segment { promotion, end } = log.tip();
+        self.0.insert(promotion, Segment { promotion, end: Position { offset, ..end } });
+    }
+
+    /// An acknowledged write that `log` lacks.
+    pub(crate) fn missing_from(&self, log: &Log) -> Option<Position> {
+        self.0.values().find(|write| !log.has(**write)).map(|write| write.end)
+    }
+
+    /// Gives up the writes that `log` lacks, so that one loss is reported once.
+    pub(crate) fn accept_loss(&mut self, log: &Log) {
+        self.0.retain(|_, write| log.has(*write));
+    }
+}
+
+#[test]
+fn longer_log_of_another_promotion_lacks_the_acknowledged_write() {
+    let (mut first, mut second, mut acknowledged) = (Log::new(), Log::new(), Acknowledged::default());
+    first.promote(1);
+    first.append();
+    acknowledged.record(&first, 3);
+    second.promote(2);
+    (0..5).for_each(|_| second.append());
+    assert_eq!(acknowledged.missing_from(&first), None);
+    assert_eq!(acknowledged.missing_from(&second), Some(Position { generation: 2, offset: 3 }));
+}

@@ -1,0 +1,134 @@
+//! The additions to a random run whose resource replicates: faults of the database, and the check that writes resume.
+//! `kernel/store.rs` checks that no promoted copy lacks an acknowledged write.
+
+use std::time::Duration;
+
+use hastmon_core::config::ReplicationMode;
+use hastmon_core::types::Role;
+
+use crate::cluster::Cluster;
+use crate::kernel::faults::{Fault, StoreFault};
+use crate::kernel::ids::HostId;
+use crate::random_faults::FaultGenerator;
+use crate::rng::Rng;
+use crate::world::World;
+
+/// Percentage of runs in which data is lost, replaced or restored. In the others, hastmon alone is to blame if no copy
+/// is left that can be promoted.
+const DATA_LOSS_PERCENT: u64 = 40;
+/// After all faults have ended, writes resume within this many heartbeats plus `RECOVERY_EXTRA`. The same limit applies
+/// to the return of all replicas.
+const RECOVERY_BEATS: u32 = 60;
+/// Covers the waits that do not depend on the heartbeat.
+const RECOVERY_EXTRA: Duration = Duration::from_secs(40);
+/// After a single fault in a healthy cluster, writes resume within the hold, this many heartbeats and `FAILOVER_EXTRA`.
+const FAILOVER_BEATS: u32 = 8;
+/// Covers the loss of a replica's connection, and a rebuild that `replication strict` may have to wait for.
+const FAILOVER_EXTRA: Duration = Duration::from_secs(8);
+/// The operator's last repairs are over after this many heartbeats.
+const SETTLE_BEATS: u32 = 22;
+
+/// Turns a random cluster into one that replicates.
+pub(crate) fn configure(seed: u64, generator: &mut FaultGenerator) {
+    use ReplicationMode::{Async, Strict, Sync};
+    let cluster = &mut generator.cluster;
+    cluster.replication = Some(Rng::new(seed ^ 0x2e91_1ca5).pick(&[Sync, Sync, Sync, Strict, Async]));
+    // A database always supports `kill`.
+    cluster.kill_timeout.get_or_insert(cluster.stop_timeout);
+    (cluster.resources, cluster.probes, generator.probes) = (1, String::new(), None);
+}
+
+/// Schedules faults of the database until `until`, independently of all other faults.
+pub(crate) fn plan_faults(seed: u64, world: &mut World, beat: Duration, until: Duration) {
+    let mut rng = Rng::new(seed ^ 0xda7a_ba5e);
+    let hosts: Vec<HostId> = world.kernel.database.stores.keys().copied().collect();
+    let kinds = if rng.percent(DATA_LOSS_PERCENT) { 7 } else { 5 };
+    let mut at = world.now() + rng.between((Duration::ZERO, beat * 20));
+    while at < until {
+        let (host, lasts) = (rng.pick(&hosts), rng.between((beat / 10, beat * 15)));
+        let plan = match rng.below(kinds) {
+            0 => vec![StoreFault::Crash],
+            1..=3 => vec![StoreFault::Block(true), StoreFault::Block(false)],
+            4 => vec![StoreFault::Idle(true), StoreFault::Idle(false)],
+            5 => vec![StoreFault::LoseData],
+            _ => vec![StoreFault::BackUp, rng.pick(&[StoreFault::Restore, StoreFault::Restore, StoreFault::Replace])],
+        };
+        plan.into_iter().zip([at, at + lasts]).for_each(|(fault, at)| world.at(at, Fault::Store(host, fault)));
+        at += rng.between((Duration::ZERO, beat * 30));
+    }
+}
+
+/// Continues a run whose faults have ended. Writes must resume, all replicas must return, and the cluster must then
+/// survive one more fault. Returns how long the writes took to resume, unless an operator had to help.
+pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Result<Option<Duration>, String> {
+    let (beat, voters) = (generator.cluster.heartbeat, generator.voters.clone());
+    let limit = beat * RECOVERY_BEATS + RECOVERY_EXTRA;
+    let took = world.await_write(limit);
+    world.run_for(beat * SETTLE_BEATS);
+    if took.is_none() || world.await_write(limit).is_none() {
+        if !generator.is_agreed(world) {
+            world.kernel.count("runs that ended with diverged voter sets", 1);
+            return Ok(None);
+        }
+        if world.has_electable_copy(&voters) || !has_lost_state(world) {
+            return Err("writes do not resume after the faults have ended".to_string());
+        }
+        let Some(best) = world.most_advanced_copy(&voters) else {
+            world.kernel.count("runs that destroyed all copies", 1);
+            return Ok(None);
+        };
+        force(world, best, limit)?;
+    }
+    world
+        .try_until(limit, |world| world.is_in_sync(&voters) && world.has_run_for(beat * SETTLE_BEATS))
+        .ok_or("not all replicas return to the in-sync set")?;
+    world.run_for(beat * FAILOVER_BEATS);
+    survive_one_fault(world, &mut generator.rng, &generator.cluster, &voters).map(|()| took)
+}
+
+/// Whether a fault has destroyed data or vote records, or may have removed the only in-sync node.
+fn has_lost_state(world: &World) -> bool {
+    ["lost copies", "restored copies", "replaced copies", "lost records", "damaged disks", "membership changes"]
+        .iter()
+        .any(|name| world.faults.contains_key(name))
+}
+
+/// The manual's way out when no in-sync copy is left.
+fn force(world: &mut World, host: HostId, limit: Duration) -> Result<(), String> {
+    let before = std::mem::replace(&mut world.kernel.database.may_lose_writes, true);
+    world.apply(Fault::Force(host));
+    world.await_write(limit).ok_or("writes do not resume on a forced primary")?;
+    world.kernel.database.may_lose_writes = before;
+    Ok(())
+}
+
+/// Injects one fault that leaves a majority and an in-sync copy well, and does not repair it.
+fn survive_one_fault(world: &mut World, rng: &mut Rng, cluster: &Cluster, voters: &[HostId]) -> Result<(), String> {
+    let primary = *world.kernel.exclusion.running().first().ok_or("a healthy primary has stopped")?;
+    let is_replica = |host: &HostId| *host != primary && cluster.nodes[host.0].role != Role::Witness;
+    let replicas: Vec<HostId> = voters.iter().copied().filter(is_replica).collect();
+    let replica = rng.pick(&replicas);
+    let mut faults = vec![
+        Fault::Switchover(primary, Some(replica)),
+        Fault::Leave(primary, cluster.heartbeat / 4),
+        Fault::Store(primary, StoreFault::Crash),
+        Fault::Store(rng.pick(&[primary, replica]), StoreFault::LoseData),
+    ];
+    let has_spare_copy = replicas.len() > 1 || cluster.replication != Some(ReplicationMode::Strict);
+    if has_spare_copy && (voters.len() > 2 || cluster.fence.is_some()) {
+        faults.extend([primary, primary, replica].map(Fault::PowerLoss));
+        faults.push(Fault::Store(replica, StoreFault::Block(true)));
+    }
+    let fault = rng.pick(&faults);
+    let is_switchover = matches!(fault, Fault::Switchover(..));
+    // Even with asynchronous replication, a switchover loses nothing.
+    world.kernel.database.may_lose_writes &= !is_switchover;
+    world.kernel.fences.reboot_after = None;
+    let hold = cluster.heartbeat * cluster.complaint_count + cluster.kill_timeout.unwrap_or_default();
+    let limit = hold + cluster.heartbeat * FAILOVER_BEATS + FAILOVER_EXTRA;
+    world.apply(fault.clone());
+    if is_switchover {
+        world.try_until(limit, |world| world.runs_on(replica)).ok_or("a switchover in a healthy cluster fails")?;
+    }
+    world.await_write(limit).map(drop).ok_or_else(|| format!("writes do not resume within {limit:?} after {fault:?}"))
+}

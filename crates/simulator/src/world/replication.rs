@@ -1,0 +1,56 @@
+//! Observations of a replicated resource: the clients' writes, the copies, and the in-sync sets on the disks.
+
+use std::time::Duration;
+
+use hastmon_core::lease::in_sync::InSyncSet;
+use hastmon_replica::CopyState;
+
+use super::World;
+use crate::kernel::ids::HostId;
+use crate::kernel::store::Data;
+
+impl World {
+    /// Runs until a write that is made from now on has been acknowledged. `None` if that takes longer than `limit`.
+    pub(crate) fn await_write(&mut self, limit: Duration) -> Option<Duration> {
+        let since = self.now();
+        self.try_until(limit, |world| world.kernel.database.last_write > since)
+    }
+
+    fn data(&self, host: HostId) -> Option<&Data> {
+        self.kernel.database.stores.get(&host)?.data.as_ref()
+    }
+
+    fn recorded_set(&self, host: HostId) -> Option<&InSyncSet> {
+        let files = &self.kernel.host(host).disk.files[0];
+        files.record.as_ref().filter(|_| !files.is_damaged)?.in_sync.as_ref()
+    }
+
+    /// Whether `voter` has recorded the present copy on `host` as a member.
+    pub(crate) fn is_member(&self, voter: HostId, host: HostId) -> bool {
+        let found = self.recorded_set(voter).zip(self.data(host));
+        found.is_some_and(|(set, data)| set.members.iter().any(|member| member.copy == data.id))
+    }
+
+    /// Whether all copies on `voters` work, and all of `voters` have recorded them as members.
+    pub(crate) fn is_in_sync(&self, voters: &[HostId]) -> bool {
+        voters.iter().filter(|host| self.kernel.has_store(**host)).all(|host| {
+            matches!(self.kernel.copy_state(*host), CopyState::Streaming | CopyState::Writable)
+                && voters.iter().all(|voter| self.is_member(*voter, *host))
+        })
+    }
+
+    /// Whether a majority still has a set, and one of them has an undamaged member of the newest version.
+    pub(crate) fn has_electable_copy(&self, voters: &[HostId]) -> bool {
+        let informed: Vec<HostId> = voters.iter().copied().filter(|host| self.recorded_set(*host).is_some()).collect();
+        let newest = informed.iter().max_by_key(|host| self.recorded_set(**host).map(InSyncSet::id));
+        let is_well = |host: &HostId| {
+            newest.is_some_and(|voter| self.is_member(*voter, *host))
+                && self.data(*host).is_some_and(|data| data.before_restore.is_none())
+        };
+        informed.len() > voters.len() / 2 && informed.iter().any(is_well)
+    }
+
+    pub(crate) fn most_advanced_copy(&self, hosts: &[HostId]) -> Option<HostId> {
+        hosts.iter().filter_map(|host| Some((self.data(*host)?.log.tip().end, *host))).max().map(|(_, host)| host)
+    }
+}
