@@ -37,9 +37,9 @@ impl FenceRunner {
     }
 
     /// Tests the fence agents of a new configuration, now and periodically.
-    pub(super) fn monitor_agents(&mut self, config: &Config) {
+    pub(super) fn monitor_agents<'a>(&mut self, config: &'a Config, resources: impl Iterator<Item = &'a Resource>) {
         self.monitors.clear();
-        for (agent, limit) in fence::agents_in_use(config) {
+        for (agent, limit) in fence::agents_in_use(config, resources) {
             let (agent, starter, to_loop) = (agent.clone(), Rc::clone(&self.starter), self.to_loop.clone());
             let (mut wanted, handle) = oneshot::channel();
             self.monitors.push(handle);

@@ -204,7 +204,7 @@ impl Shell {
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
         self.source.warn_of_weak_secrets(&config);
         self.set_node(&config.node, &self.inbound.sockets());
-        self.fences.monitor_agents(&config);
+        self.fences.monitor_agents(&config, config.resources.iter());
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
         // Set the socket even before our feeder runs, because the previous daemon's feeder still listens.
         self.workers.set_feeder(self.feeder.socket());
@@ -323,7 +323,7 @@ impl Shell {
         let resources = daemon.resources().iter().map(Supervisor::settings);
         self.feeder.adopt(daemon.config().hardware_watchdog.as_deref(), resources);
         self.events.adopt(daemon);
-        self.fences.monitor_agents(daemon.config());
+        self.fences.monitor_agents(daemon.config(), daemon.resources().iter().map(Supervisor::settings));
         self.parts_changed.notify_one();
         self.reloaded.notify_one();
         self.housekeeping_due = clock::now();

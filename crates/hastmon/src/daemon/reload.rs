@@ -115,7 +115,7 @@ fn fault_of_new_fence(new: &Resource, fences: &BTreeMap<String, Option<String>>)
 
 /// Why changed fence agents cannot be called on this host.
 fn faults_of_new_agents(config: &Config, old: &[FenceAgent]) -> Vec<String> {
-    let changed = agents_in_use(config).filter(|(agent, _)| !old.contains(agent));
+    let changed = agents_in_use(config, config.resources.iter()).filter(|(agent, _)| !old.contains(agent));
     changed
         .filter_map(|(agent, _)| Some(format!("fence_agent {}: {}", agent.node, fence_agent::fault(agent)?)))
         .collect()

@@ -85,14 +85,19 @@ pub(crate) async fn wait(
 }
 
 /// The agents that this node may have to call for other nodes, each with its time limit. A witness calls none.
-pub(crate) fn agents_in_use(config: &Config) -> impl Iterator<Item = (&FenceAgent, Duration)> {
-    config.fence_agents.iter().filter_map(|agent| {
+/// The resources are passed separately, because a running daemon keeps them outside of its `config`.
+pub(crate) fn agents_in_use<'a>(
+    config: &'a Config,
+    resources: impl Iterator<Item = &'a Resource>,
+) -> impl Iterator<Item = (&'a FenceAgent, Duration)> {
+    let resources: Vec<&Resource> = resources.collect();
+    config.fence_agents.iter().filter_map(move |agent| {
         let uses_it = |of: &&Resource| {
             of.role_on_start != Role::Witness
                 && of.fence_agents.contains(agent)
                 && of.own_name(&config.node) != agent.node
         };
-        Some((agent, config.resources.iter().filter(uses_it).map(|of| of.fence_timeout).min()?))
+        Some((agent, resources.iter().copied().filter(uses_it).map(|of| of.fence_timeout).min()?))
     })
 }
 

@@ -1,15 +1,10 @@
 //! The user that a server runs as.
 
-use std::ffi::CString;
+use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::{fs, io};
 
-use nix::unistd::{Gid, Uid, User, geteuid, initgroups, setgid, setuid};
-use rustix::fs::Mode;
-
-/// The environment variable that names the user to the launcher.
-pub(super) const USER_VARIABLE: &str = "HASTMON_LAUNCH_USER";
+use nix::unistd::{Uid, User};
 
 /// An entry of the user database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,16 +40,5 @@ impl Account {
 
     fn of(user: User) -> Self {
         Self { name: user.name, uid: user.uid.as_raw(), gid: user.gid.as_raw() }
-    }
-
-    /// Makes this process run as the user, with all of the user's groups. Its new files are closed to other users.
-    pub(super) fn assume(&self) -> io::Result<()> {
-        rustix::process::umask(Mode::WGRP | Mode::RWXO);
-        if geteuid().as_raw() != self.uid {
-            initgroups(&CString::new(self.name.as_str())?, Gid::from_raw(self.gid))?;
-            setgid(Gid::from_raw(self.gid))?;
-            setuid(Uid::from_raw(self.uid))?;
-        }
-        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::unistd::{self, Gid, Group, Uid, User};
+use rustix::fs::Mode;
 
 /// The prefix of the variables that carry a context to the launcher. The program's own variables get it too, so that
 /// one such as `LD_PRELOAD` does not affect the launcher.
@@ -22,15 +23,18 @@ pub struct Context {
     pub directory: Option<String>,
     /// Additional environment variables.
     pub environment: Vec<(String, String)>,
+    /// Other users have no access to the files that the program creates.
+    pub has_private_files: bool,
 }
 
 impl Context {
     /// The variables to set for the launcher.
-    pub(super) fn variables(&self) -> impl Iterator<Item = (String, &String)> {
+    pub(super) fn variables(&self) -> impl Iterator<Item = (String, &str)> {
         let options = [("USER", &self.user), ("GROUP", &self.group), ("DIRECTORY", &self.directory)];
         let options =
-            options.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value.as_ref()?)));
-        options.chain(self.environment.iter().map(|(name, value)| (format!("{PREFIX}ENV_{name}"), value)))
+            options.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value.as_deref()?)));
+        let options = options.chain(self.has_private_files.then(|| (format!("{PREFIX}PRIVATE"), "1")));
+        options.chain(self.environment.iter().map(|(name, value)| (format!("{PREFIX}ENV_{name}"), value.as_str())))
     }
 
     /// In the launcher: the context that [`variables`](Self::variables) describes.
@@ -40,7 +44,13 @@ impl Context {
         let environment = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.to_str()?.strip_prefix(PREFIX)?.strip_prefix("ENV_")?.to_owned(), value.into_string().ok()?))
         });
-        Self { user, group, directory, environment: environment.collect() }
+        Self {
+            user,
+            group,
+            directory,
+            environment: environment.collect(),
+            has_private_files: std::env::var_os(format!("{PREFIX}PRIVATE")).is_some(),
+        }
     }
 
     /// Looks up the user and the group.
@@ -79,6 +89,9 @@ impl Context {
 
     /// Changes the identity and directory of this process, and the environment of `command`.
     pub(super) fn enter(&self, command: &mut Command) -> Result<(), String> {
+        if self.has_private_files {
+            rustix::process::umask(Mode::WGRP | Mode::RWXO);
+        }
         let (user, group) = self.identity()?;
         if let Some(group) = group {
             unistd::setgid(group).map_err(|error| format!("cannot change to group {group}: {error}"))?;

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use rustix::process::setsid;
 
-use super::account::{Account, USER_VARIABLE};
 use super::context::Context;
 use super::mark::{self, MARK_VARIABLE};
 use super::record::RecordFile;
@@ -24,11 +23,6 @@ pub fn launch(mut args: impl Iterator<Item = String>) -> String {
         Ok((record, _open)) => {
             let main = record.main_entry();
             mark::set(&main);
-            if let Ok(user) = std::env::var(USER_VARIABLE)
-                && let Err(why) = Account::named(&user).and_then(|user| user.assume().map_err(|why| why.to_string()))
-            {
-                return format!("cannot run {program} as {user}: {why}");
-            }
             let mut command = Command::new(&program);
             if let Err(why) = Context::inherited().enter(&mut command) {
                 return why;
@@ -37,7 +31,6 @@ pub fn launch(mut args: impl Iterator<Item = String>) -> String {
                 .args(args)
                 .env(MARK_VARIABLE, mark::variable(&main))
                 .env(RECORD_VARIABLE, &record_file.record)
-                .env_remove(USER_VARIABLE)
                 .exec();
             format!("{program}: {error}")
         }

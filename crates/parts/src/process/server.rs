@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::account::{Account, USER_VARIABLE};
+use super::account::Account;
+use super::context::Context;
 use super::record::ProcessRecord;
 use super::{Launcher, MIN_POLL_INTERVAL, Owner, Process};
 use crate::Part as _;
@@ -41,7 +42,9 @@ impl Server {
     ) -> Result<Child, String> {
         let failed = |error| format!("{} cannot be started: {error}", argv.first().map_or("", String::as_str));
         let mut command = self.0.command().map_err(failed)?;
-        adjust(command.args(argv).envs(account.map(|account| (USER_VARIABLE, &account.name))));
+        let user = account.map(|account| account.name.clone());
+        let context = Context { has_private_files: user.is_some(), user, ..Context::default() };
+        adjust(command.args(argv).envs(context.variables()));
         let mut child = command.spawn().map_err(failed)?;
         while child.try_wait().map_err(failed)?.is_none()
             && !self.0.record_file.read()?.is_some_and(|record| record.is_of(child.id()))

@@ -10,7 +10,7 @@ use crate::script::fence;
 
 /// Checks that each agent is installed and has its password. With `run`, it also logs in to its device.
 pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
-    for (agent, limit) in fence::agents_in_use(config) {
+    for (agent, limit) in fence::agents_in_use(config, config.resources.iter()) {
         let subject = format!("fence_agent {}", agent.node);
         let outcome = match fence_agent::fault(agent) {
             Some(why) => Err(why),

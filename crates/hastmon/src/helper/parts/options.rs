@@ -9,7 +9,13 @@ pub(super) fn process(words: &[String], owner: Owner<'_>, launcher: Launcher) ->
     let line = ProcessLine::of(words);
     let [user, group, directory] = [line.user, line.group, line.directory].map(|value| value.map(str::to_owned));
     let environment = line.environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Process::new(line.command.to_vec(), owner, launcher).with_context(Context { user, group, directory, environment })
+    Process::new(line.command.to_vec(), owner, launcher).with_context(Context {
+        has_private_files: false,
+        user,
+        group,
+        directory,
+        environment,
+    })
 }
 
 /// Whether a resource has too many addresses to handle and watch each of them separately.

@@ -47,7 +47,7 @@ fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
 #[ignore = "waits out the minute in which a new address is announced anyway"]
 fn address_is_announced_again_when_the_hardware_address_changes() {
     let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
-    configure(&lab, "lease 60", "bond", "address 10.77.0.153/24");
+    configure(&lab, "", "bond", "address 10.77.0.153/24\nlease 20");
     run_on_a(&lab);
     pause(Duration::from_secs(65));
     shell(&lab, "b", "ip neigh replace 10.77.0.153 lladdr 02:00:00:00:00:01 dev eth0 nud stale");
