@@ -46,7 +46,7 @@ fn edit(lab: &Lab, node: &str, old: &str, new: &str) {
 fn prepare() -> Lab {
     let lab = Plan::new(&["a", "b", "w", "v"]).lease().loopback();
     let nodes = NODES.map(|node| node_lines(&lab, node)).concat();
-    let head = format!("{SECRET}\nremote_apply on\nattempts 5\nlease 60s\nstop_timeout 60s\n");
+    let head = format!("{SECRET}\nremote_apply on\nattempts 5\nlease 5s\nkill_timeout 2s\nstop_timeout 60s\n");
     lab.write_config(&format!("{head}{nodes}{}include ./conf.d/*.conf\n", resource(&lab, "res")));
     for node in lab.nodes() {
         fs::create_dir_all(path(&lab, node).with_file_name("conf.d")).unwrap();
