@@ -179,6 +179,7 @@ impl DaemonProcess {
             ProcessEvent::FromWorker(id, said) => Some(self.worker_input(kernel, id, said)),
             ProcessEvent::Control(request) => {
                 let conn = self.new_conn(Conn::Control);
+                kernel.record_command((self.pid, conn), &request);
                 let message = request.encode(Via::ControlSocket);
                 Some(message_input(kernel, conn, Client::ControlSocket(None), message))
             }
@@ -371,6 +372,7 @@ impl DaemonProcess {
     fn reply(&mut self, kernel: &mut Kernel, conn: ConnId, message: List, keep: bool) {
         let Some(Conn::Open(end)) = self.clients.get(&conn) else {
             if let Some(Conn::Control) = self.clients.remove(&conn) {
+                kernel.record_reply((self.pid, conn), &message);
                 self.last_reply = Some(message);
             }
             return;

@@ -2,6 +2,7 @@
 //! implement its parts. It makes no decisions about roles.
 
 pub(crate) mod channels;
+pub(crate) mod commands;
 pub(crate) mod disk;
 pub(crate) mod exclusion;
 pub(crate) mod faults;
@@ -134,6 +135,7 @@ pub(crate) struct Kernel {
     pub(super) slow: BTreeMap<(HostId, HostId), Duration>,
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
+    pub(crate) commands: Vec<commands::Command>,
     pub(crate) database: Database,
     /// Tracks where the first resource runs.
     pub(crate) exclusion: ExclusionChecker,
@@ -179,6 +181,7 @@ impl Kernel {
             to_kill: Vec::new(),
             checks: 0,
             adoptions: 0,
+            commands: Vec::new(),
             probe_attempts: 0,
             next_id: 0,
         }

@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, Node};
 use crate::fair_runs;
 use crate::kernel::faults::{Fault, FaultMode};
 use crate::kernel::ids::HostId;
+use crate::operations;
 use crate::probe_faults::ProbeFaults;
 use crate::probe_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
@@ -260,6 +261,8 @@ pub(crate) fn run_one(
     if mode == FaultMode::Replicated {
         replicated_runs::configure(seed, &mut generator);
     }
+    let has_operations = seed & operations::SEED_BIT != 0;
+    generator.cluster.key |= has_operations;
     let mut world = generator.cluster.build(seed, detail);
     let beat = generator.cluster.heartbeat;
     // A fenced host is powered on again, automatically or by an administrator.
@@ -268,6 +271,9 @@ pub(crate) fn run_one(
     world.run_for(beat * 8);
     if mode == FaultMode::Replicated {
         replicated_runs::plan_faults(seed, &mut world, beat, beat * FAULT_BEATS);
+    }
+    if has_operations {
+        operations::schedule(&mut world, seed, beat, &generator.voters, beat * FAULT_BEATS);
     }
     generator.inject_until(&mut world, beat * FAULT_BEATS);
     world.run_for(beat * SETTLE_BEATS);
@@ -290,6 +296,9 @@ pub(crate) fn run_one(
     let since = world.now();
     let steady = beat * MIN_UPTIME_BEATS;
     let live = |world: &mut World| {
+        if has_operations {
+            operations::lift_all(world, beat);
+        }
         world.try_until(beat * RECOVERY_BEATS + RECOVERY_EXTRA + steady, |world| world.has_run_for(steady)).is_some()
     };
     let mut lives = live(&mut world);
@@ -298,6 +307,7 @@ pub(crate) fn run_one(
         world.reset_cluster(&roles, &off, beat);
         lives = live(&mut world);
     }
+    operations::verify(&mut world);
     let last_start = world.kernel.exclusions().map(|of| of.since()).max().unwrap_or_default();
     let recovered_in = last_start.saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
     let failure = match lives {

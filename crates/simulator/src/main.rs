@@ -15,6 +15,7 @@
 //!   `rule_scenarios`: scripted scenarios for single rules. `probe_runs`: the guarantees of health probes.
 //! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
+//! - `operations`: random stops and drains, and their guarantee.
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
 
@@ -31,6 +32,7 @@ mod legacy_fault_plans;
 #[cfg(test)]
 mod legacy_runs;
 mod maintenance;
+mod operations;
 mod probe_faults;
 mod probe_runs;
 mod process;
@@ -89,6 +91,7 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --beyond       add faults outside the lease's guarantee; two primaries are counted but are not a failure
   --replicated   simulate one database with writing clients, and check that no acknowledged write is lost
   --mixed        use only the seeds that combine fencing with wrong configurations (one in 28)
+  --operations   add stop, start, restart, drain and undrain (sets bit 48 of the seeds)
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
   --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;
@@ -115,6 +118,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
         mutation: None,
         resources: None,
     };
+    let mut seed_bits = 0;
     while let Some(arg) = args.next() {
         let mut number = || -> Result<String, String> { args.next().ok_or(format!("{arg} needs a value")) };
         let wrong = |value: String| format!("{arg} {value}: not a number");
@@ -127,6 +131,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--fair" => options.mode = FaultMode::Fair,
             "--beyond" => options.mode = FaultMode::Beyond,
             "--replicated" => options.mode = FaultMode::Replicated,
+            "--operations" => seed_bits = operations::SEED_BIT,
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: unknown option")),
@@ -135,5 +140,6 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
     if options.mode == FaultMode::Replicated && options.resources.is_some() {
         return Err("--replicated simulates one resource; omit --resources".to_string());
     }
+    options.seed |= seed_bits;
     Ok(options)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hastmon_core::config::Config;
 use hastmon_core::health::ProbeKind;
 use hastmon_core::types::Role;
+use hastmon_core::wire::operation::Operation;
 
 use crate::kernel::ids::HostId;
 use crate::kernel::probes::TargetBehaviour;
@@ -83,6 +84,8 @@ pub(crate) enum Fault {
     PauseResource(HostId, Option<Duration>),
     /// An operator ends the pause.
     ResumeResource(HostId),
+    /// An operator stops, starts or restarts the resources, or drains or undrains a node.
+    Operate(HostId, Operation),
     /// The node's configuration gets a different voter set.
     Voters(HostId, u32, Box<Config>),
     /// Like `Voters`, but the administrator reverts the change at once if the reload is refused.
@@ -154,6 +157,7 @@ impl Fault {
             Self::DiskSlow(_, slow) => (!slow.is_zero()).then_some("slow disks"),
             Self::SetRole(..) => Some("role commands"),
             Self::Switchover(..) => Some("switchovers"),
+            Self::Operate(..) => Some("cluster-wide commands"),
             Self::Force(_) => Some("forced primaries"),
             Self::PauseResource(..) => Some("paused resources"),
             Self::Voters(..) | Self::TryVoters(..) => Some("membership changes"),

@@ -69,6 +69,7 @@ impl World {
             Fault::DiskSlow(host, slow) => self.kernel.host_mut(host).disk.slow = slow,
             Fault::Store(host, fault) => self.kernel.apply_store_fault(host, fault),
             Fault::SetRole(..)
+            | Fault::Operate(..)
             | Fault::Force(_)
             | Fault::PauseResource(..)
             | Fault::ResumeResource(_)
@@ -88,6 +89,11 @@ impl World {
             Fault::SetRole(host, role) => {
                 let resources = self.kernel.resources().map(|resource| resource.name()).collect();
                 self.notify_daemon(host, ProcessEvent::Control(Request::SetRole { role, resources, force: false }));
+            }
+            Fault::Operate(host, operation) => {
+                let resources = self.kernel.resources().map(|resource| resource.name()).collect();
+                let request = Request::Operate { resources, operation, by: "operator".to_string() };
+                self.notify_daemon(host, ProcessEvent::Control(request));
             }
             Fault::Force(host) => {
                 let resources = vec![RESOURCE.to_string()];
