@@ -81,7 +81,8 @@ fn holder(now: Instant, of: &Supervisor) -> Option<&str> {
 
 fn add_removed(preview: &mut Preview, now: Instant, old: &Supervisor) {
     let name = &old.settings().name;
-    preview.effects.insert(name.clone(), if old.runs_here() { Effect::Stopped } else { Effect::Removed });
+    let is_here = holder(now, old) == Some(old.inbound().me());
+    preview.effects.insert(name.clone(), if is_here { Effect::Stopped } else { Effect::Removed });
     let Some(node) = holder(now, old) else { return };
     preview.removed_from.insert(name.clone(), node.to_string());
     if old.is_paused() {

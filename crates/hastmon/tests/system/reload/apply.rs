@@ -171,9 +171,9 @@ fn interrupted_rename_excludes_other_runs_and_can_be_repeated() {
     let lab = cluster();
     lab.before_hook("a", "stop", "for _ in $(seq 500); do [ -e \"$lab/go\" ] || sleep 0.1; done");
     edit(&lab, "b", "resource res", "resource new");
-    expect(&lab, "b", "apply --dry-run", 0, "res: will be STOPPED on a");
     let mut first = command(&lab, "b", "apply --yes").stdout(Stdio::null()).spawn().unwrap();
     lab.wait_call("a", "stop res", 1);
+    expect(&lab, "b", "apply --dry-run", 0, "res: will be STOPPED on a");
     expect(&lab, "b", "apply --yes", 1, "another apply is running on this node");
     edit(&lab, "w", "attempts 5", "attempts 6");
     expect(&lab, "w", "apply --yes", 1, "another apply is running on b");
