@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::browser::Browser;
-use super::{address, config_with_http, start, switch_over, three_nodes};
+use super::{address, config_with_http, switch_over, three_nodes};
+use crate::support::plan::Plan;
 use crate::support::time::wait_for;
 
 #[test]
@@ -49,11 +50,15 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
 
 #[test]
 fn page_with_200_resources_puts_the_exception_first_and_works_by_keyboard() {
-    let names = (0..200).map(|number| format!("site{number}"));
-    let plan = three_nodes().files().resources(names).set("heartbeat_interval", "5");
-    let lab = start(plan.set("timeout", "30").set("lease", "60").set("stop_timeout", "30"));
     let Some(mut browser) = Browser::new() else { return };
-    browser.open(&format!("http://{}/", address(&lab, "b")));
+    // One node and rare heartbeats, so that the scripts leave processor time for the browser and for other tests.
+    let plan = Plan::new(&["a"]).lease().files().resources((0..200).map(|number| format!("site{number}")));
+    let lab = plan.set("heartbeat_interval", "30").set("timeout", "60").set("stop_timeout", "30").loopback();
+    lab.write_config(&config_with_http(&lab));
+    lab.start("a");
+    lab.role("a", "primary");
+    wait_for("all resources run", || lab.running("a") == 200);
+    browser.open(&format!("http://{}/", address(&lab, "a")));
     browser.wait_text(".totals", "200 running");
     lab.ctl("a", &["pause", "site150"]);
     browser.wait_text(".resource", "site150 Paused");
