@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::eligibility::{CopyFacts, is_eligible_peer};
+use crate::event::RoleReason;
 use crate::lease::in_sync::voter::is_first_start;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
@@ -18,6 +19,8 @@ use crate::types::{Role, State};
 
 /// After the primary is lost, replicas get this long to report their final positions.
 const FINAL_POSITION_WAIT: Duration = Duration::from_millis(500);
+/// A node that has released the lease and is known to have more data gets this long to reconnect in its new role.
+const RECONNECT_WAIT: Duration = Duration::from_secs(5);
 /// A more advanced replica gets this many heartbeats to win, beyond the time in which votes can still be bound.
 const HEAD_START_BEATS: u32 = 3;
 /// Asynchronous replication: a holder waits this long for a node that has more data but is not ready to take over.
@@ -92,19 +95,23 @@ impl Supervisor {
     /// Asynchronous replication: a holder is not promoted while a reachable member has more data. A switchover therefore
     /// loses nothing: if the target cannot get the rest, the resource returns to the old primary.
     fn check_final_position(&self, now: Instant, set: &InSyncSet) -> Result<(), Obstacle> {
-        let Some((since, _)) = self.since.as_ref().filter(|_| self.role == Role::Primary && self.holds_lease(now))
+        let Some((since, reason)) = self.since.as_ref().filter(|_| self.role == Role::Primary && self.holds_lease(now))
         else {
             return Ok(());
         };
         let (own, waited) = (self.copy_report().and_then(|report| report.position), now.since(*since));
-        for (node, status) in self.recent_copies(now) {
+        // A node that has released the lease is alive, but both nodes change roles and must reconnect.
+        let is_released = matches!(reason, RoleReason::LeaseReleased);
+        for node in self.data_nodes() {
+            let older = || self.status_within(now, node, Duration::MAX).filter(|_| is_released);
+            let Some(status) = self.recent_status(now, node).or_else(older) else { continue };
             let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
             let has_more = report.position > own && report.state != CopyState::Failed;
             if has_more && waited >= FINAL_POSITION_WAIT && self.is_eligible_node(node) {
                 return Err(Obstacle::Unfit(format!("{node} has writes that did not reach this node")));
             }
-            let is_reached =
-                waited < FINAL_POSITION_WAIT || self.quorum().is_some_and(|quorum| quorum.is_connected(node));
+            let grace = if is_released && has_more { RECONNECT_WAIT } else { FINAL_POSITION_WAIT };
+            let is_reached = waited < grace || self.quorum().is_some_and(|quorum| quorum.is_connected(node));
             if (has_more || report.state == CopyState::Writable) && is_reached && waited < MORE_DATA_WAIT {
                 return Err(Obstacle::Pending(format!("the last writes of {node} have not arrived yet")));
             }

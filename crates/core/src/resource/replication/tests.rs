@@ -276,6 +276,20 @@ fn asynchronous_switchover_returns_if_the_target_lacks_the_last_writes() {
 }
 
 #[test]
+fn asynchronous_target_that_lacks_writes_waits_for_a_slow_reconnection() {
+    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication async"));
+    cluster.net.nodes[A].host.slow = Some((Hook::Stop, ms(2000)));
+    cluster.stores[A].offset += 5;
+    cluster.stores[B].is_cut_off = true;
+    cluster.switch_over(A, "b");
+    cluster.run(1900);
+    cluster.net.until(ms(3000), |net| net.resource(B, RESOURCE).role() == Role::Primary);
+    cluster.net.cut_off(A);
+    cluster.run(3000);
+    assert_eq!(cluster.net.calls(B, Hook::Start), 0, "{:?}", cluster.net.events(B));
+}
+
+#[test]
 fn restart_of_any_daemon_keeps_the_primary_and_the_set() {
     let mut cluster = Cluster::running("witness", DATABASE);
     for at in [A, B, C] {
