@@ -43,15 +43,18 @@ fn daemon_and_worker(lab: &Lab, node: &str) -> [i32; 2] {
     [lab.pid(node), lab.res(node).worker.expect("it has a worker")]
 }
 
+/// The daemon has the secret in its key, and in the text of the configuration that it keeps for a rollback.
+const IN_DAEMON: usize = 2;
+
 #[test]
-fn daemon_memory_holds_one_copy_of_the_secret_and_none_after_replacement() {
+fn daemon_memory_holds_no_stray_copy_of_the_secret_and_none_after_replacement() {
     let lab = Plan::new(&["a", "b", "w"]).in_resource(&key_line(SECRET)).loopback();
     lab.run_standard();
     for node in ["a", "b", "w"] {
         let processes = daemon_and_worker(&lab, node);
 
-        wait_for(&format!("the daemon of {node} alone has the secret once"), || {
-            processes.map(|pid| copies(pid, SECRET)) == [1, 0]
+        wait_for(&format!("the daemon of {node} alone has the secret"), || {
+            processes.map(|pid| copies(pid, SECRET)) == [IN_DAEMON, 0]
         });
     }
     lab.write_config(&lab.standard_config().replace(SECRET, NEW_SECRET));
@@ -61,7 +64,8 @@ fn daemon_memory_holds_one_copy_of_the_secret_and_none_after_replacement() {
     for node in ["a", "b", "w"] {
         let processes = daemon_and_worker(&lab, node);
         wait_for(&format!("no process of {node} has the old secret"), || {
-            processes.map(|pid| copies(pid, SECRET)) == [0, 0] && processes.map(|pid| copies(pid, NEW_SECRET)) == [1, 0]
+            processes.map(|pid| copies(pid, SECRET)) == [0, 0]
+                && processes.map(|pid| copies(pid, NEW_SECRET)) == [IN_DAEMON, 0]
         });
     }
     assert_eq!((lab.count("a", "start res"), lab.res("a").remotes[0].1.as_deref()), (1, Some("connected")));
@@ -204,7 +208,7 @@ fn no_worker_has_the_key_in_memory() {
     lab.role("a", "secondary");
     let worker = |name: &str| lab.worker("a", &format!("hastmon: {name} (secondary)"));
     wait_for("both have a worker", || worker("one").is_some() && worker("two").is_some());
-    wait_for("the daemon has the secret", || copies(lab.pid("a"), SECRET) == 1);
+    wait_for("the daemon has the secret", || copies(lab.pid("a"), SECRET) == IN_DAEMON);
     assert_stays(Duration::from_secs(1), "its workers have not", || {
         ["one", "two"].map(|name| copies(worker(name).unwrap(), SECRET)) == [0, 0]
     });
