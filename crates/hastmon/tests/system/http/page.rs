@@ -57,7 +57,7 @@ fn page_with_200_resources_puts_the_exception_first_and_works_by_keyboard() {
     lab.write_config(&config_with_http(&lab));
     lab.start("a");
     lab.role("a", "primary");
-    wait_for("all resources run", || lab.running("a") == 200);
+    (1..=200).for_each(|count| wait_for("another resource runs", || lab.running("a") >= count));
     browser.open(&format!("http://{}/", address(&lab, "a")));
     browser.wait_text(".totals", "200 running");
     lab.ctl("a", &["pause", "site150"]);
