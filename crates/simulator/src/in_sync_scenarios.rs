@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hastmon_core::config::ReplicationMode;
 use hastmon_core::lease::rules::Rule;
+use hastmon_core::types::Role;
 use hastmon_replica::Goal;
 
 use crate::cluster::Cluster;
 use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
-use crate::kernel::scripts::Behaviour;
 use crate::trace::TraceLevel;
 use crate::world::World;
 
@@ -34,7 +34,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
         Rule::FirstCommit => new_primary_cannot_commit,
         Rule::CommitRemoval => removal_cannot_commit,
         Rule::CatchUp => replica_is_lost_while_joining,
-        Rule::HeardPeer => return_goes_unnoticed,
+        Rule::HeardPeer => peer_leaves_unheard,
         _ => return None,
     };
     let mut cluster = Cluster::three().with_lease();
@@ -124,14 +124,17 @@ fn replica_is_lost_while_joining(world: &mut World) {
     world.apply(Fault::PowerLoss(A));
 }
 
-/// Of two hosts, the replica's daemon returns and hears the primary, which still takes it to be off. The network fails,
-/// the primary continues alone, and the replica fences it.
-fn return_goes_unnoticed(world: &mut World) {
+/// Of two hosts, the fenced one returns but cannot read its record at first. It therefore misses its peer's set, and
+/// learns only that the peer has shut down.
+fn peer_leaves_unheard(world: &mut World) {
+    world.apply(Fault::PowerLoss(A));
+    write(world);
+    world.apply(Fault::DiskFails(A, true));
+    world.apply(Fault::Boot(A));
+    world.run_for(LONG / 4);
     world.apply(Fault::StopDaemon(B));
     world.run_for(LONG / 4);
-    world.kernel.host_mut(A).script_profile.fence = Behaviour::Fails(1);
-    world.apply(Fault::StartDaemon(B));
-    let contact = world.kernel.rng.between((Duration::ZERO, Duration::from_millis(100)));
-    world.run_for(contact);
-    world.isolate(B);
+    world.apply(Fault::DiskFails(A, false));
+    world.run_for(LONG / 4);
+    world.apply(Fault::SetRole(A, Role::Primary));
 }

@@ -23,8 +23,8 @@ const RECOVERY_BEATS: u32 = 60;
 const RECOVERY_EXTRA: Duration = Duration::from_secs(40);
 /// After a single fault in a healthy cluster, writes resume within the hold, this many heartbeats and `FAILOVER_EXTRA`.
 const FAILOVER_BEATS: u32 = 8;
-/// Covers the loss of a replica's connection, and a rebuild that `replication strict` may have to wait for.
-const FAILOVER_EXTRA: Duration = Duration::from_secs(8);
+/// Covers the 10 s for which a connected replica may stall, and a rebuild that `replication strict` may have to wait for.
+const FAILOVER_EXTRA: Duration = Duration::from_secs(14);
 /// The operator's last repairs are over after this many heartbeats.
 const SETTLE_BEATS: u32 = 22;
 

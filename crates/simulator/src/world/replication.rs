@@ -25,6 +25,15 @@ impl World {
         files.record.as_ref().filter(|_| !files.is_damaged)?.in_sync.as_ref()
     }
 
+    /// Whether `host` has the last record that the resource was ever replicated. Without it, the cluster looks new.
+    pub(super) fn has_last_set(&self, host: HostId) -> bool {
+        let has_set = |host: HostId| self.recorded_set(host).is_some_and(|set| set.version > 0);
+        let voters = &self.kernel.host(host).config.resources[0].nodes;
+        let mut others =
+            self.kernel.hosts.iter().enumerate().filter(|(at, other)| *at != host.0 && voters.contains(&other.name));
+        self.recorded_set(host).is_some() && !others.any(|(at, _)| has_set(HostId(at)))
+    }
+
     /// Whether `voter` has recorded the present copy on `host` as a member.
     pub(crate) fn is_member(&self, voter: HostId, host: HostId) -> bool {
         let found = self.recorded_set(voter).zip(self.data(host));

@@ -45,6 +45,7 @@ impl World {
             | Fault::Freeze(host, FreezeTarget::Daemon) => (*host, true, false),
             // These faults are short, so daemon and worker both continue soon.
             Fault::Freeze(host, FreezeTarget::All) | Fault::Pause(host) => (*host, true, true),
+            Fault::LoseRecords(host) | Fault::DiskDamaged(host) if self.has_last_set(*host) => return true,
             // If all records are lost at once, no node knows of a lease that may still run. A pinned vote is bound for
             // longer than a voter without a record waits. The record also stores the last voter set: nodes that lose it
             // and get an old node list could form a quorum of that list.
