@@ -87,7 +87,7 @@ fn an_error_names_the_habit_from_another_format() {
         ("- unit nginx", "YAML"),
         ("fence '/x y'", "double quotes"),
         ("fence \u{201c}/x\u{201d}", "double quotes"),
-        ("address 192.0.2.10/24 dev eth0", "without `dev`"),
+        ("address 192.0.2.10/24 dev eth0", "leave out `dev`"),
         ("virtual_ipaddress { 192.0.2.10/24 }", "keepalived"),
         ("advert_int 1", "heartbeat_interval"),
         ("primitive ip ocf:heartbeat:IPaddr2", "Pacemaker"),

@@ -56,6 +56,9 @@ const DEPENDENT: [&[Name]; 2] = [
     &[Name::Lease, Name::Timeout, Name::FenceShared, Name::MaxLag],
 ];
 
+/// Settings that decide whether a resource has a script or parts. Other defaults depend on that, so these come first.
+const LEADING: [&[Name]; 2] = [&[Name::Replication], &[Name::Exec]];
+
 /// Daemon-wide settings.
 const DAEMON_SETTINGS: [Name; 13] = [
     Name::Control,
@@ -101,12 +104,12 @@ pub fn short(files: &ConfigFiles) -> Result<ShortConfig, ShortenError> {
 fn write(mut draft: Draft, wanted: &ResolvedCluster, names: &[NodeName], input: &ConfigFiles) -> Option<ShortConfig> {
     draft.write_keys(wanted);
     draft.write_daemon(wanted, &read(&draft, names, input));
-    let is_dependent = |name: Name| DEPENDENT.iter().any(|round| round.contains(&name));
+    let has_round = |name: Name| LEADING.iter().chain(&DEPENDENT).any(|round| round.contains(&name));
     let has_value = |name: Name| !matches!(name, Name::Nodes | Name::Failback | Name::Secret | Name::Key | Name::On);
     let of_resource = PARAMETERS.iter().filter(|parameter| parameter.is_allowed(Scope::Resource));
     let others: Vec<Name> =
-        of_resource.map(|parameter| parameter.name).filter(|name| has_value(*name) && !is_dependent(*name)).collect();
-    for round in [others.as_slice()].into_iter().chain(DEPENDENT) {
+        of_resource.map(|parameter| parameter.name).filter(|name| has_value(*name) && !has_round(*name)).collect();
+    for round in LEADING.into_iter().chain([others.as_slice()]).chain(DEPENDENT) {
         let found = read(&draft, names, input);
         round.iter().for_each(|name| draft.write_setting(*name, wanted, &found));
     }
