@@ -666,6 +666,7 @@ fn resource_of(request: &Request) -> Option<String> {
         Request::SetRole { .. }
         | Request::Switchover { .. }
         | Request::Operate { .. }
+        | Request::Replica { .. }
         | Request::Pause { .. }
         | Request::Resume { .. }
         | Request::Status { .. }

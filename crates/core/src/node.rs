@@ -174,7 +174,6 @@ impl Daemon {
 
     /// Dispatches an input to its handler.
     fn dispatch(&mut self, step: &mut DaemonStep<'_>, input: Input) {
-        let now = step.now;
         match input {
             Input::Timer => {}
             Input::Message { conn, client, message, unix_now_s, random } => {
@@ -207,8 +206,8 @@ impl Daemon {
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
-            Input::WorkerReport(id, account) => {
-                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_report(cx, account))
+            Input::WorkerReport(id, report) => {
+                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_report(cx, report))
             }
             Input::Legacy(id, legacy_input) => self.with_worker(step, id, |supervisor, cx| {
                 supervisor.update_role(cx, |machine| machine.on_legacy(legacy_input))
@@ -219,10 +218,7 @@ impl Daemon {
             }
             Input::FenceAgentChecked { node, fault } => self.on_fence_agent_checked(step, node, fault),
             Input::FencePrechecked { resource, node, cut_off } => {
-                if cut_off.is_some() {
-                    self.common.shared_fence.end_run(now, &resource, &node, false);
-                }
-                self.with_named(step, &resource, |supervisor, cx| supervisor.on_fence_precheck(cx, node, cut_off));
+                self.on_fence_precheck(step, &resource, node, cut_off)
             }
             Input::FenceExited { resource, node, exit, output } => {
                 self.on_fence_exited(step, &resource, node, exit, output)
@@ -230,7 +226,7 @@ impl Daemon {
             Input::WorkerStarted(id, pid) => self.on_worker_started(step, id, pid),
             Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, step.out),
             Input::LinkReply(id, message) => self.on_link_reply(step, id, &message),
-            Input::LinkLost(id, loss) => self.common.links.on_lost(now, id, loss),
+            Input::LinkLost(id, loss) => self.common.links.on_lost(step.now, id, loss),
             Input::PathReport(by, report) => self.on_path_report(step, by, report),
             Input::StatusFinished(all) => all.into_iter().for_each(|checked| self.on_checked(step, checked)),
             Input::WorkerExited(id, exit) => self.on_worker_exited(step, id, exit),
@@ -249,6 +245,13 @@ impl Daemon {
             }
             Input::Stop => self.on_stop(step),
         }
+    }
+
+    fn on_fence_precheck(&mut self, step: &mut DaemonStep<'_>, resource: &str, node: String, cut_off: Option<String>) {
+        if cut_off.is_some() {
+            self.common.shared_fence.end_run(step.now, resource, &node, false);
+        }
+        self.with_named(step, resource, |supervisor, cx| supervisor.on_fence_precheck(cx, node, cut_off));
     }
 
     fn on_fence_exited(

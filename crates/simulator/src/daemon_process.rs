@@ -102,7 +102,7 @@ impl DaemonProcess {
         let first = std::mem::take(&mut self.startup_actions);
         let mut life = self.execute_all(kernel, first, may_crash);
         self.legacy.values_mut().for_each(|legacy| legacy.handle(kernel, &event));
-        let mut own = self.to_input(kernel, event);
+        let mut own = self.input_for(kernel, event);
         while life == ProcessStatus::Running
             && let Some(input) = own.take().or_else(|| self.next_legacy_input())
         {
@@ -126,7 +126,7 @@ impl DaemonProcess {
         actions
     }
 
-    fn to_input(&mut self, kernel: &mut Kernel, event: ProcessEvent) -> Option<Input> {
+    fn input_for(&mut self, kernel: &mut Kernel, event: ProcessEvent) -> Option<Input> {
         match event {
             ProcessEvent::Wake(generation) => self.waker.is_current(generation).then_some(Input::Timer),
             ProcessEvent::Accepted(end) => self.accept(kernel, end),

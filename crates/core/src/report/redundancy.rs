@@ -185,14 +185,18 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = format!("hastmonctl role secondary {} there", settings.name);
     idle.into_iter().filter(|_| successors == 0).for_each(|node| add_problem(node, ProblemKind::RoleInit, &next));
-    let lost = problems.iter().filter(|problems| problems.what == ProblemKind::NoVote).count();
-    let spare_votes = quorum.reachable_after_restart().saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX));
-    let spare_votes = spare_votes.checked_sub(votes_needed(supervisor));
+    let spare_votes = count_spare_votes(supervisor, quorum.reachable_after_restart(), &problems);
     let may_fail = spare_votes.unwrap_or(0).min(successors);
     let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());
     let may_fail = if is_running_unpaused(now, supervisor) { may_fail } else { 0 };
     let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
     Some(Redundancy { spare_votes, may_fail, problems, has_rejected_peer, missing })
+}
+
+/// How many of the `reachable` voters may fail. `None` if too few of them can vote.
+fn count_spare_votes(supervisor: &Supervisor, reachable: u32, problems: &[NodeProblem]) -> Option<u32> {
+    let lost = problems.iter().filter(|problem| problem.what == ProblemKind::NoVote).count();
+    reachable.saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX)).checked_sub(votes_needed(supervisor))
 }
 
 /// Whether the resource is running on some node and is not paused, so that a takeover is possible.

@@ -355,7 +355,7 @@ impl Inbound {
         match message {
             PeerMessage::Heartbeat { seq, state, voters, vote_request, shared, pause, pinned_votes, .. } => {
                 self.fence.set_has_left(&node, false);
-                let again = PeerMessage::Heartbeat {
+                peer.last_heartbeat = Some(PeerMessage::Heartbeat {
                     seq,
                     state,
                     voters,
@@ -364,12 +364,8 @@ impl Inbound {
                     pause: pause.clone(),
                     pinned_votes,
                     replica: None,
-                };
-                peer.last_heartbeat = Some(again);
-                // The settings are usually equal to ours, so share the allocation.
-                let shared =
-                    shared.map(|theirs| if theirs == settings.shared { settings.shared.clone() } else { theirs });
-                peer.shared = shared.or(peer.shared.take());
+                });
+                peer.update_shared(shared, settings);
                 peer.state = state;
                 (peer.pause, peer.pinned_votes) = (pause, pinned_votes);
                 peer.is_holder = vote_request.as_ref().is_some_and(|vote_request| vote_request.kind == VoteKind::Renew)

@@ -261,8 +261,8 @@ fn leaving_resource_refuses_new_sessions_and_closes_existing_ones() {
     assert!(bench.is_closed(b) && bench.exits());
 }
 
-#[test]
-fn every_message_is_handled_in_every_role_and_stage() {
+/// Messages of node b with extreme values.
+fn extreme_messages() -> [PeerMessage; 9] {
     let longest = Duration::from_micros(u64::MAX);
     let voters = crate::lease::Voters::new(["a", "b", "c"].map(String::from)).digest();
     let beat = |kind| {
@@ -290,7 +290,7 @@ fn every_message_is_handled_in_every_role_and_stage() {
             replica: None,
         }
     };
-    let messages = [
+    [
         beat(VoteKind::Vote),
         beat(VoteKind::Renew),
         PeerMessage::Heartbeat {
@@ -321,7 +321,12 @@ fn every_message_is_handled_in_every_role_and_stage() {
         }),
         PeerMessage::Fenced { node: "b".to_string(), epoch: u64::MAX },
         PeerMessage::Fenced { node: "c".to_string(), epoch: 0 },
-    ];
+    ]
+}
+
+#[test]
+fn every_message_is_handled_in_every_role_and_stage() {
+    let messages = extreme_messages();
     for role in Role::ALL {
         for theirs in Role::ALL {
             for stage in 0..4 {

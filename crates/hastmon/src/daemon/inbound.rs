@@ -167,7 +167,7 @@ impl InboundConnections {
         };
         let local = configure_stream(&stream).and_then(|()| stream.local_addr()).ok()?;
         let message = Ok((Version::V1, first, ClientStream::Network(stream), slot));
-        self.to_input(FirstMessage { conn, client: Client::Network { peer, local }, message })
+        self.input_for(FirstMessage { conn, client: Client::Network { peer, local }, message })
     }
 
     /// Serves the metrics to any client that reaches the address, a few at a time.
@@ -186,7 +186,7 @@ impl InboundConnections {
     }
 
     /// Converts a first message into an input for the core.
-    pub(super) fn to_input(&mut self, first: FirstMessage) -> Option<Input> {
+    pub(super) fn input_for(&mut self, first: FirstMessage) -> Option<Input> {
         let FirstMessage { conn, client, message } = first;
         match (message, client) {
             (Ok((_, message, stream, slot)), _) if slot.is_reader && !is_read_only(&message) => {

@@ -232,7 +232,7 @@ impl Shell {
                 _ = signals.terminate.recv() => stop(&mut stopping),
                 _ = signals.interrupt.recv() => stop(&mut stopping),
                 _ = signals.hangup.recv() => Some(Input::Hangup),
-                Some(event) = inbox.recv() => match self.to_input(&daemon, event) {
+                Some(event) = inbox.recv() => match self.input_for(&daemon, event) {
                     Some(input) => Some(input),
                     None => continue,
                 },
@@ -329,7 +329,7 @@ impl Shell {
         self.housekeeping_due = clock::now();
     }
 
-    fn to_input(&mut self, daemon: &Daemon, loop_event: LoopEvent) -> Option<Input> {
+    fn input_for(&mut self, daemon: &Daemon, loop_event: LoopEvent) -> Option<Input> {
         match loop_event {
             LoopEvent::Input(input) => {
                 match &input {
@@ -388,7 +388,7 @@ impl Shell {
                 self.inbound.accept(daemon, accepted).and_then(|input| self.take_call(daemon, input))
             }
             LoopEvent::FirstMessage(heard) => {
-                self.inbound.to_input(heard).and_then(|input| self.take_call(daemon, input))
+                self.inbound.input_for(heard).and_then(|input| self.take_call(daemon, input))
             }
             LoopEvent::Call(call) => self.route_call(daemon, *call),
             LoopEvent::Validated(validated) => {

@@ -184,11 +184,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         // Do this after starting the threads that need no realtime priority, and before the thread that writes votes.
         log::keep_thread();
         let starter = Rc::new(Starter::new()?);
-        if config.realtime
-            && let Err(why) = realtime::begin()
-        {
-            ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
-        }
+        enable_realtime(config.realtime);
         let events = EventSink::new(history, &previous.workers, Notifier::new(to_loop.clone(), Rc::clone(&starter)));
         let feeder = FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter));
         let options = process_options(args, limit.inherited);
@@ -235,6 +231,13 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     }
     previous.end();
     end
+}
+
+/// Applies `realtime on`. The daemon keeps running if the system refuses it.
+fn enable_realtime(is_wanted: bool) {
+    if is_wanted && let Err(why) = realtime::begin() {
+        ::log::warn!("realtime on: {why}; without it a busy machine may look like a dead one to the others");
+    }
 }
 
 /// Starts the tasks that look after parts. Returns what wakes them: for a change of parts, and for a reload.

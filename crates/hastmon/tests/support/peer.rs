@@ -332,7 +332,7 @@ impl Session {
     }
 
     /// Waits and returns whether the secondary has closed both connections.
-    pub(crate) fn is_closed_by_peer(mut self) -> bool {
+    pub(crate) fn wait_closed_by_peer(mut self) -> bool {
         self.first.receive().is_none() && self.second.receive().is_none()
     }
 }

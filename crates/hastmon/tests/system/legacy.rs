@@ -145,7 +145,7 @@ fn secondary_drops_a_primary_that_is_silent_for_two_heartbeats() {
     lab.role("b", "secondary");
     let mut session = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
     assert!(session.heartbeat(STOPPED).is_some());
-    assert!(session.is_closed_by_peer());
+    assert!(session.wait_closed_by_peer());
     lab.wait_call("b", "disconnect res", 1);
 }
 
@@ -157,7 +157,7 @@ fn secondary_drops_its_current_primary_for_a_new_one() {
     let mut old = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
     assert!(old.heartbeat(STOPPED).is_some());
     let mut new = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
-    assert!(old.is_closed_by_peer());
+    assert!(old.wait_closed_by_peer());
     assert!(new.heartbeat(STOPPED).is_some());
     assert!(new.heartbeat(RUN).is_some());
 }

@@ -61,6 +61,13 @@ pub(super) struct InboundPeer {
 }
 
 impl InboundPeer {
+    /// Records the cluster-wide settings of the peer, if its heartbeat contains them.
+    pub(super) fn update_shared(&mut self, shared: Option<SharedSettings>, settings: &Resource) {
+        // The settings are usually equal to ours, so share the allocation.
+        let shared = shared.map(|theirs| if theirs == settings.shared { settings.shared.clone() } else { theirs });
+        self.shared = shared.or(self.shared.take());
+    }
+
     /// Whether the peer runs nothing and requests no vote.
     pub(super) fn is_idle(&self, state: State, request: Option<&VoteRequest>) -> bool {
         request.is_none() && (self.role == Role::Witness || state == State::Stopped)

@@ -99,11 +99,13 @@ fn nodes(args: &ImportArgs, hosts: &[Host], remarks: &mut Remarks) -> Vec<HostSp
     });
     let nodes: Vec<HostSpec> = args.hosts.iter().cloned().chain(guessed).collect();
     if nodes.len() > args.hosts.len() {
-        remarks.to_do("fill in the name (uname -n) and address of each host, or import again with --host NAME=ADDR.");
+        remarks
+            .add_task("fill in the name (uname -n) and address of each host, or import again with --host NAME=ADDR.");
     }
     if nodes.len() + args.witnesses.len() == 2 {
-        remarks
-            .to_do("two hosts alone cannot fail over. Add `witness NAME ADDRESS`, or a `fence_agent` line for each.");
+        remarks.add_task(
+            "two hosts alone cannot fail over. Add `witness NAME ADDRESS`, or a `fence_agent` line for each.",
+        );
     }
     for node in nodes.iter().skip(hosts.len()) {
         remarks.note(&format!(

@@ -19,7 +19,7 @@ impl Remarks {
         self.add(&format!("{LOSS} ({location}): {text}."));
     }
 
-    pub(super) fn to_do(&mut self, text: &str) {
+    pub(super) fn add_task(&mut self, text: &str) {
         self.add(&format!("{TO_DO}: {text}"));
     }
 

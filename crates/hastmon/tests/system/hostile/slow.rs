@@ -243,7 +243,7 @@ fn primary_that_stalls_in_the_middle_of_a_heartbeat_times_out() {
     let mut session = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
     assert!(session.heartbeat(RUN).is_some());
     session.send_part(RUN, 20);
-    assert!(session.is_closed_by_peer());
+    assert!(session.wait_closed_by_peer());
     wait_line(&lab, "b", "lost: no heartbeat for 2s");
     assert_eq!(log_lines(&lab, "b", "taking over"), Vec::<String>::new());
     assert!(closes_within(&connect_from(lab.ip("x"), lab.listen_address("b")), AT_ONCE));

@@ -68,7 +68,7 @@ fn cases() -> Vec<ReloadCase> {
             let mut session = Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).unwrap();
             assert!(session.heartbeat(peer::RUN).is_some());
             reload();
-            assert!(session.is_closed_by_peer(), "who is no remote any more is not served");
+            assert!(session.wait_closed_by_peer(), "who is no remote any more is not served");
             assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
             assert!(Session::open(lab.ip("c"), lab.listen_address("a"), "res", 0, None).is_ok());
         }),
