@@ -168,6 +168,7 @@ fn throughput_with_and_without_hastmon() {
     db.clients = clients::Clients::default();
     let pgbench = |args: &str| {
         let mut command = db.hosts.command("x", database::bin().join("pgbench").to_str().unwrap());
+        command.env("PGDATABASE", "postgres");
         let output =
             run(command.arg(format!("-h{}", database::address(primary))).arg("-Upostgres").args(args.split(' ')));
         assert_eq!(output.code, 0, "{output:?}");
