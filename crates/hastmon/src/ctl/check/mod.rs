@@ -137,7 +137,8 @@ pub(crate) fn check(
     if let Some(device) = &config.hardware_watchdog {
         checked.reset_after = hardware::check(device, checked.hardware_watchdog.take(), &mut checked.found);
     }
-    if !checked.daemon_answers && control.is_none() {
+    // The socket directory of a witness instance exists only while its unit runs.
+    if !checked.daemon_answers && control.is_none() && config.witness_instance.is_none() {
         control::look(&config.control, &config.statedir, &mut checked.found);
     }
     fence_agents::check(&config, run, &mut checked.found);
