@@ -52,6 +52,7 @@ impl Launcher {
             let tail = files::tail(&log, self.log_offset);
             let fatal = tail.lines().find_map(|line| line.split_once("PANIC:").or_else(|| line.split_once("FATAL:")));
             let reason = last_lines(fatal.map_or(&tail, |(_, reason)| reason));
+            let reason = if reason.is_empty() { "it logs no error, so something may be killing it" } else { &reason };
             format!("the server keeps exiting: {reason}; see {}", log.display())
         })
     }

@@ -98,7 +98,7 @@ pub(super) fn writers(instance: &Instance) -> Result<Vec<Pid>, String> {
 
 /// The processes that have this file as their standard input.
 pub(super) fn reading(input: &Path) -> Result<Vec<Pid>, String> {
-    matching(|pid| links_to(pid, "fd/0", input))
+    matching(|pid| links_to(pid, "fd/0", input) && is_on_this_host(pid))
 }
 
 pub(super) fn signal(processes: &[Pid], signal: Signal) {
@@ -139,8 +139,16 @@ fn is_of_server(instance: &Instance, pid: Pid) -> bool {
     fs::metadata(proc_file(pid, "")).is_ok_and(|process| process.uid() == instance.account.uid)
         && (links_to(pid, "fd/0", &instance.server_input())
             || (links_to(pid, "cwd", &instance.data) && is_postgres(pid)))
-        // A server in a container may have the same path and user.
-        && fs::read_link(proc_file(pid, "ns/pid")).ok() == fs::read_link("/proc/thread-self/ns/pid").ok()
+        && is_on_this_host(pid)
+}
+
+/// A process in a container may have the same paths and user. A sandboxed unit differs only in its mounts.
+fn is_on_this_host(pid: Pid) -> bool {
+    shares_namespace(pid, "ns/pid") && (shares_namespace(pid, "ns/mnt") || shares_namespace(pid, "ns/net"))
+}
+
+fn shares_namespace(pid: Pid, link: &str) -> bool {
+    fs::read_link(proc_file(pid, link)).ok() == fs::read_link(Path::new("/proc/thread-self").join(link)).ok()
 }
 
 fn is_postgres(pid: Pid) -> bool {
