@@ -4,10 +4,11 @@ mod disk;
 
 use std::rc::Rc;
 
-use hastmon_core::config::{Config, Key};
+use hastmon_core::config::{Config, Key, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::node::Daemon;
 use hastmon_core::rollout::{ApplyLock, LOCK_TIME};
+use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use tokio::sync::oneshot;
 
@@ -16,6 +17,7 @@ use super::{LoopEvent, Shell, reload, seed};
 use crate::cluster::apply::{self, Report, Step};
 use crate::cluster::call::{Call, Caller, failure, json_of, with_json};
 use crate::config_file::snapshot::Snapshot;
+use crate::helper::probes;
 use crate::os::{clock, thread};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
@@ -130,9 +132,15 @@ impl Shell {
     fn validate(&self, daemon: &Daemon, files: Option<Snapshot>, salt: u64, reply: oneshot::Sender<List>) {
         let (disk, generation) = (self.disk(daemon), self.apply.generation);
         let known = daemon.resources().iter().map(|of| of.settings().name.clone()).collect();
-        let load = move || match files {
-            Some(files) => disk.validate(&files, &known),
-            None => disk.validate_own(),
+        let primaries = daemon.resources().iter().filter(|of| of.role() == Role::Primary);
+        let primaries: Vec<Resource> = primaries.map(|of| of.settings().clone()).collect();
+        let load = move || {
+            let (config, mut report) = match files {
+                Some(files) => disk.validate(&files, &known),
+                None => disk.validate_own(),
+            }?;
+            report.warnings.extend(primaries.iter().filter_map(|old| warn_of_new_probe(old, &config)));
+            Ok((config, report))
         };
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
@@ -148,6 +156,16 @@ impl Shell {
             drop(counted);
         });
     }
+}
+
+/// A mistyped probe takes a healthy service down, although the reload itself stops nothing.
+fn warn_of_new_probe(old: &Resource, config: &Config) -> Option<String> {
+    let new = config.resource(&old.name)?;
+    let (kind, probe) = probes::all(new).find(|added| probes::all(old).all(|known| known != *added))?;
+    Some(format!(
+        "{}: {kind} {} has not been tried, and can move or restart the resource if it fails. To try it, run hastmonctl check --run with the new file on that node",
+        old.name, probe.target
+    ))
 }
 
 /// Returns the node on which the operator runs `apply`. Even a validation runs programs that the configuration names,
