@@ -46,8 +46,8 @@ pub(super) struct Replicas {
     removed: BTreeMap<String, (Instant, Duration)>,
     /// With two voters: the peer cannot have changed the set without this node since they were last in contact.
     knows_peers_set: bool,
-    /// When a primary was last known to be writable.
-    led_at: Option<Instant>,
+    /// When another node was last known to be the writable primary, and its name.
+    last_leader: Option<(Instant, String)>,
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
     /// The status that was last sent at once, without the values that change all the time.
@@ -260,8 +260,8 @@ impl Supervisor {
     /// Wakes the role machine and the failure detector if the copy's fitness has changed, and sets the next check.
     fn update_copy_facts(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let (now, is_led) = (cx.now, self.leader(cx.now).is_some());
-        if is_led {
-            self.replicas.as_mut()?.led_at = Some(now);
+        if let Some(node) = self.leader(now).map(|(node, _)| node.to_string()) {
+            self.replicas.as_mut()?.last_leader = Some((now, node));
         }
         let facts = self.copy_facts(now);
         let is_blocked = self.role == Role::Secondary && (facts.bar.is_some() || self.has_better_copy_elsewhere(now));

@@ -164,9 +164,10 @@ impl Supervisor {
         });
         let all: Vec<Member> =
             known.iter().flat_map(|set| &set.members).filter(|member| *member != me).cloned().collect();
+        let old_primary = self.replicas.as_ref()?.last_leader.as_ref().map(|(_, node)| node);
         let can_follow = |member: &&Member| {
             let state = self.recent_status(now, &member.node).and_then(|status| status.state());
-            matches!(state, Some(CopyState::Standby | CopyState::Streaming))
+            matches!(state, Some(CopyState::Standby | CopyState::Streaming)) && old_primary != Some(&member.node)
         };
         let ready: Vec<Member> = all.iter().filter(can_follow).cloned().collect();
         let needs_one = ready.is_empty() && self.replication_mode() == Some(ReplicationMode::Strict);

@@ -200,7 +200,7 @@ impl Supervisor {
         if is_chosen || now >= limit {
             return false;
         }
-        let is_early = replicas.led_at.is_some_and(|at| now.since(at) < FINAL_POSITION_WAIT);
+        let is_early = replicas.last_leader.as_ref().is_some_and(|(at, _)| now.since(*at) < FINAL_POSITION_WAIT);
         let own = replicas.report().and_then(|report| report.position);
         let mut rivals = self.data_nodes().filter(|node| self.is_eligible_node(node));
         rivals.any(|node| {
