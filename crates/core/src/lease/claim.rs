@@ -633,7 +633,7 @@ impl Claim {
     }
 }
 
-/// The latest time that at least `count` of `untils` reach.
+/// Given the expiry times of votes, returns until when at least `count` of them are valid.
 fn nth_latest<'a>(untils: impl Iterator<Item = &'a Instant>, count: usize) -> Option<Instant> {
     let mut untils: alloc::vec::Vec<Instant> = untils.copied().collect();
     untils.sort_unstable_by(|a, b| b.cmp(a));

@@ -1,5 +1,5 @@
 //! Rules for two-node clusters, in which neither node has a quorum without the other. From the configuration alone,
-//! this module decides whether a resource has two nodes, and how its times and votes change if one node can fence the
+//! this module decides whether a resource has two nodes, and how its lease and votes change if one node can fence the
 //! other.
 
 use crate::config::{MAX_DURATION, Resource};

@@ -25,7 +25,7 @@ impl Supervisor {
         self.restrictions().why_barred(self.inbound.me())
     }
 
-    /// Takes over the newer ones of these values, records them, and sends them to the peers.
+    /// Adopts the stops and drains that are newer than this node's, records them, and sends them to the peers.
     pub(super) fn adopt_restrictions(&mut self, cx: &mut Context<'_>, heard: &Restrictions) {
         if heard.is_empty() || heard == self.restrictions() || self.is_legacy() {
             return;

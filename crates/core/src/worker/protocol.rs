@@ -31,7 +31,7 @@ pub struct Permit {
     pub budget: StopBudget,
 }
 
-/// A message from the daemon to a worker. Each one is answered with an [`WorkerReport`].
+/// A message from the daemon to a worker. Each one is answered with a [`WorkerReport`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerRequest {
     /// Sequence number, starting at 1 for each pair of daemon and worker.

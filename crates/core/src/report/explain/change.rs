@@ -128,6 +128,9 @@ impl Explainer<'_> {
 
     pub(super) fn change_secondary(&self) -> Vec<String> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        if self.supervisor.why_stay_secondary(self.now) == Some(StaysSecondary::Data) {
+            return self.detail.takeover_outlook.iter().map(|standby| format!("{me} {standby}.")).collect();
+        }
         let mut change = Vec::new();
         let limit = timing::silence_limit(settings);
         let absent = self.absent_holder();

@@ -13,7 +13,7 @@ use crate::types::Role;
 
 /// Hosts that are started together, by hand or when power returns, are all up within this time.
 const CLUSTER_START_TIME: Duration = Duration::from_secs(10);
-/// A preferred node gets a head start of a heartbeat divided by this value to request votes.
+/// The preferred node campaigns first. The others wait for the heartbeat interval divided by this number.
 const HEAD_START_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]

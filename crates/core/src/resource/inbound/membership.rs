@@ -65,7 +65,7 @@ impl Inbound {
             return Some(why);
         }
         let why = self.why_not_step(current, new, active)?;
-        // With two nodes, the lease can continue without a quorum, but a change cannot be based on that.
+        // One of two nodes can keep the lease alone, but changing the voters needs both.
         let off = self.fence.down_node().filter(|off| is_pair(current.len()) && current.contains(off));
         let next = if let Some(off) = off {
             alloc::format!(

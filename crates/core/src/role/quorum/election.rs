@@ -134,8 +134,8 @@ impl Quorum {
 
     /// Releases the votes of a lost round, and schedules a retry for when more may be free.
     pub(super) fn lose_round(&mut self, now: Instant, base: &mut RoleShared, retry_after: Option<Duration>) {
-        // Voters that wait because of their own records become free for all candidates at once. No random delay is
-        // added then, so the best candidate goes first.
+        // A voter without a trusted vote record ends its wait for all candidates at once. No random delay is added
+        // then, so the best candidate goes first.
         let waits =
             |(why, _): &(Refusal, Instant)| matches!(why, Refusal::NeverVoted { .. } | Refusal::UnsureOfRecord { .. });
         let has_rival = self.refusals.is_empty() || !self.refusals.values().all(waits);

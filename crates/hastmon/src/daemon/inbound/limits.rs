@@ -54,7 +54,7 @@ pub(super) struct ConnectionSlot {
     pub(super) is_reader: bool,
 }
 
-/// The connection counts.
+/// Counts the open connections of each group of clients, so that none exceeds its limit.
 #[derive(Debug)]
 pub(super) struct ConnectionLimits {
     /// Each connection holds a clone of its group's counter.

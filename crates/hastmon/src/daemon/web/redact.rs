@@ -36,8 +36,16 @@ const SAFE_ENDINGS: [&str; 20] = [
     "status",
 ];
 /// The beginnings of hastmon's own remarks in parentheses.
-const SAFE_REMARKS: [&str; 8] =
-    [" (reported by ", " (hastmonctl ", " (also ", " (os error ", " (uid ", " (pid ", " (restart ", " (replication strict)"];
+const SAFE_REMARKS: [&str; 8] = [
+    " (reported by ",
+    " (hastmonctl ",
+    " (also ",
+    " (os error ",
+    " (uid ",
+    " (pid ",
+    " (restart ",
+    " (replication strict)",
+];
 
 /// The fields of the status that hold names or fixed words.
 const PLAIN_FIELDS: [&str; 13] = [
@@ -88,7 +96,9 @@ fn up_to_remark(clause: &str) -> Option<&str> {
     let mut remarks = clause.match_indices(" (").filter_map(|(at, _)| clause.split_at_checked(at));
     let is_own = |before: &str, remark: &str| {
         let follows_count = before.ends_with(|last: char| last.is_ascii_digit());
-        follows_count || before.ends_with("starts have failed") || SAFE_REMARKS.iter().any(|safe| remark.starts_with(safe))
+        follows_count
+            || before.ends_with("starts have failed")
+            || SAFE_REMARKS.iter().any(|safe| remark.starts_with(safe))
     };
     remarks.find(|(before, remark)| !is_own(before, remark)).map(|(before, _)| before)
 }
