@@ -468,6 +468,20 @@ mod tests {
         any::<u32>().prop_map(|us| Duration::from_micros(us.into()))
     }
 
+    fn node() -> impl Strategy<Value = NodeDetail> {
+        let node = (text(), option::of(select(&Role::ALL[..])), option::of(select(&State::ALL[..])));
+        let last_report = option::of((select(&Role::ALL[..]), select(&State::ALL[..]), span()));
+        let node = (node, option::of(any::<i32>()), option::of(span()), last_report);
+        node.prop_map(|(texts, priority, connected_for, last_report)| NodeDetail {
+            node: texts.0,
+            role: texts.1,
+            state: texts.2,
+            priority,
+            connected_for,
+            last_report,
+        })
+    }
+
     fn detail() -> impl Strategy<Value = StatusDetail> {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
@@ -479,20 +493,9 @@ mod tests {
             here,
             there,
         });
-        let node = (text(), option::of(select(&Role::ALL[..])), option::of(select(&State::ALL[..])));
-        let last_report = option::of((select(&Role::ALL[..]), select(&State::ALL[..]), span()));
-        let node = (node, option::of(any::<i32>()), option::of(span()), last_report);
-        let node = node.prop_map(|(texts, priority, connected_for, last_report)| NodeDetail {
-            node: texts.0,
-            role: texts.1,
-            state: texts.2,
-            priority,
-            connected_for,
-            last_report,
-        });
         let path = (text(), text(), span(), text());
         let path = path.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why });
-        let nodes = (many(node, 0..4), many(path, 0..4));
+        let nodes = (many(node(), 0..4), many(path, 0..4));
         let lists = (many(problem, 0..4), many(difference, 0..4), option::of(span()), option::of(span()), nodes);
         let reset = option::of(prop_oneof![span().prop_map(Ok), text().prop_map(Err)]);
         let health =

@@ -35,7 +35,7 @@ impl Net {
     /// Resets all connections of a node, and notifies both ends.
     pub(crate) fn reset(&mut self, at: usize) {
         for (_, conn) in [A, B, C].map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
-            self.to_receiver(conn, Input::PeerClosed { conn, why: None });
+            self.post_to_receiver(conn, Input::PeerClosed { conn, why: None });
             self.hang_up(conn, LinkError::Failed("reset".into()));
         }
     }
@@ -46,19 +46,23 @@ impl Net {
             Action::OpenLink(link, params) => self.connect(at, *link, params),
             Action::SendOnLink(link, message) => {
                 let conn = conn_of(*link)?;
-                self.to_receiver(conn, Input::PeerMessage(conn, sent(message)))
+                self.post_to_receiver(conn, Input::PeerMessage(conn, sent(message)))
             }
             Action::CloseLink(link) => {
                 let conn = conn_of(*link)?;
-                self.to_receiver(conn, Input::PeerClosed { conn, why: None });
+                self.post_to_receiver(conn, Input::PeerClosed { conn, why: None });
                 self.wire(conn).map(|wire| wire.is_open = false)
             }
             Action::Welcome { conn, key, .. } if self.wire(*conn)?.key != *key => {
-                self.to_receiver(*conn, Input::PeerClosed { conn: *conn, why: Some("another key".into()) });
+                self.post_to_receiver(*conn, Input::PeerClosed { conn: *conn, why: Some("another key".into()) });
                 self.hang_up(*conn, LinkError::HandshakeFailed("another key".into()))
             }
-            Action::Welcome { conn, answer, .. } => self.to_initiator(*conn, |link| Input::LinkUp(link, sent(answer))),
-            Action::Send { conn, message } => self.to_initiator(*conn, |link| Input::LinkReply(link, sent(message))),
+            Action::Welcome { conn, answer, .. } => {
+                self.post_to_initiator(*conn, |link| Input::LinkUp(link, sent(answer)))
+            }
+            Action::Send { conn, message } => {
+                self.post_to_initiator(*conn, |link| Input::LinkReply(link, sent(message)))
+            }
             Action::Reply { conn, message, .. } => {
                 self.hang_up(*conn, LinkError::Refused(message.str("errmsg")?.into()))
             }
@@ -80,7 +84,7 @@ impl Net {
         let is_plain = self.nodes[from].is_old || self.nodes[to].is_old;
         let known = params.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
         let message = known.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
-        self.to_receiver(
+        self.post_to_receiver(
             conn,
             Input::Hello { conn, client: DaemonBench::client_at(&format!("10.0.0.{}", from + 1)), message },
         )
@@ -90,20 +94,20 @@ impl Net {
         self.wires.get_mut(usize::try_from(conn.0).ok()?).filter(|wire| wire.is_open)
     }
 
-    fn to_receiver(&mut self, conn: ConnId, input: Input) -> Option<()> {
+    fn post_to_receiver(&mut self, conn: ConnId, input: Input) -> Option<()> {
         let to = self.wire(conn).filter(|wire| !wire.is_silent)?.to;
         self.post(to, s(0), input);
         Some(())
     }
 
-    fn to_initiator(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
+    fn post_to_initiator(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
         let &mut Wire { from, link, .. } = self.wire(conn).filter(|wire| !wire.is_silent)?;
         self.post(from, self.delay, input(link));
         Some(())
     }
 
     fn hang_up(&mut self, conn: ConnId, error: LinkError) -> Option<()> {
-        self.to_initiator(conn, |link| Input::LinkLost(link, error))?;
+        self.post_to_initiator(conn, |link| Input::LinkLost(link, error))?;
         self.wire(conn).map(|wire| wire.is_open = false)
     }
 }
