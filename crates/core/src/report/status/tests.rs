@@ -296,7 +296,10 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
     bench.wait(s(1));
     assert_eq!(troubles(&bench), (Vec::from([message.to_string()]), Some(message.to_string())));
     let readiness = crate::resource::failover::outlook::readiness(bench.now, &bench.daemon.resources()[0]);
-    assert_eq!(readiness, Readiness { trouble: Some(message.to_string()), ..Readiness::default() });
+    assert_eq!(
+        readiness,
+        Readiness { trouble: Some(message.to_string()), recorded_restrictions: Some(0), ..Readiness::default() }
+    );
 
     let mut bench = bench_in(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
