@@ -301,7 +301,7 @@ fn loopback_gets_a_single_address_not_a_subnet() {
 #[track_caller]
 fn assert_works(lan: &Lan, line: &str, interface: &str) {
     let part = address(line);
-    let ip = format!("{}/", line.split('/').next().unwrap());
+    let ip = format!("{}/", line.split_once('/').map_or(line, |(ip, _)| ip));
     let is_listed = || lan.addresses("a", interface).iter().any(|assigned| assigned.starts_with(&ip));
     assert_eq!(lan.inside("a", || part.check().and_then(|()| part.start())), Ok(()), "{line}");
     assert_eq!((lan.inside("a", || part.status()), is_listed()), (PartState::Running, true), "{line}");
