@@ -643,7 +643,9 @@ impl Systemd {
                 "{id} exited at once without an error{fix}, or a condition in its files is not met: journalctl -u {id} -n 20"
             );
         }
-        let why = why.unwrap_or_else(|| match (unit.get("Result"), output.status.success()) {
+        // A unit that has failed may still be running its ExecStopPost=. Report the failure, not that passing state.
+        let has_failed = unit.get("ActiveState") == "deactivating" && unit.get("Result") != "success";
+        let why = why.filter(|_| !has_failed).unwrap_or_else(|| match (unit.get("Result"), output.status.success()) {
             ("success", false) => format!("{id} does not start: {}", output.first_line()),
             _ => format!("{id} is not running after its start ({})", unit.outcome()),
         });
