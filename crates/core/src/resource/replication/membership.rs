@@ -174,7 +174,11 @@ impl Supervisor {
         if !self.is_synchronous() {
             return Some(earlier.saturating_sub(self.settings.replication.as_ref()?.max_lag));
         }
-        let durable = if self.is_set_managed_by_script() { earlier } else { report.leader.as_ref()?.floor? };
+        let durable = if self.is_set_managed_by_script() {
+            earlier
+        } else {
+            report.leader.as_ref()?.floor?.min(report.position?.offset)
+        };
         members.iter().try_fold(durable, |floor, member| Some(floor.min(self.reported_offset(now, member)?)))
     }
 

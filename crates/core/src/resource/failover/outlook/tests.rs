@@ -41,7 +41,7 @@ fn sent_readiness(bench: &mut DaemonBench, conn: ConnId) -> Readiness {
 fn healthy_standby_shows_its_takeover_time_and_reports_no_problem() {
     let (mut bench, b) = healthy();
     assert_eq!(outlook(&bench), "would take over in about 4.0 s");
-    assert_eq!(sent_readiness(&mut bench, b), Readiness::default());
+    assert_eq!(sent_readiness(&mut bench, b), Readiness { recorded_restrictions: Some(0), ..Readiness::default() });
 }
 
 /// For example, a database replica may lag behind.
