@@ -30,9 +30,9 @@ fn running() -> Bench {
 
 #[test]
 fn warning_of_a_working_part_is_logged_once_and_again_when_it_clears() {
-    let mut bench = Bench::new(Role::Primary, ALONE);
     let exec = Program::Parts([Part::Process(Vec::from(["/bin/webd".to_string()]))].into());
-    bench.order(RoleCall::Reconfigure(Box::new(Resource { exec, ..resource(ALONE) })));
+    let resource = Box::new(Resource { exec, ..resource(ALONE) });
+    let mut bench = Bench::of(RoleSetup { resource, ..role_setup(Role::Primary, ALONE) }, None);
     let mut run_status = |line: &str| {
         while bench.runs() != Some(Hook::Status) {
             match bench.runs() {
