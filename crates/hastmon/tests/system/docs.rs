@@ -177,7 +177,9 @@ fn words(text: &str) -> Vec<String> {
         }
         shape
     };
-    text.split_whitespace().map(shape).collect()
+    // A busy machine causes a `lateness` line for a minute.
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("lateness:"));
+    lines.flat_map(str::split_whitespace).map(shape).collect()
 }
 
 /// Whether the actual words match those shown in a page.

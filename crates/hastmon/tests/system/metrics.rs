@@ -186,7 +186,9 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
         let text = scrape(&lab, "a");
         text.contains("hook=\"start\"") && text.contains("hook=\"stop\"")
     });
-    let text = scrape(&lab, "a");
+    let replicated = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("replication async"));
+    replicated.start("a");
+    let text = scrape(&lab, "a") + &scrape(&replicated, "a");
     let samples: BTreeSet<&str> =
         text.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(['{', ' ']).next().unwrap()).collect();
     for file in ["hastmon-rules.yml", "grafana-dashboard.json"] {

@@ -95,9 +95,13 @@ fn json_status_matches_its_schema_in_every_role() {
         let value = json(&lab.ctl(node, &["status", "--json"]));
         assert_eq!(violation(&schema, &value, "status"), None, "{value:#}");
         let resource = &value["resources"][0];
-        // Every property in the schema is present.
+        // Every property in the schema is present, except the one for replicated resources.
         let known = schema["properties"]["resources"]["items"]["oneOf"][0]["properties"].as_object().unwrap();
-        assert_eq!(resource.as_object().unwrap().len(), known.len(), "{value:#}");
+        assert_eq!(
+            resource.as_object().unwrap().len(),
+            known.keys().filter(|key| *key != "replication").count(),
+            "{value:#}"
+        );
         assert_eq!((resource["role"].as_str(), resource["node"].as_str()), (Some(role), Some(node)), "{value:#}");
         wait_for("it knows who runs it", || {
             json(&lab.ctl(node, &["status", "--json"]))["resources"][0]["runs_on"] == "a"
@@ -591,7 +595,7 @@ fn bash_completes_commands_options_resources_and_nodes() {
     );
     assert_eq!(
         complete("hastmonctl -c /x -n b history --since 2h --"),
-        "--config --control --debug --help --node --statedir --lines --since --resource --level --json --follow"
+        "--config --control --debug --help --node --statedir --lines --since --resource --level --json --follow --cluster"
     );
     assert_eq!(complete("hastmonctl check --"), "--config --control --debug --help --node --run --json");
     assert_eq!(complete("hastmonctl -c /nosuch explain "), "", "no errors while somebody types");
@@ -608,7 +612,7 @@ fn completion_for_every_shell_lists_every_command() {
     assert!(commands.contains(&"explain") && !commands.contains(&"complete-names"), "{commands:?}");
     for shell in ["bash", "zsh", "fish"] {
         let text = run(Command::new(lab::hastmonctl()).args(["completion", shell])).stdout;
-        let list = text.lines().find(|line| line.contains("role switchover pause")).unwrap();
+        let list = text.lines().find(|line| line.contains("role switchover cluster")).unwrap();
         for command in &commands {
             assert!(
                 list.split(|c: char| !c.is_alphanumeric() && c != '-').any(|word| word == *command),
