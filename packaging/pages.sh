@@ -39,7 +39,7 @@ pull_the_plug() { # NODE
 # Downloads the Debian packages that the pages assume, with their missing dependencies, from the hosts' mirror. They are cached like the base image.
 download() {
     local base=${HASTMON_HOSTS_BASE:-$HASTMON_HOSTS/base}
-    local apt=(apt-get -qq -o Dir::Etc::sourcelist="$base/etc/apt/sources.list" -o Dir::Etc::sourceparts=- -o Dir::State::lists="$debs/lists"
+    local apt=(apt-get -qq -o Debug::NoLocking=1 -o Dir::Etc::sourcelist="$base/etc/apt/sources.list" -o Dir::Etc::sourceparts=- -o Dir::State::lists="$debs/lists"
         -o Dir::State::status="$base/var/lib/dpkg/status" -o Dir::Cache::archives="$debs" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache=)
     rm -rf "$debs"
     mkdir -p "$debs/partial" "$debs/lists/partial"
