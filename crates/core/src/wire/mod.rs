@@ -4,9 +4,10 @@
 //! elsewhere.
 //! The layers, from the outside in, are [`frame`] (version and size), [`nv`] (name-value pairs) and the messages.
 //!
-//! Protocol 0 consists of [`request`] (the first message of a connection) with its [`signature`], [`session`] (between
-//! a primary and a secondary), and [`reply`] (to set role and status) with the extension [`detail`].
-//! Protocol 1 consists of [`peer`] and, for many resources at once, [`bundle`]; [`way`] and [`tag`] add fields to both.
+//! Protocol 0 consists of [`request`] (the first message of a connection) with its [`v0_signature`], [`v0_session`]
+//! (between a primary and a secondary), and [`reply`] (to set role and status) with the extension [`detail`].
+//! Protocol 1 consists of [`peer`] and, for many resources at once, [`bundle`]; [`multipath`] and [`tag`] add fields
+//! to both.
 //!
 //! `tests/recorded_traffic.rs` checks the formats against traffic recorded from legacy daemons.
 

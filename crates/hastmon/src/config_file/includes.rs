@@ -1,4 +1,4 @@
-//! Reads the main configuration file and the files that it includes. [`Files`] decides which files are needed.
+//! Reads the main configuration file and the files that it includes. `ConfigFiles` decides which files are needed.
 
 use std::collections::HashSet;
 use std::fs::{self, Metadata};

@@ -1,5 +1,5 @@
 //! The processes of workers, as far as the main daemon is concerned: each is forked by a process of its own
-//! ([`server`](crate::server)). That one is started when it is first needed. If it dies, its workers live on. It is
+//! (`helper/fork_server.rs`). That one is started when it is first needed. If it dies, its workers live on. It is
 //! replaced at once if it watches over the daemon, and otherwise when the next worker is started.
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! The daemon's side of the status runner ([`runner`](crate::runner)), which runs `status` for resources in steady
+//! The daemon's side of the status runner (`helper/status_runner.rs`), which runs `status` for resources in steady
 //! mode. The requests of one loop step are sent as a batch. The process is started on first use, and again after it has
 //! died.
 

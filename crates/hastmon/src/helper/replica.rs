@@ -1,5 +1,5 @@
 //! The helper process that keeps this node's copy of a replicated resource at the daemon's goal. Its input is a
-//! [`HelperSetup`] and then goals, and its output is reports, each as a line of JSON with the goal's ID.
+//! `HelperSetup` and then goals, and its output is reports, each as a line of JSON with the goal's ID.
 //!
 //! It is separate from the worker, which is replaced at each role change. Servers run in their own sessions and outlive
 //! it. Its other children are killed with it.
