@@ -1,8 +1,8 @@
 # The part of demo/run for --postgresql. It replaces the functions `servers` and `show`.
 
-bin=$(command -v initdb) && bin=${bin%/*}
-for found in /usr/pgsql-*/bin /usr/lib/postgresql/*/bin; do [ ! -x "$found/initdb" ] || bin=$found; done
-[ -n "$bin" ] && [ "$(uname)" = Linux ] || { say 'This needs Linux and PostgreSQL 14 or later (Debian: apt-get install postgresql)' >&2; exit 69; }
+pg_bin=$(command -v initdb) && pg_bin=${pg_bin%/*}
+for found in /usr/pgsql-*/bin /usr/lib/postgresql/*/bin; do [ ! -x "$found/initdb" ] || pg_bin=$found; done
+[ -n "$pg_bin" ] && [ "$(uname)" = Linux ] || { say 'This needs Linux and PostgreSQL 14 or later (Debian: apt-get install postgresql)' >&2; exit 69; }
 
 # PostgreSQL does not run as root.
 user=$(id -un) as_user=''
@@ -14,7 +14,7 @@ servers() {
 
 # Runs a statement on whichever server is writable.
 sql() {
-    "$bin/psql" -XAtq "host=$dir/data,$dir/data port=18461,18462 user=$user dbname=postgres target_session_attrs=read-write" -c "$1"
+    "$pg_bin/psql" -XAtq "host=$dir/data,$dir/data port=18461,18462 user=$user dbname=postgres target_session_attrs=read-write" -c "$1"
 }
 
 # Inserts numbered rows, and records the number and time of each acknowledged one.
@@ -40,7 +40,7 @@ is_in_sync() { case $shown in *"$1: streaming, in sync"*) ;; *) false ;; esac }
 create_cluster() {
     chmod 711 "$dir"
     install -d -m 700 -o "$user" "$dir/data"
-    (cd / && $as_user "$bin/initdb" --no-sync --locale=C --auth-local=trust --auth-host=reject "$dir/data/a") >/dev/null || fail 'initdb failed'
+    (cd / && $as_user "$pg_bin/initdb" --no-sync --locale=C --auth-local=trust --auth-host=reject "$dir/data/a") >/dev/null || fail 'initdb failed'
     cat >>"$dir/data/a/postgresql.conf" <<END
 listen_addresses = '127.0.0.1, 127.0.0.2'
 unix_socket_directories = '$dir/data'
@@ -59,8 +59,8 @@ on b { control $dir/b.control }
 on w { control $dir/w.control }
 
 resource db {
-    on a { postgresql $dir/data/a port=18461 bin=$bin }
-    on b { postgresql $dir/data/b port=18462 bin=$bin }
+    on a { postgresql $dir/data/a port=18461 bin=$pg_bin }
+    on b { postgresql $dir/data/b port=18462 bin=$pg_bin }
 }
 END
 }
