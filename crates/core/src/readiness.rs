@@ -66,7 +66,7 @@ pub enum NoTakeover {
     WorkerSilent,
     /// Its copy of replicated data may not be promoted.
     Data,
-    /// It is drained, or the resource is stopped.
+    /// An administrator has drained the node or stopped the resource.
     Restricted,
     /// Any other reason.
     #[default]

@@ -1,5 +1,5 @@
-//! What the next role machine needs besides the lease itself: what was ordered for it, and what earlier role machines
-//! learned about this host and its peers. Makes no decisions.
+//! State other than the lease that survives a change of role: pending commands, and facts
+//! about this host and its peers. Makes no decisions.
 
 use super::failover::client_network::ClientNetwork;
 use alloc::string::String;

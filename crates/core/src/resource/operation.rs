@@ -36,7 +36,7 @@ struct NodeState<'a> {
     /// Its `status` cannot tell whether the resource runs, so `Unknown` is its lasting state.
     cannot_tell: bool,
     bound: Option<&'a str>,
-    /// It has this node's value of the restriction on disk.
+    /// The peer has saved the same value of the restriction as this node.
     has_recorded: bool,
 }
 

@@ -62,7 +62,7 @@ struct Node {
     copy: CopyId,
     offset: u64,
     is_complete: bool,
-    /// It takes the other one of two nodes to be off.
+    /// In a two-node cluster, this node assumes that its peer is powered off.
     is_alone: bool,
     knows_peers_set: bool,
 }

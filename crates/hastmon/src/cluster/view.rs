@@ -149,7 +149,7 @@ pub(crate) enum Health {
     /// An operator has stopped it.
     Stopped,
     Down,
-    /// It may run on a node that could not be asked.
+    /// The resource may be running on an unreachable node.
     #[default]
     Unknown,
 }

@@ -75,7 +75,7 @@ fn prove(nodes: [&'static str; 3], mut next: impl FnMut(&mut Random) -> Option<F
         support::time::pause(random.ms(0, 1000));
         let (scene, began, count) = (scene(&db, &mut random), now_ns(), db.clients.count());
         print!("{name} (primary {}, delay {:?}): ", scene.primary, scene.delay);
-        // On an overloaded machine a fault can take another course. The rows must be checked all the same.
+        // Check for lost rows even if the fault's own assertions fail, as they can on an overloaded machine.
         if catch_unwind(AssertUnwindSafe(|| inject(&scene))).is_err() {
             surprises.push(name);
             faults::repair_all(&db);

@@ -49,7 +49,7 @@ pub(crate) fn exchange(address: (Ipv4Addr, u16), commands: &str) -> String {
         stream.write_all(format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n").as_bytes())?;
         stream.read_to_string(&mut replies)
     };
-    // What arrived before an error still counts.
+    // After an error, return the replies received so far.
     let _ = talk();
     replies
 }

@@ -49,7 +49,7 @@ pub(crate) fn until(nodes: &mut [&mut Node], mut holds: impl FnMut(&Node) -> boo
         }
         pause();
     }
-    panic!("waited in vain: {:?}", nodes[0].report);
+    panic!("timed out; last report: {:?}", nodes[0].report);
 }
 
 impl Node {

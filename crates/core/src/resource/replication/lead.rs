@@ -18,7 +18,7 @@ use crate::types::{Role, State};
 
 /// The warning about the only in-sync copy waits this long. After a switchover, the old primary is back sooner.
 const ONLY_COPY_DELAY: Duration = Duration::from_secs(5);
-/// That warning is repeated this often.
+/// The interval between warnings that only one copy is in sync.
 const ONLY_COPY_REPEAT: Duration = Duration::from_secs(60 * 60);
 
 /// The state of a holder whose copy is being promoted or is writable.
