@@ -8,21 +8,30 @@ import("/periods.js").then(({ periodsOf }) => {
     event("role_changed", 50, "b", { silent_ms: 3000 }),
     started(51, "b"),
   ];
-  // Each case has the events, the nodes whose history is missing, and the expected periods with their start times.
+  const command = (second, node) => event("commanded", second, node, { text: "switchover" });
+  const handover = [started(9, "b"), state(45, "b", "run", "stopping"), started(46, "a"), command(46.1, "b")];
+  // Each case has the events, the nodes whose history is missing, and the expected periods with their start times and reasons.
   const cases = {
     "no history": [[], [], "unknown 0, b 90"],
     "a primary from before the history fails": [takeover, ["a"], "a 0, gap 47, b 51"],
     "votes stand in for a lost history": [[event("vote_given", 9, "w", { peer: "a" }), ...takeover], ["a"], "unknown 0, a 9, gap 47, b 51"],
+    "a history ends before the start": [
+      [event("vote_given", 9, "w", { peer: "a" }), state(10, "a", "unknown", "stopped"), ...takeover],
+      ["a"],
+      "unknown 0, a 10, gap 47, b 51",
+    ],
     "the witness is cut off": [[started(9, "b"), event("vote_freed", 20, "w", { peer: "b" }), started(30, "w")], [], "unknown 0, b 9"],
     "the daemon restarts": [[started(9, "b"), state(20, "b", "unknown", "run")], [], "unknown 0, b 9"],
-    "all hosts lose power": [[started(9, "b"), state(40, "b", "unknown", "stopped"), started(45, "b")], [], "unknown 0, b 9, unknown 9, gap 40, b 45"],
+    "all hosts lose power": [[started(9, "b"), state(40, "b", "unknown", "stopped"), started(45, "b")], [], "unknown 0, b 9, unknown 9, gap 40 found stopped after a restart, b 45"],
+    "a failure follows a switchover": [[...handover, ...takeover], [], "unknown 0, b 9, gap 45 switchover, a 46, gap 47, b 51"],
+    "a command is given during a failure": [[started(9, "a"), command(48, "b"), ...takeover], [], "unknown 0, a 9, gap 47, b 51"],
     "the old primary thaws late": [[started(9, "a"), ...takeover, state(60, "a", "run", "stopping")], [], "unknown 0, a 9, gap 47, b 51"],
   };
   const view = { unix_ms: 100_000, nodes: [{ name: "w", witness: true }] };
   const resource = { runs_on: "b", running_seconds: 10, nodes: [] };
   return Object.entries(cases).flatMap(([name, [events, missing, expected]]) => {
     const periods = periodsOf(view, { since_ms: 0, missing }, resource, events);
-    const found = periods.map(({ kind, node, from }) => `${node ?? kind} ${from / 1000}`).join(", ");
+    const found = periods.map(({ kind, node, from, reasons }) => [node ?? kind, from / 1000, ...reasons.map(({ text }) => text)].join(" ")).join(", ");
     return found === expected ? [] : [`${name}: ${found}`];
   });
 });

@@ -3,7 +3,7 @@
 // A period is { kind, node, from, to, reasons }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
 // no end, and its history may be out of reach, so the votes and takeovers of the other nodes fill in for it.
 
-// A reason belongs to a gap that begins at most this much later.
+// A reason belongs to a gap that begins at most this much later, or has ended at most this much earlier.
 const REASON_LEAD_MS = 2000;
 
 class Periods {
@@ -29,8 +29,18 @@ class Periods {
     if (this.last.node === node) this.begin("gap", null, at);
   }
 
+  /** Ends the run on a node that fell silent. Nothing that the other nodes did before is a reason for that. */
+  endInSilence(node, at) {
+    this.recent = this.recent.filter((event) => event.node === node);
+    this.end(node, at);
+  }
+
   explain(event) {
-    (this.last.kind === "gap" ? this.last.reasons : this.recent).push(event);
+    const [before, gap] = [this.list.at(-3), this.list.at(-2)];
+    // A node records a handover when its worker has exited, which can be after the start on the other node.
+    const isLate = gap?.kind === "gap" && event.node === before.node && event.node !== this.last.node && event.unix_ms < gap.to + REASON_LEAD_MS;
+    if (isLate) gap.reasons.push(event);
+    else (this.last.kind === "gap" ? this.last.reasons : this.recent).push(event);
   }
 }
 
@@ -67,25 +77,34 @@ export function periodsOf(view, past, resource, events) {
   const isWitness = (name) =>
     view.nodes.some((node) => node.name === name && (node.witness ?? !starters.has(name))) ||
     resource.nodes.some(({ node, role }) => node === name && ["witness", "watchdog"].includes(role));
-  // Until when the events of each unreachable node are known.
-  const knownUntil = new Map(past.missing.map((name) => [name, events.findLast(({ node }) => node === name)?.unix_ms ?? 0]));
+  // The index of the last known event of each unreachable node.
+  const lastKnown = new Map(past.missing.map((name) => [name, events.findLastIndex(({ node }) => node === name)]));
   let lastHolder = null;
+  // The node that got the latest vote, until a start is recorded or the vote is freed.
+  let elected = null;
   let lastEventAt = past.since_ms;
-  for (const event of events) {
+  for (const [at, event] of events.entries()) {
     const { kind, node, unix_ms } = event;
     if (kind === "state_changed") {
       if (!isWitness(node)) onState(periods, event, lastEventAt);
+      if (event.new === "run" && !isWitness(node)) elected = null;
     } else if (kind === "vote_given") {
       // A vote that went to the loser of an election does not end a run that its own node has recorded.
-      const isFree = periods.last.kind !== "run" || knownUntil.has(periods.last.node);
-      if (isFree && unix_ms > knownUntil.get(event.peer)) periods.begin("run", event.peer, unix_ms);
+      const isFree = periods.last.kind !== "run" || lastKnown.has(periods.last.node);
+      if (isFree && at > lastKnown.get(event.peer)) periods.begin("run", event.peer, unix_ms);
+      elected = event.peer;
     } else if (kind === "vote_freed") {
       lastHolder = event.peer;
+      if (elected === event.peer) elected = null;
     } else {
       const previous = periods.last.node ?? lastHolder;
-      if ("silent_ms" in event && previous && previous !== node) periods.end(previous, unix_ms - event.silent_ms);
+      const isTakeover = "silent_ms" in event && previous && previous !== node;
+      if (isTakeover && event.silent_ms > 0) periods.endInSilence(previous, unix_ms - event.silent_ms);
+      else if (isTakeover) periods.end(previous, unix_ms);
       if (event.text) periods.explain(event);
     }
+    // The history of this node was last read between its election and its start.
+    if (at === lastKnown.get(node) && node === elected && periods.last.kind !== "run") periods.begin("run", node, unix_ms);
     if (node === periods.last.node && kind === "state_changed") lastEventAt = unix_ms;
   }
   reconcile(periods, view, resource);
