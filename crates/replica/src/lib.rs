@@ -190,7 +190,8 @@ impl CopyState {
 pub struct Report {
     /// The copy's state.
     pub state: CopyState,
-    /// Progress, or a problem with advice, in one line for the operator. It contains no secret.
+    /// Progress, or a problem with advice, in one line for the operator. It contains no secret. For a writable copy,
+    /// `status` shows it as a warning.
     pub detail: Option<String>,
     /// The copy's ID. Data without one gets one when it is first seen. `None` while it is empty or being rebuilt.
     pub copy: Option<CopyId>,

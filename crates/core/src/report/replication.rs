@@ -103,6 +103,9 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         let why = copy.detail.as_deref().unwrap_or("no reason is known");
         StatusProblem::new(detail.runs_on.is_none(), format!("the copy on {} has failed: {why}", copy.node))
     });
+    let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).filter_map(|copy| {
+        Some(StatusProblem::new(false, format!("the copy on {} has a problem: {}", copy.node, copy.detail.as_ref()?)))
+    });
     let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
     let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
     let summary = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
@@ -119,7 +122,7 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
         (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
     };
-    failed.chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, text))).collect()
+    failed.chain(degraded).chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, text))).collect()
 }
 
 /// The sentences of `explain`: the state of each copy, and which copies may take over.

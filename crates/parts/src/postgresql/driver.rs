@@ -201,7 +201,7 @@ impl Driver {
         let mut report = running.as_primary((&self.instance, postmaster), goal, &self.last)?;
         if let (Goal::Lead { .. }, CopyState::Writable, Some(copy)) = (goal, report.state, self.copy) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
-            report.detail = report.detail.or_else(|| running.upkeep.problem.clone());
+            report.detail = running.upkeep.problem.clone().or(report.detail);
         }
         Ok(Report { port: postmaster.port, ..report })
     }
@@ -230,6 +230,9 @@ impl Driver {
             if report.state == CopyState::Streaming {
                 Mark::prove(&self.instance)?;
                 self.rebuilder.forget_failures();
+            }
+            if running.upkeep.ignores_reloads {
+                (report.state, report.detail) = (CopyState::Failed, running.upkeep.problem.clone());
             }
         }
         Ok(Report { port: postmaster.port, ..report })

@@ -36,11 +36,13 @@ const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(
 #[derive(Default)]
 pub(super) struct Upkeep {
     is_promoted: bool,
-    task: Option<Task<()>>,
+    task: Option<Task<Option<String>>>,
     due: Duration,
     has_succeeded: bool,
     /// Why the last round failed.
     pub(super) problem: Option<String>,
+    /// The server ignores reloads. It could then neither follow a new primary nor stop waiting for a lost standby.
+    pub(super) ignores_reloads: bool,
 }
 
 impl Upkeep {
@@ -50,9 +52,10 @@ impl Upkeep {
 
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            self.due = now() + if result.is_ok() { INTERVAL } else { RETRY_DELAY };
             self.has_succeeded |= result.is_ok();
-            (self.task, self.problem) = (None, result.err());
+            self.ignores_reloads = matches!(result, Ok(Some(_)));
+            (self.task, self.problem) = (None, result.unwrap_or_else(Some));
+            self.due = now() + if self.problem.is_none() { INTERVAL } else { RETRY_DELAY };
         }
         if self.task.is_some() || now() < self.due {
             return;
@@ -71,9 +74,20 @@ impl Upkeep {
             if admit_peers(&instance, &cluster, Path::new(&hba_file))? || is_first {
                 postmaster.reload();
             }
-            slots
+            slots.and_then(|()| why_reloads_fail(&mut connection))
         }));
     }
+}
+
+/// With a syntax error or an unknown parameter in any file, the server applies none of the files, including hastmon's.
+fn why_reloads_fail(connection: &mut Connection) -> Result<Option<String>, String> {
+    let errors = connection.query(
+        "WITH settings AS (TABLE pg_file_settings)
+         SELECT concat_ws(': ', sourcefile || ':' || sourceline, error) FROM settings
+         WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM settings WHERE applied)",
+    )?;
+    let first = errors.into_iter().flatten().next();
+    Ok(first.map(|error| format!("{error}; correct this, or commits will wait after the loss of a node")))
 }
 
 /// Keeps one slot for each other node. On a standby they keep the WAL since its last restartpoint, which the others

@@ -106,8 +106,22 @@ impl Supervisor {
         let message = format!("the replica will be cloned again from {primary}; hastmonctl status shows the progress");
         let copy = self.copy_report().and_then(|report| report.copy);
         let copy = copy.ok_or("this node has no complete copy; hastmonctl status shows what it is doing")?;
+        if self.replication_mode() == Some(ReplicationMode::Strict) && self.is_only_streaming_member() {
+            return Err(
+                "this is the only in-sync replica, so with `replication strict` all writes would wait until the \
+                        clone is complete; first change to `replication sync`"
+                    .into(),
+            );
+        }
         self.replicas.iter_mut().for_each(|replicas| replicas.rebuild = Some(copy));
         Ok(message)
+    }
+
+    /// Whether this copy is streaming, and the in-sync set consists of it and the primary.
+    fn is_only_streaming_member(&self) -> bool {
+        let set = self.inbound.in_sync().newest();
+        set.is_some_and(|set| set.members.len() == 2 && set.member_on(self.inbound.me()).is_some())
+            && self.copy_report().is_some_and(|report| report.state == CopyState::Streaming)
     }
 
     /// Proposes the set that a script asks for. Returns the outcome once that set is committed.

@@ -241,6 +241,16 @@ fn strict_mode_blocks_writes_and_keeps_the_last_replica_eligible() {
 }
 
 #[test]
+fn strict_mode_refuses_to_rebuild_the_replica_that_writes_depend_on() {
+    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication strict"));
+    let copy = cluster.stores[B].copy;
+    cluster.command(B, ReplicaCommand::Rebuild);
+    assert!(cluster.run(5000));
+    assert_eq!(cluster.stores[B].copy, copy);
+    cluster.assert_shows(B, "all writes would wait");
+}
+
+#[test]
 fn most_advanced_replica_wins_despite_its_priority() {
     let mut cluster = Cluster::running("node", &format!("{DATABASE}\nreplication async"));
     cluster.stores[B].is_cut_off = true;
