@@ -131,7 +131,7 @@ impl ScriptReplica {
             variables.extend(primary.port.map(|port| ("HASTMON_PRIMARY_PORT", port.to_string())));
         }
         self.retry_at = now() + RETRY_PAUSE;
-        match self.job.launch_with(&argv, None, |command| _ = command.envs(variables)) {
+        match self.job.launch(&argv, None, |command| _ = command.envs(variables)) {
             Ok(child) => self.child = Some(child),
             Err(why) => self.failure = Some(why),
         }

@@ -239,3 +239,36 @@ fn faulty_server_configuration_is_reported_without_its_password() {
     fs::write(&config, fs::read_to_string(&config).unwrap().replace(" words", "")).unwrap();
     wait_for("the server starts", || cluster.copy("a", "a")["state"] == "standby");
 }
+
+#[test]
+fn primary_without_a_free_connection_saves_before_it_is_replaced() {
+    let Some(cluster) = &redis::cluster(PAIR, "save 3600 1\nlogfile log", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let log = cluster.lab.node_dir(primary).join("data/log");
+    call(cluster, primary, "CONFIG SET maxclients 1");
+    cluster.ctl(primary, &["switchover"]);
+    writer.wait_writes(cluster.other(primary));
+    assert_stored(&writer.acknowledged(), &numbers(cluster, cluster.other(primary)));
+    assert!(fs::read_to_string(log).unwrap().contains("Saving the final RDB snapshot"));
+}
+
+#[test]
+fn server_that_cannot_save_is_reported_and_stops_once_it_can() {
+    let Some(cluster) = &redis::cluster(PAIR, "save 3600 1\nlogfile log", LEASE) else { return };
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    let file = |node: &str, name: &str| cluster.lab.node_dir(node).join("data").join(name);
+    for node in cluster.data_nodes() {
+        let _ = fs::remove_file(file(node, "dump.rdb"));
+        fs::create_dir(file(node, "dump.rdb")).unwrap();
+    }
+    call(cluster, primary, "BGSAVE SCHEDULE");
+    wait_for("status warns", || cluster.lab.ctl(primary, &["status", "--probe"]).stdout.contains("cannot save"));
+
+    let replica = cluster.other(primary);
+    let pid = server(cluster, replica);
+    cluster.ctl(replica, &["role", "init"]);
+    wait_for("the server refuses to exit", || fs::read_to_string(file(replica, "log")).unwrap().contains("can't exit"));
+    fs::remove_dir(file(replica, "dump.rdb")).unwrap();
+    wait_for("the server has exited", || !process::alive(pid));
+}

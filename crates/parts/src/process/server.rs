@@ -24,17 +24,9 @@ impl Server {
         Self(Process::new(Vec::new(), Owner { resource: &format!("{}.server", owner.resource), ..owner }, launcher))
     }
 
-    /// Launches the program as `account`, with additional environment variables. Returns once it is recorded or has
+    /// Launches the program as `account`; `adjust` may set its environment and input. Returns once it is recorded or has
     /// exited. It exits at once if another instance runs. The caller must reap the child.
-    ///
-    /// # Errors
-    /// If no process can be created.
-    pub fn launch(&self, argv: &[String], account: &Account, variables: &[(&str, &str)]) -> Result<Child, String> {
-        self.launch_with(argv, Some(account), |command| _ = command.envs(variables.iter().copied()))
-    }
-
-    /// Like [`launch`](Self::launch). `adjust` may set the environment and the input.
-    pub(crate) fn launch_with(
+    pub(crate) fn launch(
         &self,
         argv: &[String],
         account: Option<&Account>,

@@ -142,6 +142,10 @@ impl Info {
         self.text("master_link_status") == "up"
     }
 
+    pub(super) fn cannot_save(&self) -> bool {
+        ["rdb_last_bgsave_status", "aof_last_write_status"].iter().any(|name| self.text(name) == "err")
+    }
+
     /// The length of the replication stream that the data reflects.
     pub(super) fn offset(&self) -> u64 {
         self.number(if self.is_writable() { "master_repl_offset" } else { "slave_repl_offset" })

@@ -51,14 +51,24 @@ impl Redis {
             if let Err(error) = self.demote(limit, drain)
                 && self.0.may_be_writable()
             {
-                self.0.server.signal(Signal::KILL);
-                eprintln!("the server cannot be made read-only and is KILLED: {error}");
-                self.wait_for_exit(end)?;
+                if error.is_full() && !drain.is_zero() && self.shut_down(end - within / 4) {
+                    eprintln!("the server could not be made read-only and was shut down: {error}");
+                } else {
+                    self.0.server.signal(Signal::KILL);
+                    eprintln!("the server cannot be made read-only and is KILLED: {error}");
+                    self.wait_for_exit(end)?;
+                }
             }
         }
         self.0.remove(PROMOTED);
         self.0.remove(HUNG);
         Ok(())
+    }
+
+    /// Needs no connection. The server sends its last writes to the replicas and saves. Returns whether it has exited.
+    fn shut_down(&self, until: Duration) -> bool {
+        self.0.server.signal(Signal::TERM);
+        self.wait_for_exit(until).is_ok()
     }
 
     /// Waits only for the main process. Its children accept no writes, and a search for them may take too long.

@@ -109,7 +109,7 @@ impl Instance {
         self.remove(PROMOTED);
         self.remove(BLOCKED);
         let input = File::open(self.directory.join("config")).map_err(|error| self.failed(&error))?;
-        self.server.launch_with(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
+        self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
     }
 
     /// The last messages of a server that has exited, without the quoted configuration line, which may have a password.

@@ -19,6 +19,8 @@ use crate::replica::ReplicaSetup;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time between two launches of a server that does not come up.
 const RELAUNCH_PAUSE: Duration = Duration::from_secs(3);
+/// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.
+const TERMINATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// A link that has been silent for more seconds than this is not streaming. The primary sends a ping each second.
 const MAX_SILENT_SECONDS: u64 = 3;
 /// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
@@ -37,8 +39,8 @@ pub struct RedisReplica {
     client: Option<Client>,
     /// The last report on the server that is running now.
     last: Report,
-    /// The process that was asked to exit.
-    terminated: Option<Pid>,
+    /// When the server was last asked to exit.
+    terminated: Option<Duration>,
     /// Why the last launch failed.
     launch_error: Option<String>,
     next_launch: Duration,
@@ -108,7 +110,8 @@ impl RedisReplica {
         let answer = self.query();
         let is_writable = answer.as_ref().map_or_else(|_| self.instance.has(PROMOTED), |(_, info)| info.is_writable());
         if *goal == Goal::Stop && !is_writable {
-            if self.terminated.replace(main) != Some(main) {
+            if self.terminated.is_none_or(|at| now() - at >= TERMINATE_AGAIN_AFTER) {
+                self.terminated = Some(now());
                 self.last.position.into_iter().for_each(|position| self.history.save_position(position));
                 self.instance.server.signal(Signal::TERM);
             }
@@ -204,7 +207,9 @@ impl RedisReplica {
             Goal::Observe if is_receiving(info) => CopyState::Streaming,
             _ => CopyState::Standby,
         };
-        Ok(Report { state, position: Some(self.history.position(info)), ..report })
+        let advice = "the server cannot save, and by default refuses writes; see its log, and check its disk";
+        let detail = info.cannot_save().then(|| advice.to_owned());
+        Ok(Report { state, detail, position: Some(self.history.position(info)), ..report })
     }
 
     fn upkeep(&mut self, info: &Info) {
@@ -277,7 +282,9 @@ impl RedisReplica {
         if index.is_some() && (is_receiving(info) || info.number("master_sync_in_progress") == 1) {
             self.linked_at = now();
             let copied = info.number("master_sync_read_bytes") >> 20;
-            self.last.detail = (!info.is_linked()).then(|| format!("copying all data from {node}: {copied} MB"));
+            if !info.is_linked() {
+                self.last.detail = Some(format!("copying all data from {node}: {copied} MB"));
+            }
             return Ok(());
         }
         self.last.detail = Some(format!("connecting to {node}; if this lasts, see the server's log"));
