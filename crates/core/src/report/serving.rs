@@ -1,6 +1,6 @@
 //! The answers for load balancers: whether clients should be sent to this node, and whether it is in a quorum.
 
-use crate::config::Program;
+use crate::config::{CheckFailure, Program};
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::lease::FOREVER;
 use crate::report::redundancy::votes_needed;
@@ -65,7 +65,10 @@ pub fn primary_until(supervisor: &Supervisor) -> Result<Instant, NotServing> {
     // A resource stays in service when no node meets a requirement, such as a ping to a gateway. Without parts, however,
     // the requirements are the only test of the service.
     let has_no_parts = matches!(supervisor.program(), Program::Parts(parts) if parts.is_empty());
-    let mut probes = supervisor.probes().filter(|(report, _)| has_no_parts || report.kind == ProbeKind::Check);
+    // A check that is only logged moves nothing, so the load balancer would be left without any node.
+    let checks_count = supervisor.settings().on_check_failure != CheckFailure::Log;
+    let counts = |kind| if kind == ProbeKind::Check { checks_count } else { has_no_parts };
+    let mut probes = supervisor.probes().filter(|(report, _)| counts(report.kind));
     if probes.any(|(report, _)| fails(report)) { Err(NotServing::CheckFails) } else { Ok(until) }
 }
 

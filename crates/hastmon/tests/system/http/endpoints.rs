@@ -58,6 +58,17 @@ fn primary_is_503_while_start_and_stop_run() {
 }
 
 #[test]
+fn check_that_is_only_logged_keeps_the_primary_in_the_load_balancer() {
+    let lab = three_nodes().loopback();
+    let [a, b] = ["a", "b"].map(|node| format!("on {node} {{ exec {} }}", lab.script(node).display()));
+    let lines = "exec /bin/false\ncheck command /bin/false\non_check_failure log\nstart_timeout 3";
+    configure(&lab, &format!("resource res {{\n{lines}\n{a}\n{b}\n}}\n"));
+    ["w", "a"].into_iter().for_each(|node| lab.start(node));
+    wait_for("the check fails", || lab.ctl("a", &["status", "--json"]).stdout.contains("/bin/false fails"));
+    wait_reply(&lab, "a", "/primary/res", 200, "");
+}
+
+#[test]
 fn resource_of_requirements_alone_follows_the_node_that_meets_them() {
     if are_skipped() {
         return;
