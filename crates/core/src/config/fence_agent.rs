@@ -44,6 +44,8 @@ impl FenceAgent {
                 "action" if matches!(value.as_str(), "off" | "reboot") => continue,
                 // With any of these, an agent reports success although the node is still on.
                 "action" | "option" | "help" | "version" => Problem::FenceAction,
+                "method" if value.eq_ignore_ascii_case("cycle") => Problem::UnverifiedFence,
+                "missing_as_off" | "missing-as-off" => Problem::UnverifiedFence,
                 "password_file" if !value.starts_with('/') => Problem::RelativePasswordFile,
                 _ if name.starts_with("pcmk_") => Problem::PacemakerOption,
                 _ => continue,

@@ -270,6 +270,9 @@ pub(super) enum Problem<'a> {
     #[error("with this option, the agent would not turn the node off")]
     #[strum(message = "leave it out, or write action=off or action=reboot")]
     FenceAction,
+    #[error("with this option, the agent can report success while the node is still on")]
+    #[strum(message = "leave out method=cycle and missing_as_off")]
+    UnverifiedFence,
     #[error("`password_file` needs an absolute path")]
     RelativePasswordFile,
     #[error("options that begin with pcmk_ belong to Pacemaker, not to the agent")]

@@ -275,11 +275,12 @@ fn fence_failure(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// Reports the fence agents that failed their latest test.
-fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = String> {
+fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
     let faults = supervisor.inbound().fence.agent_faults.iter();
     faults
         .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
         .map(|(node, why)| format!("the fence agent for {node} does not work: {why}"))
+        .map(|text| StatusProblem { is_severe: false, kind: TroubleKind::FenceAgent, text })
 }
 
 /// Reports that the configuration no longer allows this primary to run the resource.
@@ -325,12 +326,13 @@ fn collect_problems(
     problems.extend(probes::problems(detail));
     problems.extend(replication::problems(supervisor, detail));
     problems.extend(location_problems(now, supervisor, detail, location));
+    problems.extend(agent_faults(supervisor));
     let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
     if let Some(times) = detail.recent_exits {
         add(true, format!("keeps exiting: {times} times in the last 10 minutes"));
     }
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
-    fence_failure(supervisor).into_iter().chain(agent_faults(supervisor)).for_each(|not_fenced| add(false, not_fenced));
+    fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         add(true, format!("this host is cut off: {why}"));
     }

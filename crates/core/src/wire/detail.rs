@@ -63,6 +63,8 @@ pub struct StatusProblem {
 pub enum TroubleKind {
     /// A `stop` failed on this node.
     StopFailed,
+    /// A fence agent has failed its test on this node.
+    FenceAgent,
     /// Any other trouble.
     Other,
 }
@@ -316,8 +318,11 @@ impl StatusDetail {
         for (j, problem) in self.problems.iter().enumerate() {
             let text = match problem.kind {
                 TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
-                TroubleKind::Other => problem.text.clone(),
+                TroubleKind::FenceAgent | TroubleKind::Other => problem.text.clone(),
             };
+            if problem.kind == TroubleKind::FenceAgent {
+                list = list.with_u8(&format!("of_fence_agent{i}.{j}"), 1);
+            }
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
                 .with_u8(&format!("is_grave{i}.{j}"), u8::from(problem.is_severe));
@@ -444,7 +449,11 @@ fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<S
 fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProblem> {
     let is_severe = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
     let (is_marked, text) = STOP_FAILED.read(fields.str(&format!("trouble{i}.{j}"))?);
-    let kind = if is_marked { TroubleKind::StopFailed } else { TroubleKind::Other };
+    let kind = match fields.u8(&format!("of_fence_agent{i}.{j}")) {
+        _ if is_marked => TroubleKind::StopFailed,
+        Some(_) => TroubleKind::FenceAgent,
+        None => TroubleKind::Other,
+    };
     Some(StatusProblem { is_severe, kind, text: text.to_owned() })
 }
 

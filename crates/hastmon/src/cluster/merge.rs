@@ -39,7 +39,7 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let nodes: Vec<NodeView> = names.map(|name| node_view(name, &own.facts, &reports, unasked, &all)).collect();
     let resources: Vec<ResourceView> = all.iter().map(Reports::view).collect();
 
-    let mut problems: Vec<Problem> = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name)).collect();
+    let mut problems: Vec<Problem> = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &all)).collect();
     for problem in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view)) {
         match problems.iter_mut().find(|known| known.text == problem.text) {
             Some(known) if known.resources.ends_with(&problem.resources) => {}
@@ -107,7 +107,7 @@ fn node_view(
         up,
         error: unasked.map(|node| node.error.to_string()),
         silent_seconds: silent_for.map(Duration::as_secs_f64),
-        drained: all.iter().find_map(|reports| reports.restrictions.drain_of(name)).map(Order::from),
+        drained: drain_of(name, all).filter(|_| !runs_anything(name, all)),
         version: facts.map(|facts| facts.version.clone()),
         same_configuration: match facts {
             Some(facts) => {
@@ -119,6 +119,14 @@ fn node_view(
         },
         links: links_of(name, all),
     }
+}
+
+fn drain_of(node: &str, all: &[Reports<'_>]) -> Option<Order> {
+    all.iter().find_map(|reports| reports.restrictions.drain_of(node)).map(Order::from)
+}
+
+fn runs_anything(node: &str, all: &[Reports<'_>]) -> bool {
+    all.iter().any(|reports| reports.running().any(|running| running == node))
 }
 
 /// Whether `node` has every resource that `other` expects there, with the same cluster-wide settings.
@@ -144,10 +152,14 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_problems(node: &NodeView, me: &str) -> Vec<Problem> {
+fn node_problems(node: &NodeView, me: &str, all: &[Reports<'_>]) -> Vec<Problem> {
     let name = &node.name;
-    let drained = node.drained.as_ref().map(|Order { by, node, .. }| {
-        (format!("{name} is drained by {by} on {node}"), Some(format!("hastmonctl undrain {}", shell_quote(name))))
+    let drained = drain_of(name, all).map(|Order { by, node: from, .. }| {
+        let (text, verb) = match node.drained {
+            Some(_) => (format!("{name} is drained by {by} on {from}"), "undrain"),
+            None => (format!("{name} still runs resources: the drain by {by} on {from} has not finished"), "drain"),
+        };
+        (text, Some(format!("hastmonctl {verb} {}", shell_quote(name))))
     });
     let differs = (node.same_configuration == Some(false)).then(|| {
         let text =
@@ -272,7 +284,7 @@ impl<'a> Reports<'a> {
     }
 
     /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
-    /// for a failed `stop`.
+    /// for what only one node can know: a failed `stop` or fence agent.
     fn problems(&self, view: &ResourceView) -> Vec<Problem> {
         let name = self.name;
         let verb = match (&view.paused, view.health) {
@@ -296,7 +308,7 @@ impl<'a> Reports<'a> {
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
-            for found in detail.problems.iter().filter(|found| is_source || found.kind == TroubleKind::StopFailed) {
+            for found in detail.problems.iter().filter(|found| is_source || found.kind != TroubleKind::Other) {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };

@@ -19,6 +19,10 @@ use crate::script::file::why_it_cannot_start;
 pub const TITLE: &str = "hastmon fence-agent";
 /// The argument that tests the device. With any other, the node is turned off.
 pub(crate) const MONITOR: &str = "monitor";
+/// The action that reads the node's power state. Unlike `monitor`, it fails if `plug` is missing or unknown.
+const STATUS: &str = "status";
+/// The exit code of `status` for a node that is off.
+const STATUS_OFF: i32 = 2;
 /// The environment variable with the agent's line as JSON. ps(1) would show arguments.
 const AGENT_VARIABLE: &str = "HASTMON_FENCE_AGENT";
 /// The directories in which agents are installed.
@@ -46,7 +50,11 @@ pub fn main() -> ExitCode {
     let agent = std::env::var(AGENT_VARIABLE).ok().and_then(|text| serde_json::from_str::<FenceAgent>(&text).ok());
     let outcome = agent.ok_or_else(|| "the node has no `fence_agent` line".to_owned()).and_then(|agent| {
         let is_test = std::env::args().nth(1).is_some_and(|argument| argument == MONITOR);
-        call(&agent, if is_test { MONITOR } else { agent.option("action").unwrap_or("off") })
+        if is_test {
+            call(&agent, MONITOR).and_then(|_| call(&agent, STATUS))
+        } else {
+            call(&agent, agent.option("action").unwrap_or("off"))
+        }
     });
     let (Ok(message) | Err(message)) = &outcome;
     // The daemon may have exited meanwhile.
@@ -91,7 +99,7 @@ fn call(agent: &FenceAgent, action: &str) -> Result<String, String> {
     let last = lines.get(lines.len().saturating_sub(REPORTED_LINES)..).unwrap_or_default().join("; ");
     let secrets = agent.secrets().chain(password).filter(|secret| !secret.is_empty());
     let message = secrets.fold(last, |message, secret| message.replace(secret, "********"));
-    if status.success() {
+    if status.success() || (action == STATUS && status.code() == Some(STATUS_OFF)) {
         return Ok(message);
     }
     Err(format!("{} {action}: {}", program.display(), if message.is_empty() { status.to_string() } else { message }))

@@ -105,3 +105,16 @@ fn password_reaches_the_agent_only_on_its_standard_input() {
     assert!(!content(&lab, "agent.seen").contains(PASSWORD));
     assert!(lab.ctl("b", &["check"]).stdout.contains("there is no /usr/sbin/fence_none"));
 }
+
+#[test]
+fn unknown_plug_is_found_and_the_cluster_view_shows_it_for_each_node() {
+    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let script = "#!/bin/sh\ngrep -qx action=monitor || { echo no such plug >&2; exit 1; }\n";
+    let agent = put(&lab, "agent", 0o700, script);
+    configure(&lab, &format!("fence_agent a {agent}\nfence_agent b {agent}"), "res", &scripts(&lab));
+    lab.start_all();
+    wait_for("both faults are shown", || {
+        let view = lab.ctl("a", &["cluster"]).stdout;
+        lab.nodes().all(|node| view.contains(&format!("agent for {node} does not work: ")))
+    });
+}
