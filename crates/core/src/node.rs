@@ -7,7 +7,7 @@
 //! The daemon takes an [`Input`] with the current time and returns [`Action`]s. These two types are the interface
 //! between the decision logic and the process that performs the I/O.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -40,7 +40,7 @@ pub use crate::io::caller::{Client, NEEDS_SECRET, Operator, RemoteOperator};
 pub use crate::io::ids::{ConnId, LinkId, WorkerId};
 pub use crate::io::input::{Input, StatusResult};
 use crate::transport::inbound::InboundLinks;
-use commands::operation::PendingOperation;
+use commands::operation::{PendingOperation, QueuedOperation};
 use commands::pause::PendingPause;
 pub use commands::role_and_status::MAX_REQUESTED_RESOURCES;
 use reload::Reloads;
@@ -75,6 +75,8 @@ pub struct Daemon {
     pending_pauses: Vec<PendingPause>,
     /// The requests to stop, start, restart, drain and undrain that wait for their outcome.
     pending_operations: Vec<PendingOperation>,
+    /// The requests of those kinds that have not begun.
+    queued_operations: VecDeque<QueuedOperation>,
     /// Whether a record can be written to the state directory, or why not.
     state_dir_writable: Result<(), String>,
     /// The timeout of the hardware watchdog, or why it is not armed; `None` if none is configured.
@@ -132,6 +134,7 @@ impl Daemon {
             recovered: recovered.by_resource(),
             pending_pauses: Vec::new(),
             pending_operations: Vec::new(),
+            queued_operations: VecDeque::new(),
             state_dir_writable: Ok(()),
             hardware_watchdog: None,
             path_health: PathHealth::default(),
@@ -349,6 +352,7 @@ impl Daemon {
     /// batches.
     fn settle(&mut self, step: &mut DaemonStep<'_>) {
         let now = step.now;
+        self.begin_queued_operations(step);
         self.poll_for_operations(step);
         for _ in 0..MAX_SETTLE_ROUNDS {
             for ((id, session), event) in core::mem::take(&mut self.common.links.events) {
@@ -433,6 +437,7 @@ impl Daemon {
             self.common.steady_timers.next_deadline(),
             self.rate_limit.next_deadline(),
             self.pending_operations.iter().map(|pending| pending.poll_at).min(),
+            self.queued_operations.front().map(|first| first.try_at),
             self.shutdown_deadline(),
         ]
         .into_iter()

@@ -53,7 +53,7 @@ use inbound::Inbound;
 use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
 use lease_slot::LeaseSlot;
-pub(crate) use operation::Progress;
+pub(crate) use operation::{Progress, RECONNECT_TIME};
 use pause::PauseState;
 use replication::Replicas;
 use switchover::progress::Switchover;

@@ -19,6 +19,9 @@ use crate::types::{Role, State};
 use crate::wire::operation::Operation;
 use crate::wire::peer::HeartbeatReply;
 
+/// The time that a new role is given to open its sessions. It needs milliseconds unless the host is overloaded.
+pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
 /// How far an operation is. Each variant has the text for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
@@ -82,6 +85,14 @@ impl Supervisor {
     /// because that one cannot get the lease before it has had contact.
     fn recorders_needed(&self) -> usize {
         if self.assumed_peer().is_some() { 1 } else { self.settings.nodes.len() / 2 + 1 }
+    }
+
+    /// Whether peers may be missing only because the role is changing. Each role opens its own sessions.
+    pub(crate) fn is_reconnecting(&self, now: Instant) -> bool {
+        let quorum = self.active_worker().and(self.quorum());
+        let is_new = quorum.is_none_or(|quorum| now.since(quorum.began()) < RECONNECT_TIME);
+        let is_complete = self.peer_replies().count() + 1 >= self.settings.nodes.len();
+        is_new && !is_complete && self.role != Role::Init && !self.is_legacy()
     }
 
     /// Checks whether the operation can begin.

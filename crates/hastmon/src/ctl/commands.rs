@@ -175,11 +175,13 @@ fn report_waiting(control: &Path, names: &[String]) {
     let until = clock::now() + START_WAIT;
     while let Ok(entries) = status(control, names) {
         let waits = |entry: &Entry<ResourceStatus>| {
-            let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Primary)?;
+            let status = entry.outcome.as_ref().ok()?;
             let begins =
                 |worker: &WorkerStatus| !matches!(worker.state, State::Stopped | State::Unknown | State::Ready);
             let why = status.detail.as_ref()?.waiting_for.clone();
-            (!status.worker.as_ref().is_some_and(begins)).then(|| (entry.resource.clone(), why))
+            // A node that may not run the resource stays secondary.
+            let is_pending = status.role == Role::Primary || why.is_some();
+            (is_pending && !status.worker.as_ref().is_some_and(begins)).then(|| (entry.resource.clone(), why))
         };
         let waiting: Vec<(String, Option<String>)> = entries.iter().filter_map(waits).collect();
         if waiting.is_empty() {

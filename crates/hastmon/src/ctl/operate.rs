@@ -16,7 +16,7 @@ use crate::ctl::forward::{self, ask, detail_of, holder, remote_holder};
 use crate::ctl::replies::show_pause_reply;
 use crate::os::log::clean;
 
-/// A node that has just changed its role must reconnect before it accepts a command. A drain retries this often.
+/// This node may not have heard of a switchover that has just finished. A drain retries each step this often.
 const RETRIES: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 

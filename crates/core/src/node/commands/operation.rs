@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use crate::io::caller::Credentials;
 use crate::node::{ConnId, Daemon, DaemonStep, STOPPING, WorkerId};
 use crate::pause::sanitize_operator;
-use crate::resource::Progress;
+use crate::resource::{Progress, RECONNECT_TIME};
 use crate::time::{Duration, Instant};
 use crate::wire::operation::Operation;
 use crate::wire::reply::PauseReply;
@@ -19,6 +19,19 @@ const MAX_PENDING: usize = 16;
 const FIRST_POLL: Duration = Duration::from_millis(20);
 /// The limit of that slowdown.
 const SLOWEST_POLL: Duration = Duration::from_millis(500);
+
+/// A request that has not begun. A node that has just changed its role must first reconnect to its peers.
+#[derive(Debug)]
+pub(in crate::node) struct QueuedOperation {
+    conn: ConnId,
+    operation: Operation,
+    names: Vec<String>,
+    by: String,
+    node: String,
+    unix_now_s: u64,
+    until: Instant,
+    pub(in crate::node) try_at: Instant,
+}
 
 /// A request whose reply waits for the outcome.
 #[derive(Debug)]
@@ -43,27 +56,63 @@ impl Daemon {
         (by, node): (&str, &str),
     ) {
         let Some(selected) = self.select(step, conn, auth, names) else { return };
-        let why_not = |(name, _): &(String, Option<usize>)| match self.resource(name) {
-            _ if self.common.stopping => Some(STOPPING.to_string()),
-            _ if self.pending_operations.len() >= MAX_PENDING => Some("too many commands are waiting".to_string()),
-            None => Some(format!("there is no resource {name} on this node")),
-            Some(supervisor) => supervisor.may_operate(step.now, &operation).err().map(|why| format!("{name}: {why}")),
-        };
-        let mut entries: Vec<_> = selected.iter().filter_map(why_not).map(Err).collect();
-        if !entries.is_empty() {
-            entries.dedup();
+        if self.queued_operations.len() + self.pending_operations.len() >= MAX_PENDING {
+            let entries = [Err("too many commands are waiting".to_string())].into();
             return step.reply(conn, PauseReply { entries }.encode());
         }
-        let (by, now) = (sanitize_operator(by), step.now);
+        self.queued_operations.push_back(QueuedOperation {
+            conn,
+            operation,
+            names: selected.into_iter().map(|(name, _)| name).collect(),
+            by: sanitize_operator(by),
+            node: node.to_string(),
+            unix_now_s: auth.unix_now_s,
+            until: step.now + RECONNECT_TIME,
+            try_at: step.now,
+        });
+    }
+
+    /// Begins or refuses the queued requests, in the order of their arrival.
+    pub(in crate::node) fn begin_queued_operations(&mut self, step: &mut DaemonStep<'_>) {
+        let now = step.now;
+        while self.queued_operations.front().is_some_and(|first| now >= first.try_at || self.common.stopping)
+            && let Some(queued) = self.queued_operations.pop_front()
+        {
+            let why_not = |name| Some((name, self.why_not_operate(now, name, &queued.operation)?));
+            let refusals: Vec<_> = queued.names.iter().map(String::as_str).filter_map(why_not).collect();
+            let reconnects = |name| self.resource(name).is_some_and(|supervisor| supervisor.is_reconnecting(now));
+            if refusals.is_empty() {
+                self.begin_operation(step, queued);
+            } else if now < queued.until && !self.common.stopping && refusals.iter().all(|(name, _)| reconnects(name)) {
+                self.queued_operations.push_front(QueuedOperation { try_at: now + FIRST_POLL, ..queued });
+            } else {
+                let mut entries: Vec<_> = refusals.into_iter().map(|(_, why)| Err(why)).collect();
+                entries.dedup();
+                step.reply(queued.conn, PauseReply { entries }.encode());
+            }
+        }
+    }
+
+    fn why_not_operate(&self, now: Instant, name: &str, operation: &Operation) -> Option<String> {
+        match self.resource(name) {
+            _ if self.common.stopping => Some(STOPPING.to_string()),
+            None => Some(format!("there is no resource {name} on this node")),
+            Some(supervisor) => supervisor.may_operate(now, operation).err().map(|why| format!("{name}: {why}")),
+        }
+    }
+
+    fn begin_operation(&mut self, step: &mut DaemonStep<'_>, queued: QueuedOperation) {
+        let QueuedOperation { conn, operation, names, by, node, unix_now_s, .. } = queued;
+        let now = step.now;
         let (mut resources, mut until) = (Vec::new(), now);
-        for (name, _) in selected {
+        for name in names {
             if !matches!(operation, Operation::CheckDrain(_)) {
                 step.log_command(Some(&name), &operation.to_string(), &format!("{by} on {node}"));
             }
             self.with_named(step, &name, |supervisor, cx| {
                 until = until.max(now + supervisor.operation_timeout(&operation));
                 resources.push((name.clone(), supervisor.worker(), Progress::Waiting(String::new())));
-                supervisor.operate(cx, &operation, &by, auth.unix_now_s);
+                supervisor.operate(cx, &operation, &by, unix_now_s);
             });
         }
         let poll_at = now + FIRST_POLL;

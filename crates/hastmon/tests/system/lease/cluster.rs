@@ -133,6 +133,20 @@ fn stop_holds_through_a_power_cut_and_for_a_node_that_was_away() {
 }
 
 #[test]
+fn command_right_after_a_change_of_role_waits_for_the_peers() {
+    let lab = running(plan().set("key", SECRET));
+    ok(&lab, "w", "stop res");
+    lab.role("b", "init");
+    ["a", "w"].into_iter().for_each(|node| lab.freeze(node));
+    lab.role("b", "secondary");
+    let mut start = std::process::Command::new(lab::hastmonctl());
+    let mut start = start.args(["start", "res", "-n", "b", "-c"]).arg(lab.config()).spawn().unwrap();
+    assert_stays(Duration::from_millis(500), "the command waits", || start.try_wait().unwrap().is_none());
+    ["a", "w"].into_iter().for_each(|node| lab.thaw(node));
+    assert!(start.wait().unwrap().success());
+}
+
+#[test]
 fn failed_stop_is_reported() {
     let lab = running(plan().set("key", SECRET));
     lab.before_hook("a", "stop", "exit 3");
@@ -155,6 +169,26 @@ fn rolling_reboot_interrupts_each_resource_only_for_its_switchovers() {
         assert_eq!((lab.count("a", call), lab.count("b", call)), (2, 1));
     }
     wait_until_ok(&lab);
+}
+
+#[test]
+fn node_that_still_runs_a_resource_is_not_shown_as_drained() {
+    let lab = running(plan().set("key", SECRET).set("attempts", "1").resources(["res", "web"].map(String::from)));
+    ok(&lab, "a", "switchover web");
+    wait_until_ok(&lab);
+    lab.before_hook("b", "start", "exit 1");
+    refused(&lab, "w", "drain a", "NOT fully drained");
+    let seen = wait_some("res is back", || Some(view(&lab, "w")).filter(|view| view["resources"][0]["runs_on"] == "a"));
+    assert!(seen["nodes"][0]["drained"].is_null() && seen.to_string().contains("hastmonctl drain a"), "{seen}");
+}
+
+#[test]
+fn role_primary_says_why_nothing_starts() {
+    let lab = running(plan().set("key", SECRET));
+    ok(&lab, "w", "stop res");
+    let mut role = std::process::Command::new(lab::hastmonctl());
+    role.args(["role", "primary", "res", "-n", "b", "-c"]).arg(lab.config());
+    Terminal::run(&role, 200, 24).wait_text("not started yet: ");
 }
 
 #[test]
