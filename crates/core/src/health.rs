@@ -179,7 +179,7 @@ impl ProbeTracker {
         let error = match outcome {
             ProbeOutcome::Skipped => return None,
             ProbeOutcome::Passed => None,
-            ProbeOutcome::Failed(error) => Some(error),
+            ProbeOutcome::Failed(error) => Some(self.probe.without_secrets(error)),
         };
         let failed = error.is_some();
         let continues = core::mem::replace(&mut self.report.last_attempt_failed, failed) == failed;

@@ -62,6 +62,14 @@ pub(super) fn remove_from(message: &str, word: &str) -> String {
     values.fold(message.replace(word, &masked(word)), |message, value| remove_value(&message, value))
 }
 
+/// Masks the passwords among a program's arguments wherever a message repeats them.
+pub(super) fn remove_arguments(message: String, words: &[String]) -> String {
+    words.iter().zip(words.iter().skip(1)).fold(message, |message, (before, word)| {
+        let is_secret = announces_secret(before) && !word.starts_with('-');
+        if is_secret { remove_value(&message, word) } else { remove_from(&message, word) }
+    })
+}
+
 /// Masks one password wherever a message repeats it.
 pub(super) fn remove_value(message: &str, value: &str) -> String {
     // The path of a key file is no secret, and an error about that file needs it.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{format_duration, in_quotes, quote};
 use super::limits::{DEFAULT_PROBE_FALL, DEFAULT_PROBE_INTERVAL, DEFAULT_PROBE_RISE, DEFAULT_PROBE_TIMEOUT};
-use super::mask::masked_arguments;
+use super::mask::{masked_arguments, remove_arguments};
 use super::url::Url;
 use crate::time::Duration;
 
@@ -177,6 +177,11 @@ impl Probe {
             rise: DEFAULT_PROBE_RISE,
             is_paced: false,
         }
+    }
+
+    /// An error of this probe, with the passwords in a command's arguments masked.
+    pub(crate) fn without_secrets(&self, error: String) -> String {
+        if let ProbeTarget::Command(words) = &self.target { remove_arguments(error, words) } else { error }
     }
 
     /// The configuration text after `check` or `require`. With `masked`, possible secrets are hidden.

@@ -327,13 +327,7 @@ impl Part {
                     message = remove(&message, value);
                 }
             }
-            Self::Process(words) => {
-                for (before, word) in words.iter().zip(words.iter().skip(1)) {
-                    let is_secret = announces_secret(before) && !word.starts_with('-');
-                    let remove = if is_secret { mask::remove_value } else { mask::remove_from };
-                    message = remove(&message, word);
-                }
-            }
+            Self::Process(words) => message = mask::remove_arguments(message, words),
             Self::Address { .. } | Self::Unit(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
         message

@@ -73,3 +73,13 @@ fn probes_with_the_same_target_get_different_names() {
     name_uniquely(&mut trackers);
     assert_eq!(trackers[1].report().name, format!("{} (2)", trackers[0].report().name));
 }
+
+#[test]
+fn password_that_a_command_prints_is_masked() {
+    let words = ["/bin/client", "db://me:hunter2@host", "--token", "hunter3"].map(String::from);
+    let mut tracker = tracker(ProbeTarget::Command(words.into()), None);
+    tracker.record(START, ProbeOutcome::Failed("db://me:hunter2@host refuses hunter3".into()));
+    for report in [tracker.report().clone(), tracker.shared_report()] {
+        assert_eq!(report.error.unwrap(), "db://me:********@host refuses ********");
+    }
+}
