@@ -22,7 +22,7 @@ const ADVICE: [(&str, &str); 11] = [
         "smtp_ notification_email",
         "to get mail, set `notify` to a copy of /usr/share/doc/hastmon/examples/notify-mail.sh",
     ),
-    ("preempt_delay", "to delay a failback, raise `rise` on a `require` line"),
+    ("preempt_delay", "a failback cannot be delayed; remove `failback on`, and move back with `hastmonctl switchover`"),
     ("dont_track_primary", "an address always needs a link on its interface"),
     ("track_bfd bfd_instance", "there is no BFD; use `require ping HOST`"),
     ("enable_snmp enable_traps enable_dbus snmp_", "monitor hastmon with `metrics` or `hastmonctl status --probe`"),

@@ -68,6 +68,11 @@ fn remarks(first: &Service, copies: &Copies<'_>) -> Remarks {
             remarks.loss(&service.location, "the addresses differ between hosts; all of them now move together");
         }
     }
+    if !first.on_backup.is_empty() {
+        remarks.add_task(
+            "a node that is cut off gives the backup command less than one heartbeat. If it needs longer, set `kill_timeout`; a failover then takes that much longer.",
+        );
+    }
     remarks
 }
 
