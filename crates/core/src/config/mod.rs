@@ -287,6 +287,11 @@ impl StopFailure {
 const SHA256_BLOCK: usize = 64;
 
 impl Config {
+    /// This node's name as the file writes it, which may lack the domain.
+    pub fn own_name(&self) -> &str {
+        self.resources.first().map_or(&self.node, |first| first.own_name(&self.node))
+    }
+
     /// The resource with this name.
     pub fn resource(&self, name: &str) -> Option<&Resource> {
         self.resources.iter().find(|resource| resource.name == name)

@@ -203,7 +203,7 @@ impl Shell {
         let started =
             Event::DaemonStarted { version: env!("CARGO_PKG_VERSION").to_string(), node: config.node.clone() };
         self.source.warn_of_weak_secrets(&config);
-        self.set_node(&config.node, &self.inbound.sockets());
+        self.set_node(config.own_name(), &self.inbound.sockets());
         self.fences.monitor_agents(&config, config.resources.iter());
         self.feeder.adopt(config.hardware_watchdog.as_deref(), config.resources.iter());
         // Set the socket even before our feeder runs, because the previous daemon's feeder still listens.
@@ -311,7 +311,7 @@ impl Shell {
     /// Applies the newly loaded configuration.
     fn adopt(&mut self, daemon: &Daemon) {
         if let Some(sockets) = self.opened.take() {
-            self.set_node(&daemon.config().node, &sockets);
+            self.set_node(daemon.own_name(), &sockets);
             self.inbound.adopt(sockets);
         }
         self.keep_loaded_files(daemon);

@@ -56,6 +56,18 @@ fn hook_environment_describes_the_event() {
 }
 
 #[test]
+fn every_status_call_gets_the_same_node_name_on_a_host_with_a_domain() {
+    let lab = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "250ms").set("lease", "5").loopback();
+    lab.before_hook("a", "status", "echo $HASTMON_NODE >>$dir/names");
+    lab.start_under("a", &["sh", "-c", "shift 2; exec \"$0\" -n a.example \"$@\""]);
+    ["b", "w"].into_iter().for_each(|node| lab.start(node));
+    [("w", "watchdog"), ("b", "secondary"), ("a", "primary")].into_iter().for_each(|(node, role)| lab.role(node, role));
+    // Later calls come from the status runner instead of the worker.
+    let names = wait_some("status has run often", || read(&lab, "a", "names").filter(|all| all.lines().count() > 30));
+    assert!(names.lines().all(|name| name == "a"), "{names}");
+}
+
+#[test]
 fn hook_has_no_extra_descriptors_no_blocked_signals_and_its_own_group() {
     let lab = Plan::new(&["a", "b"]).loopback();
     // Write the file first, because a shell keeps its own output open under another number during a redirection.

@@ -29,8 +29,7 @@ pub(super) struct Nodes<'a> {
 
 impl<'a> Nodes<'a> {
     pub(super) fn of(control: &'a Path, config: &'a Config) -> Self {
-        let me = config.resources.first().map_or(config.node.as_str(), |first| first.own_name(&config.node));
-        Self { control, me, peers: Peer::all(config, &config.resources) }
+        Self { control, me: config.own_name(), peers: Peer::all(config, &config.resources) }
     }
 
     pub(super) fn names(&self) -> Vec<&str> {
