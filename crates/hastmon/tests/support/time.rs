@@ -8,8 +8,13 @@ use rustix::time::{ClockId, clock_gettime};
 /// machine does not.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often a waiting test checks its condition.
+/// How often a waiting test checks a cheap condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The longest pause between two checks. Optimised builds are benchmarks, whose figures must not include long pauses.
+const MAX_POLL_INTERVAL: Duration = if cfg!(debug_assertions) { Duration::from_millis(200) } else { POLL_INTERVAL };
+/// A pause is this many times as long as the check before it. Many checks run hastmonctl, and would otherwise take more
+/// processor time than the daemons.
+const PAUSE_PER_CHECK: u32 = 10;
 
 /// Nanoseconds since boot, on the clock that `/proc/uptime` shows as well.
 pub(crate) fn now_ns() -> u64 {
@@ -29,6 +34,11 @@ pub(crate) fn pause(span: Duration) {
     std::thread::sleep(span);
 }
 
+/// Pauses after a check that began at `began_ns`.
+fn pause_after_check(began_ns: u64) {
+    pause((Duration::from_nanos(now_ns() - began_ns) * PAUSE_PER_CHECK).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
+}
+
 /// Waits until `found` returns a value. Panics with `what` after `WAIT_TIMEOUT`.
 #[track_caller]
 pub(crate) fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
@@ -40,13 +50,14 @@ pub(crate) fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
 pub(crate) fn wait_some_within<T>(span: Duration, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let start = now_ns();
     loop {
+        let began = now_ns();
         // Check once more after the deadline, so that a test does not fail only because it slept too long.
-        let late = u128::from(now_ns() - start) > span.as_nanos();
+        let late = u128::from(began - start) > span.as_nanos();
         if let Some(found) = found() {
             return found;
         }
         assert!(!late, "timed out after {span:?} waiting until {what}");
-        pause(POLL_INTERVAL);
+        pause_after_check(began);
     }
 }
 
@@ -61,7 +72,8 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 pub(crate) fn assert_stays(span: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let start = now_ns();
     while u128::from(now_ns() - start) < span.as_nanos() {
+        let began = now_ns();
         assert!(condition(), "after {:.1} s it is no longer so that {what}", seconds(now_ns() - start));
-        pause(POLL_INTERVAL);
+        pause_after_check(began);
     }
 }

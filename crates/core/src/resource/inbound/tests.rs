@@ -258,16 +258,7 @@ fn unreadable_record_is_retried_until_it_can_be_read() {
         assert!(matches!(vote_reply(&bench, b), Some(Some(Refusal::UnsureOfRecord { .. }))));
         assert_eq!(bench.records().len(), 0);
     }
-    let found = VoteRecord {
-        holder: "c".to_string(),
-        epoch: 9,
-        hold: s(4),
-        voters: abc(),
-        pinned: false,
-        pinned_for: None,
-        in_sync: None,
-    };
-    bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
+    bench.give(vote_for_c_on_disk());
     bench.take();
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
     ask(&mut bench, b, 3, "b", VoteKind::Vote, 10);
@@ -288,19 +279,16 @@ fn expired_vote_is_logged_as_free_before_the_next_one_is_given() {
     assert_eq!(bench.events().iter().filter(freed).count(), 1);
 }
 
+fn vote_for_c_on_disk() -> Input {
+    let (holder, voters) = ("c".to_string(), abc());
+    let found = VoteRecord { holder, epoch: 9, hold: s(4), voters, pinned: false, pinned_for: None, in_sync: None };
+    Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) }
+}
+
 #[test]
 fn a_vote_found_on_disk_binds_for_its_whole_hold() {
     let mut bench = DaemonBench::without_record(lease_config(&["b", "c"], "", ""));
-    let found = VoteRecord {
-        holder: "c".to_string(),
-        epoch: 9,
-        hold: s(4),
-        voters: abc(),
-        pinned: false,
-        pinned_for: None,
-        in_sync: None,
-    };
-    bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
+    bench.give(vote_for_c_on_disk());
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);
     ask(&mut bench, b, 2, "b", VoteKind::Vote, 10);
     assert_eq!(vote_reply(&bench, b), Some(Some(Refusal::Bound { holder: "c".to_string(), left: ms(4_040) })));

@@ -306,7 +306,8 @@ fn parameter_takes_effect_in_every_scope() {
 #[test]
 fn key_can_be_set_changed_and_removed_without_losing_a_connection() {
     let lab = Plan::new(&["a", "b"]).loopback();
-    let remote = (ResourceOnNode, "remote @b");
+    // The test sends no heartbeat while it reloads.
+    let remote = (ResourceOnNode, "remote @b\nheartbeat_interval 30");
     lab.write_config(&config_text(&lab, &[remote]));
     lab.start("a");
     lab.role("a", "secondary");
