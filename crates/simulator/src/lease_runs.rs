@@ -470,7 +470,7 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     println!("seeds from {}", options.seed);
     let mut summary = run_many(options);
     summary.print();
-    if options.mode != FaultMode::Replicated {
+    if options.mode == FaultMode::Fair {
         print_takeover_times();
     }
     match &summary.first_failure {
@@ -599,12 +599,12 @@ fn mutate(options: &Options, name: &str) -> ExitCode {
             continue;
         };
         println!("{rules:?} off: seed {seed}, {hours:.2} h: {}", violations[0]);
-        let control = run_many(&Options { hours: *hours, mutation: None, ..options.clone() });
-        match &control.first_failure {
-            None => println!("{rules:?} on: no violation in {:.2} h with the same seeds", control.hours()),
-            Some((seed, violations, _)) => {
+        let (_, control) = run_one(*seed, options.mode, options.resources, TraceLevel::Off);
+        match control.violations.first() {
+            None => println!("{rules:?} on: no violation with the same seed"),
+            Some(violation) => {
                 missed += 1;
-                println!("{rules:?} on: VIOLATION, seed {seed}: {}", violations[0]);
+                println!("{rules:?} on: VIOLATION, seed {seed}: {violation}");
             }
         }
     }
