@@ -58,7 +58,7 @@ fn primary_is_503_while_start_and_stop_run() {
 }
 
 #[test]
-fn check_that_is_only_logged_keeps_the_primary_in_the_load_balancer() {
+fn failing_check_answers_503_unless_it_is_only_logged() {
     let lab = three_nodes().loopback();
     let [a, b] = ["a", "b"].map(|node| format!("on {node} {{ exec {} }}", lab.script(node).display()));
     let lines = "exec /bin/false\ncheck command /bin/false\non_check_failure log\nstart_timeout 3";
@@ -66,6 +66,12 @@ fn check_that_is_only_logged_keeps_the_primary_in_the_load_balancer() {
     ["w", "a"].into_iter().for_each(|node| lab.start(node));
     wait_for("the check fails", || lab.ctl("a", &["status", "--json"]).stdout.contains("/bin/false fails"));
     wait_reply(&lab, "a", "/primary/res", 200, "");
+
+    // The pause keeps the service running while its check counts.
+    assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
+    lab.write_config(&fs::read_to_string(lab.config()).unwrap().replace("on_check_failure log", ""));
+    assert_eq!(lab.ctl("a", &["reload"]).code, 0);
+    wait_reply(&lab, "a", "/primary/res", 503, "a health check fails");
 }
 
 #[test]

@@ -83,7 +83,6 @@ fn output_and_arguments_of_programs_are_not_served() {
             }
         }
     };
-    wait_reply(&lab, "a", "/primary/res", 503, "a health check fails");
     wait_for("the check has failed", || lab.log_text("a").contains(" fails: "));
     check("a", "Hidden by the probe");
     lab.before_hook("b", "status", "echo 'not ready: Hidden by status'");
