@@ -18,11 +18,20 @@
 
 extern crate alloc;
 
+mod ancestry;
+mod gate;
+pub mod mutations;
+mod position;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
+
+pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
+pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Refusal, authorize};
+pub use position::Position;
 
 /// A data store that replicates.
 pub trait Replica {
@@ -30,6 +39,9 @@ pub trait Replica {
     /// as cloning, runs in another process and is reported as [`CopyState::Preparing`]. The caller may be killed at any
     /// point, so the first call must find out the actual state.
     fn step(&mut self, goal: &Goal) -> Report;
+
+    /// Sets the evidence that the following steps pass to [`authorize`].
+    fn set_evidence(&mut self, _evidence: &Evidence) {}
 }
 
 /// Identifies one copy of the data. It is random, is stored with the data, and changes whenever the data may have gone
@@ -41,16 +53,6 @@ impl fmt::Display for CopyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
-}
-
-/// A place in the replicated log. Positions are ordered by generation, then by offset.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Position {
-    /// Increases with each promotion, like PostgreSQL's timeline. A replica has the generation of the newest data that
-    /// it has received. Zero for a store without such a number.
-    pub generation: u64,
-    /// The length of the log, in bytes. It continues across generations.
-    pub offset: u64,
 }
 
 /// A copy, and the node that has it.
@@ -112,7 +114,7 @@ pub struct Upstream {
 pub enum Rebuild {
     /// The copy is in the in-sync set. If it cannot follow, it reports [`CopyState::Diverged`] and waits.
     Forbidden,
-    /// Allowed if the copy cannot follow otherwise.
+    /// The copy has left the set. If it cannot follow, [`authorize`] decides.
     IfNeeded,
     /// An operator wants this copy replaced by a new clone. For any other copy this means `IfNeeded`.
     Replace(CopyId),
@@ -204,6 +206,33 @@ pub struct Report {
     pub port: Option<u16>,
     /// Set while the copy is writable, if the store implements `wait_for`.
     pub leader: Option<LeaderReport>,
+    /// The history that leads to `position`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ancestry: Ancestry,
+    /// The discarded data that is kept on this node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub kept: Vec<Kept>,
+    /// The act that this step has begun. The daemon logs it as an event.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub approved: Option<(Act, Ground)>,
+    /// Set for as long as the gate keeps the copy from its goal. `detail` then has [`Refusal::explain`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub refused: Option<Refusal>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Data that was set aside before a rewind, a clone or a full synchronization.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kept {
+    /// The file or directory. An operator may remove it at any time.
+    pub path: String,
+    /// Its size.
+    pub bytes: u64,
+    /// Its content in a few words, such as "diverged WAL".
+    pub what: String,
 }
 
 /// A writable copy's view of synchronous replication.

@@ -75,7 +75,7 @@ fn report(list: &List) -> Option<Report> {
         database: list.str("copy_database").map(sanitize),
         position: position.map(|(generation, offset)| Position { generation, offset }),
         port: list.u64("copy_port").and_then(|port| port.try_into().ok()),
-        leader: None,
+        ..Report::default()
     })
 }
 

@@ -1,0 +1,265 @@
+//! The one decision that allows data to be destroyed. A function that destroys data takes an [`Approval`], and only
+//! [`authorize`] makes one. Ending writes when the lease expires needs none.
+
+use alloc::format;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ancestry::{Ancestry, Origin, Relation};
+use crate::mutations::{GateRule, holds};
+use crate::position::Position;
+
+/// An action that can destroy data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Act {
+    /// Undoing the writes that the primary lacks.
+    Rewind,
+    /// Replacing all data with that of the primary.
+    Clone,
+    /// Attaching a server that decides by itself whether to replace its data, as Redis does.
+    Follow,
+    /// Erasing an incomplete record at the end of the log.
+    TrimLog,
+    /// Ending a server that keeps data in memory.
+    EndServer,
+    /// Emptying data that is not replicated, such as unlogged tables.
+    DropUnreplicated,
+}
+
+/// The part of the primary's history for which the in-sync set accounts. The voters record it with the set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Coverage {
+    /// Every promotion since this position was allowed by the set, or forced by an operator.
+    pub since: Position,
+    /// Every promotion since this position was that of a synchronous member.
+    pub lossless_since: Option<Position>,
+}
+
+/// The daemon's knowledge of the other copies and of the operator's orders.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evidence {
+    /// The coverage of the set that the primary to be followed has committed.
+    pub coverage: Option<Coverage>,
+    /// The ancestry of that primary. Its last branch has no end, so compare with an offset of `u64::MAX`.
+    pub primary: Ancestry,
+    /// Another node is heard whose copy is in the in-sync set and could be promoted now, or is the primary.
+    pub has_spare: bool,
+    /// The refused act that an operator has confirmed since.
+    pub confirmed: Option<Act>,
+}
+
+/// The facts about the copy that an act would change. The default of each is the one that refuses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    /// The act is known to affect no data: the copy is empty or the rest of an approved rebuild, all that the server
+    /// holds is on disk, or there is no unreplicated data. Unreadable is not empty.
+    pub is_empty: bool,
+    /// How the copy relates to the primary.
+    pub relation: Relation,
+    /// Where the end of its log comes from.
+    pub origin: Origin,
+    /// The end of its log.
+    pub position: Option<Position>,
+    /// Its removal from the in-sync set is committed.
+    pub has_left_set: bool,
+    /// There is room to keep what the act discards.
+    pub has_room: bool,
+    /// An operator wants this very copy replaced.
+    pub is_ordered: bool,
+}
+
+/// Why an act is allowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ground {
+    /// No data is affected.
+    Empty,
+    /// Another copy has the data.
+    Redundant,
+    /// The primary lacks only writes that were never acknowledged.
+    Unacknowledged,
+    /// The primary may lack writes that an asynchronous or forced promotion gave up.
+    AcceptedLoss,
+    /// An operator has ordered it.
+    Ordered,
+}
+
+impl Ground {
+    /// Whether it is proven that no acknowledged write is discarded.
+    pub const fn is_lossless(self) -> bool {
+        matches!(self, Self::Empty | Self::Redundant | Self::Unacknowledged)
+    }
+}
+
+/// The permission for one act.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Approval {
+    /// The act.
+    pub act: Act,
+    /// Why it is allowed.
+    pub ground: Ground,
+    /// The discarded data must be set aside first. If that fails, ask again without `has_room`.
+    pub keeps: bool,
+}
+
+/// Why an act is not allowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The copy is still in the in-sync set. The primary removes a copy that reports itself as diverged.
+    Member,
+    /// The copy holds another database.
+    Unrelated,
+    /// The copy may have writes that the cluster does not account for, after this position if it is known.
+    OwnWrites(Option<Position>),
+    /// The copy may have acknowledged writes, and they cannot be kept.
+    NoRoom,
+    /// No other copy has the data that this act would destroy.
+    OnlyCopy(Act),
+}
+
+impl Refusal {
+    /// Whether only an operator can end the refusal.
+    pub const fn needs_operator(self) -> bool {
+        !matches!(self, Self::Member)
+    }
+
+    /// Says what differs, and names the command that decides. `node` has the copy.
+    pub fn explain(self, resource: &str, node: &str) -> String {
+        let rebuild = format!("To replace it, run on {node}: hastmonctl replica rebuild {resource}");
+        let confirm = format!("To accept the loss, run on {node}: hastmonctl replica confirm {resource}");
+        match self {
+            Self::Member => "waiting until the copy has left the in-sync set".into(),
+            Self::Unrelated => format!("it is another database than the primary's, and is left as it is. {rebuild}"),
+            Self::OwnWrites(fork) => {
+                let after = fork.map_or(String::new(), |fork| format!(" after {fork}"));
+                format!("it may have data of its own{after} that the primary lacks, and is left as it is. {rebuild}")
+            }
+            Self::NoRoom => format!(
+                "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"
+            ),
+            Self::OnlyCopy(Act::EndServer) => {
+                format!("the server is left running, because it has unsaved data that no other node has. {confirm}")
+            }
+            Self::OnlyCopy(_) => format!("data that is not replicated would be emptied. {confirm}"),
+        }
+    }
+}
+
+/// Decides whether `act` may be done to the copy that `facts` describes.
+///
+/// # Errors
+/// Returns why the copy must be left as it is.
+pub fn authorize(act: Act, facts: &Facts, evidence: &Evidence) -> Result<Approval, Refusal> {
+    let ground = match act {
+        Act::EndServer | Act::DropUnreplicated if facts.is_empty => Ground::Empty,
+        Act::EndServer | Act::DropUnreplicated if facts.is_ordered || evidence.confirmed == Some(act) => {
+            Ground::Ordered
+        }
+        Act::EndServer if holds(GateRule::Spare, evidence.has_spare && facts.origin == Origin::Cluster) => {
+            Ground::Redundant
+        }
+        Act::EndServer | Act::DropUnreplicated => return Err(Refusal::OnlyCopy(act)),
+        // These two take nothing from a copy that the primary contains, so it may stay in the set.
+        Act::Follow | Act::TrimLog if facts.is_empty => Ground::Empty,
+        Act::Follow | Act::TrimLog if facts.relation.is_contained() => Ground::Redundant,
+        _ if !holds(GateRule::LeftSet, facts.has_left_set) => return Err(Refusal::Member),
+        _ => judge_replacement(facts, evidence.coverage)?,
+    };
+    Ok(Approval { act, ground, keeps: facts.has_room && ground != Ground::Empty })
+}
+
+fn judge_replacement(facts: &Facts, coverage: Option<Coverage>) -> Result<Ground, Refusal> {
+    match account_for_writes(facts, coverage) {
+        Ok(ground) if ground.is_lossless() => Ok(ground),
+        _ if facts.is_ordered => Ok(Ground::Ordered),
+        Ok(_) if !holds(GateRule::Room, facts.has_room) => Err(Refusal::NoRoom),
+        other => other,
+    }
+}
+
+/// Finds out what became of the writes that the copy may have acknowledged.
+fn account_for_writes(facts: &Facts, coverage: Option<Coverage>) -> Result<Ground, Refusal> {
+    let fork = match facts.relation {
+        _ if facts.is_empty => return Ok(Ground::Empty),
+        relation if holds(GateRule::Contained, relation.is_contained()) => return Ok(Ground::Redundant),
+        Relation::Unrelated if !holds(GateRule::SameDatabase, false) => return Err(Refusal::Unrelated),
+        Relation::Ahead(fork) | Relation::Diverged(fork) => Some(fork),
+        _ => None,
+    };
+    // A store without ancestry is judged by its position. That allows a rebuild, but never proves it lossless.
+    let is_covered = coverage.zip(fork.or(facts.position)).is_some_and(|(coverage, at)| at >= coverage.since);
+    if !holds(GateRule::Origin, facts.origin == Origin::Cluster) || !holds(GateRule::Covered, is_covered) {
+        return Err(Refusal::OwnWrites(fork));
+    }
+    let lossless_since = coverage.and_then(|coverage| coverage.lossless_since);
+    let is_lossless = fork.zip(lossless_since).is_some_and(|(fork, since)| fork >= since);
+    Ok(if holds(GateRule::Lossless, is_lossless) { Ground::Unacknowledged } else { Ground::AcceptedLoss })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(generation: u64) -> Position {
+        Position { generation, offset: 100 }
+    }
+
+    /// A cluster that first started in generation 3, and was last forced in generation 5.
+    fn decide(act: Act, facts: Facts) -> Result<Ground, Refusal> {
+        let coverage = Some(Coverage { since: at(3), lossless_since: Some(at(5)) });
+        authorize(act, &facts, &Evidence { coverage, ..Evidence::default() }).map(|approval| approval.ground)
+    }
+
+    fn former_primary(generation: u64) -> Facts {
+        let (relation, position) = (Relation::Diverged(at(generation)), Some(at(generation)));
+        Facts { relation, position, origin: Origin::Cluster, has_left_set: true, ..Facts::default() }
+    }
+
+    #[test]
+    fn unknown_facts_refuse_every_act() {
+        for act in [Act::Rewind, Act::Clone, Act::Follow, Act::TrimLog, Act::EndServer, Act::DropUnreplicated] {
+            assert!(decide(act, Facts { has_left_set: true, has_room: true, ..Facts::default() }).is_err(), "{act:?}");
+        }
+        assert!(authorize(Act::Rewind, &former_primary(6), &Evidence::default()).is_err());
+    }
+
+    #[test]
+    fn former_primary_is_judged_by_where_it_forked() {
+        let with_room = |generation| Facts { has_room: true, ..former_primary(generation) };
+        assert_eq!(decide(Act::Clone, former_primary(5)), Ok(Ground::Unacknowledged));
+        assert_eq!(decide(Act::Clone, former_primary(4)), Err(Refusal::NoRoom));
+        assert_eq!(decide(Act::Clone, with_room(4)), Ok(Ground::AcceptedLoss));
+        assert_eq!(decide(Act::Clone, with_room(2)), Err(Refusal::OwnWrites(Some(at(2)))));
+        assert_eq!(decide(Act::Clone, Facts { relation: Relation::Unknown, ..with_room(6) }), Ok(Ground::AcceptedLoss));
+    }
+
+    #[test]
+    fn foreign_data_is_replaced_only_on_an_order() {
+        let own = Facts { has_room: true, ..former_primary(6) };
+        for facts in [Facts { origin: Origin::OutsidePrimary, ..own }, Facts { relation: Relation::Unrelated, ..own }] {
+            assert!(decide(Act::Clone, facts).is_err_and(Refusal::needs_operator));
+            assert_eq!(decide(Act::Clone, Facts { is_ordered: true, ..facts }), Ok(Ground::Ordered));
+        }
+    }
+
+    #[test]
+    fn member_may_follow_but_is_never_rebuilt() {
+        let member = Facts { relation: Relation::Behind, is_ordered: true, ..Facts::default() };
+        assert_eq!(decide(Act::Follow, member), Ok(Ground::Redundant));
+        assert_eq!(decide(Act::Clone, member), Err(Refusal::Member));
+        assert_eq!(decide(Act::Follow, Facts { has_left_set: false, ..former_primary(6) }), Err(Refusal::Member));
+    }
+
+    #[test]
+    fn unsaved_data_needs_a_spare_or_a_confirmation_of_that_act() {
+        let ends = |origin, has_spare, confirmed| {
+            let evidence = Evidence { has_spare, confirmed, ..Evidence::default() };
+            authorize(Act::EndServer, &Facts { origin, ..Facts::default() }, &evidence).is_ok()
+        };
+        assert!(ends(Origin::Cluster, true, None) && ends(Origin::Unknown, false, Some(Act::EndServer)));
+        assert!(
+            !ends(Origin::OutsidePrimary, true, None) && !ends(Origin::Cluster, false, Some(Act::DropUnreplicated))
+        );
+    }
+}
