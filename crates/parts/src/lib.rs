@@ -7,11 +7,13 @@
 
 use std::time::Duration;
 
+mod account;
 pub mod address;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
 pub mod exec;
+pub mod files;
 pub mod filesystem;
 pub mod journal;
 pub mod marker;
@@ -20,6 +22,7 @@ mod names;
 pub mod ocf;
 #[cfg(target_os = "linux")]
 pub mod pidfile;
+mod place;
 pub mod postgresql;
 #[cfg(target_os = "linux")]
 pub mod proc;

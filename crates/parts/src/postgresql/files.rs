@@ -1,12 +1,16 @@
-//! Durable changes to small files.
+//! The server's small files, with errors as messages. Call these functions as the server's user.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// How much of the end of a log is searched for the reason of a failure.
-const TAIL_BYTES: u64 = 4096;
+use rustix::fs::{CWD, Mode, OFlags};
+
+pub(super) use crate::files::tail;
+use crate::files::{self, Replace, replace_file};
+
+/// Administrators link configuration files, and backups that run in the server's group must be able to read them.
+const SERVER_FILE: Replace = Replace { mode: 0o640, inherit: Some(0o777), follow_link: true, ..Replace::DURABLE };
 
 /// Builds the message for a failed operation on a file.
 pub(super) fn cannot(verb: &str, path: &Path) -> impl Fn(io::Error) -> String + use<> {
@@ -16,43 +20,42 @@ pub(super) fn cannot(verb: &str, path: &Path) -> impl Fn(io::Error) -> String + 
 
 /// The text of a file; empty if it cannot be read.
 pub(super) fn text(path: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+    files::read_text(path).unwrap_or_default()
+}
+
+/// The content of a file; `None` if it does not exist.
+pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, String> {
+    match files::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        found => found.map(Some).map_err(cannot("read", path)),
+    }
 }
 
 /// Replaces a file atomically and durably, unless it has this content. Returns whether it has changed.
 pub(super) fn replace(path: &Path, content: impl AsRef<[u8]>) -> Result<bool, String> {
-    write(path, content.as_ref(), true)
+    write(path, content.as_ref(), SERVER_FILE)
+}
+
+/// Like [`replace`], for a file of the administrator. The old content is kept beside it.
+pub(super) fn replace_with_backup(path: &Path, content: impl AsRef<[u8]>) -> Result<bool, String> {
+    write(path, content.as_ref(), Replace { backup: true, ..SERVER_FILE })
 }
 
 /// Like [`replace`], without waiting for the disk. For files that are written again before each start of the server.
 pub(super) fn replace_unsynced(path: &Path, content: &str) -> Result<bool, String> {
-    write(path, content.as_bytes(), false)
+    write(path, content.as_bytes(), Replace { durable: false, ..SERVER_FILE })
 }
 
-fn write(path: &Path, content: &[u8], is_durable: bool) -> Result<bool, String> {
-    if fs::read(path).is_ok_and(|old| old == content) {
+fn write(path: &Path, content: &[u8], how: Replace) -> Result<bool, String> {
+    if files::read(path).is_ok_and(|old| old == content) {
         return Ok(false);
     }
-    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let new = path.with_extension("hastmon-new");
-    let attempt = || {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o640).open(&new)?;
-        if let Ok(old) = fs::metadata(path) {
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(content)?;
-        if is_durable {
-            file.sync_all()?;
-        }
-        fs::rename(&new, path)?;
-        if is_durable { sync_parent(path) } else { Ok(()) }
-    };
-    attempt().map(|()| true).map_err(cannot("write", path))
+    replace_file(path, content, how).map(|()| true).map_err(cannot("write", path))
 }
 
 /// Opens a private file for reading and appending, and creates it if necessary.
 pub(super) fn open(path: &Path) -> Result<File, String> {
-    File::options().read(true).append(true).create(true).mode(0o600).open(path).map_err(cannot("open", path))
+    files::open(path, OFlags::RDWR | OFlags::APPEND | OFlags::CREATE).map_err(cannot("open", path))
 }
 
 /// Creates an empty file durably, unless it exists. Backups that run in the server's group can read it.
@@ -60,20 +63,13 @@ pub(super) fn create(path: &Path) -> Result<(), String> {
     if path.exists() {
         return Ok(());
     }
-    let created = File::options().append(true).create(true).mode(0o640).open(path);
-    created.and_then(|_| sync_parent(path)).map_err(cannot("create", path))
+    let created = files::open_at(CWD, path, OFlags::WRONLY | OFlags::CREATE, Mode::from_raw_mode(0o640));
+    created.and_then(|_| files::sync_directory(&path.with_file_name("."))).map_err(cannot("create", path))
 }
 
 /// Removes a file, if it exists.
 pub(super) fn remove(path: &Path) -> Result<(), String> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(cannot("remove", path)(error)),
-        _ => Ok(()),
-    }
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    files::remove(path).map_err(cannot("remove", path))
 }
 
 /// The paths in a directory; none if it cannot be read.
@@ -84,14 +80,4 @@ pub(super) fn entries(directory: &Path) -> impl Iterator<Item = std::path::PathB
 /// Whether a directory is known to be empty or missing.
 pub(super) fn is_empty(directory: &Path) -> bool {
     fs::read_dir(directory).map_or_else(|error| error.kind() == ErrorKind::NotFound, |mut all| all.next().is_none())
-}
-
-/// The end of a log, but nothing before the offset `since`.
-pub(super) fn tail(path: &Path, since: u64) -> String {
-    let mut bytes = Vec::new();
-    let _ = File::open(path).and_then(|mut file| {
-        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES).max(since)))?;
-        file.take(TAIL_BYTES).read_to_end(&mut bytes)
-    });
-    String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -5,12 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::account::Account;
 use super::files;
+use crate::account::Account;
 use crate::program::{PATH, run};
 
 /// Debian keeps the configuration in VERSION/NAME below this directory.
 const DEBIAN_CONFIG: &str = "/etc/postgresql";
+/// The user that distributions create for PostgreSQL.
+const DEFAULT_USER: &str = "postgres";
+/// Added to the name of the data directory, this names the directory of hastmon's own files.
+const SIDE_SUFFIX: &str = ".hastmon";
 /// The oldest supported major version.
 pub(super) const OLDEST_MAJOR: u32 = 14;
 /// The highest major version whose programs are searched for.
@@ -25,7 +29,10 @@ pub(super) struct Instance {
     pub(super) data: PathBuf,
     /// hastmon's own files. They are beside the data, so that no clone, rewind or backup carries them.
     pub(super) side: PathBuf,
+    /// The system user. The database has a superuser of the same name, for peer authentication.
     pub(super) account: Account,
+    /// The data directory as configured, with its symbolic links.
+    directory: PathBuf,
     options: Vec<(String, String)>,
 }
 
@@ -33,9 +40,20 @@ impl Instance {
     pub(super) fn new(directory: &Path, options: &[(String, String)]) -> Result<Self, String> {
         let data = resolve(directory);
         let mut side = data.clone().into_os_string();
-        side.push(".hastmon");
+        side.push(SIDE_SUFFIX);
         let user = options.iter().find(|(name, _)| name == "user").map(|(_, value)| value.as_str());
-        Ok(Self { account: Account::find(user, &data)?, data, side: side.into(), options: options.to_vec() })
+        let account = find_account(user, directory)?;
+        Ok(Self { account, data, side: side.into(), directory: directory.to_owned(), options: options.to_vec() })
+    }
+
+    /// Creates hastmon's own directory, and the data directory if `with_data`. This is the only change made as root.
+    pub(super) fn create_directories(&self, with_data: bool) -> Result<(), String> {
+        let directory = &self.directory;
+        if directory.is_symlink() && !directory.exists() {
+            return Err(format!("the target of the link {} is missing: mount or create it", directory.display()));
+        }
+        self.account.create_directory_beside(directory, SIDE_SUFFIX)?;
+        if with_data { self.account.create_directory(directory) } else { Ok(()) }
     }
 
     pub(super) fn option(&self, name: &str) -> Option<&str> {
@@ -133,6 +151,28 @@ impl Instance {
         self.locate(command.args(["-C", setting]), &self.config_file());
         output(&mut command)
     }
+}
+
+/// Finds the named user, or else the owner of the data directory.
+fn find_account(name: Option<&str>, directory: &Path) -> Result<Account, String> {
+    if !cfg!(target_os = "linux") {
+        return Err("the postgresql part works only on Linux".to_owned());
+    }
+    let named = |name: &str| {
+        Account::find(name)?.ok_or_else(|| format!("there is no user {name}: install PostgreSQL, or set user=NAME"))
+    };
+    let mut account = match name {
+        Some(name) => named(name)?,
+        None if directory.exists() => Account::owner_of(directory)?,
+        None => named(&nix::unistd::geteuid().to_string())?,
+    };
+    if account.uid == 0 && name.is_none() {
+        account = named(DEFAULT_USER)?;
+    }
+    if account.uid == 0 {
+        return Err("PostgreSQL does not run as root: set user=NAME to another user".to_owned());
+    }
+    Ok(account)
 }
 
 /// Runs a short program and returns its output.

@@ -6,7 +6,7 @@
 //! - `launch`, `standby`, `follow`, `compare`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`: synchronous replication on the primary
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
-//! - `instance`, `account`, `processes`, `control`, `wal`: the server's files, user and processes
+//! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `connection`, `session`: queries
 
 use std::path::PathBuf;
@@ -20,7 +20,6 @@ use self::instance::Instance;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
-mod account;
 mod check;
 mod cluster;
 mod commit_wait;

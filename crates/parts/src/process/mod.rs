@@ -8,7 +8,7 @@
 //! - `mark`: the marks that all its descendants inherit
 //! - `lost`: finding the program when the state file is missing
 //! - `output`: its log file
-//! - `server`, `account`: the same for the server of a replicating part, which runs as its own user
+//! - `server`: the same for the server of a replicating part, which runs as its own user
 //! - `table`, `ps`: the host's process table
 
 use std::io;
@@ -17,18 +17,17 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use crate::account::Account;
 use crate::program::{now, sleep};
 #[cfg(target_os = "linux")]
 use crate::watch::{Trigger, Watch};
 use crate::{Part, PartState, container};
-pub use account::Account;
 pub use context::Context;
 pub use launch::launch;
 use output::LogFile;
 use record::{ProcessRecord, RecordFile};
 pub use server::Server;
 
-mod account;
 mod context;
 pub mod launch;
 mod mark;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::account::Account;
 use super::context::Context;
 use super::record::ProcessRecord;
 use super::{Launcher, MIN_POLL_INTERVAL, Owner, Process};
 use crate::Part as _;
+use crate::account::Account;
 use crate::program::sleep;
 use crate::watch::Trigger;
 
