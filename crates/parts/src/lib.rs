@@ -16,6 +16,7 @@ pub mod exec;
 pub mod files;
 pub mod filesystem;
 pub mod journal;
+mod kept;
 pub mod marker;
 mod named;
 mod names;
