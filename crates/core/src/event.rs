@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
-use hastmon_replica::CopyState;
+use hastmon_replica::{Act, CopyState, Ground};
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
@@ -148,6 +148,20 @@ pub enum Event {
     #[error("{why}; no replica can take over, so it is restarted on this node")]
     CopyRestart {
         /// The failure.
+        why: String,
+    },
+    /// The gate has allowed an act that can destroy data on this node.
+    #[error("{act}: {ground}")]
+    DiscardApproved {
+        /// The act.
+        act: Act,
+        /// Why it is allowed.
+        ground: Ground,
+    },
+    /// The gate has refused such an act.
+    #[error("the copy of the data on this node needs a decision: {why}")]
+    DiscardRefused {
+        /// The data at risk, and the command that decides.
         why: String,
     },
     /// A quorum has recorded a new in-sync set.

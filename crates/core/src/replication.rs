@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-pub use hastmon_replica::{CopyId, CopyState, Goal, Member, Position, Report};
+pub use hastmon_replica::{CopyId, CopyState, Evidence, Goal, Kept, Member, Position, Report};
 
 use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
@@ -18,6 +18,8 @@ pub struct CopyOrder {
     pub id: u64,
     /// The goal.
     pub goal: Goal,
+    /// The evidence for the gate. It can change without a new ID.
+    pub evidence: Evidence,
     /// The resource, with the replicating part that is in use.
     pub settings: Resource,
     /// This node's name in the resource.
@@ -51,6 +53,8 @@ pub struct ReplicaStatus {
     pub is_alone: bool,
     /// An operator wants the copy cloned again, so it must leave the set.
     pub wants_rebuild: bool,
+    /// The gate keeps the copy from its goal until an operator decides.
+    pub needs_operator: bool,
 }
 
 impl ReplicaStatus {
@@ -81,6 +85,8 @@ pub enum ReplicaCommand {
     Restart,
     /// Replaces the standby's data with a new clone.
     Rebuild,
+    /// Accepts the loss of data that the gate has refused.
+    Confirm,
 }
 
 /// One data node's copy, as shown to the operator.
@@ -98,6 +104,10 @@ pub struct CopyDetail {
     pub lag: Option<u64>,
     /// For a copy that is not in sync: for how long it has been missing writes, if that is known.
     pub missing_for: Option<Duration>,
+    /// The copy is left as it is until an operator decides. `detail` says why.
+    pub needs_operator: bool,
+    /// The discarded data that the node keeps.
+    pub kept: Vec<Kept>,
 }
 
 /// The replication of a resource, as shown to the operator.

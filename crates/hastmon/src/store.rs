@@ -8,6 +8,7 @@
 pub(crate) mod file_name;
 pub(crate) mod leftover;
 pub(crate) mod note;
+mod retire;
 pub(crate) mod writer;
 
 use std::fs::{self, DirBuilder, File};

@@ -3,6 +3,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ use crate::position::Position;
 
 /// An action that can destroy data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Act {
     /// Undoing the writes that the primary lacks.
     Rewind,
@@ -25,6 +27,19 @@ pub enum Act {
     EndServer,
     /// Emptying data that is not replicated, such as unlogged tables.
     DropUnreplicated,
+}
+
+impl fmt::Display for Act {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Rewind => "rewinding the copy on this node",
+            Self::Clone => "replacing the copy on this node with a clone of the primary",
+            Self::Follow => "synchronizing the copy on this node with the primary",
+            Self::TrimLog => "erasing an incomplete record at the end of the log",
+            Self::EndServer => "ending the server on this node",
+            Self::DropUnreplicated => "emptying the data that is not replicated",
+        })
+    }
 }
 
 /// The part of the primary's history for which the in-sync set accounts. The voters record it with the set.
@@ -71,6 +86,7 @@ pub struct Facts {
 
 /// Why an act is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Ground {
     /// No data is affected.
     Empty,
@@ -82,6 +98,20 @@ pub enum Ground {
     AcceptedLoss,
     /// An operator has ordered it.
     Ordered,
+}
+
+impl fmt::Display for Ground {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "no data is affected",
+            Self::Redundant => "another node has all its data",
+            Self::Unacknowledged => "the primary has every write that was acknowledged",
+            Self::AcceptedLoss => {
+                "its last writes may not have reached the primary; hastmonctl status shows what is kept"
+            }
+            Self::Ordered => "an operator has ordered it; hastmonctl status shows what is kept",
+        })
+    }
 }
 
 impl Ground {

@@ -45,6 +45,7 @@ impl Event {
                 | Self::CheckRestart { .. }
                 | Self::CopyChanged { state: CopyState::Failed, .. }
                 | Self::CopyRestart { .. }
+                | Self::DiscardRefused { .. }
                 | Self::InSyncChanged { ends_warning: true, .. }
                 | Self::OnlyCopy { .. }
                 | Self::StartsInVain { .. }
@@ -100,7 +101,11 @@ impl Event {
             Self::ProbeFailed { .. } | Self::CheckRestart { .. } => Level::Warning,
             Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
             Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
-            Self::CopyRestart { .. } | Self::OnlyCopy { .. } => Level::Warning,
+            Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
+            Self::CopyRestart { .. }
+            | Self::OnlyCopy { .. }
+            | Self::DiscardApproved { .. }
+            | Self::DiscardRefused { .. } => Level::Warning,
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,

@@ -9,13 +9,13 @@ pub mod voter;
 
 use alloc::vec::Vec;
 
-use hastmon_replica::{CopyId, Member};
+use hastmon_replica::{CopyId, Coverage, Member};
 use serde::{Deserialize, Serialize};
 
 use super::rules::{Rule, is_disabled};
 
 /// One version of the in-sync set.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InSyncSet {
     /// The epoch of the holder that wrote it.
     pub epoch: u64,
@@ -27,6 +27,11 @@ pub struct InSyncSet {
     pub is_synchronous: bool,
     /// A log offset that every member has reached. It rises without a new version.
     pub floor: u64,
+    /// The part of the members' history for which this version and those before it account.
+    pub coverage: Coverage,
+    /// The resource has been out of this node's configuration, so the data may have taken writes under another name or
+    /// without hastmon. The mark is this node's own, and does not spread with the version.
+    pub is_retired: bool,
 }
 
 impl InSyncSet {

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use hastmon_replica::{CopyId, Member};
+use hastmon_replica::{CopyId, Coverage, Member, Position};
 use sha2::{Digest, Sha256};
 
 use super::Voters;
@@ -15,8 +15,8 @@ use crate::config::{MAX_NAME_LEN, MAX_NODES};
 use crate::time::Duration;
 
 /// The maximum size of a record in bytes: one line each for the holder, the voters and the in-sync copies, plus about
-/// 250 bytes for the fixed part.
-pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 384;
+/// 400 bytes for the fixed part.
+pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 512;
 
 /// The first line, up to the version number.
 const TITLE: &str = "hastmon vote ";
@@ -144,29 +144,40 @@ impl VoteRecord {
     }
 }
 
-/// Formats `in_sync EPOCH VERSION FLOOR sync|async`, and a line `copy ID NODE` for each member.
+/// Formats `in_sync EPOCH VERSION FLOOR sync|async`, a line `copy ID NODE` for each member, and the optional lines
+/// `covered GENERATION OFFSET`, `lossless GENERATION OFFSET` and `retired yes`.
 fn format_set(set: &InSyncSet) -> String {
     let mode = if set.is_synchronous { "sync" } else { "async" };
     let mut text = format!("in_sync {} {} {} {mode}\n", set.epoch, set.version, set.floor);
     text.extend(set.members.iter().map(|member| format!("copy {} {}\n", member.copy, member.node)));
-    text
+    let Coverage { since, lossless_since } = set.coverage;
+    for (name, at) in [("covered", Some(since).filter(|at| *at != Position::default())), ("lossless", lossless_since)] {
+        text.extend(at.map(|at| format!("{name} {} {}\n", at.generation, at.offset)));
+    }
+    text + if set.is_retired { "retired yes\n" } else { "" }
 }
 
 fn parse_set(text: &str) -> Option<InSyncSet> {
-    let (head, members) = text.split_once('\n')?;
+    let (head, lines) = text.split_once('\n')?;
     let words: Vec<&str> = head.split(' ').collect();
     let ["in_sync", epoch, version, floor, mode @ ("sync" | "async")] = *words.as_slice() else { return None };
-    let member = |line: &str| {
-        let (copy, node) = line.strip_prefix("copy ")?.split_once(' ')?;
-        Some(Member { node: node.to_string(), copy: CopyId(u64::from_str_radix(copy, 16).ok()?) })
+    let (epoch, version, floor) = (epoch.parse().ok()?, version.parse().ok()?, floor.parse().ok()?);
+    let mut set = InSyncSet { epoch, version, floor, is_synchronous: mode == "sync", ..InSyncSet::default() };
+    let at = |generation: &str, offset: &str| {
+        Some(Position { generation: generation.parse().ok()?, offset: offset.parse().ok()? })
     };
-    Some(InSyncSet {
-        epoch: epoch.parse().ok()?,
-        version: version.parse().ok()?,
-        members: members.lines().map(member).collect::<Option<_>>()?,
-        is_synchronous: mode == "sync",
-        floor: floor.parse().ok()?,
-    })
+    for line in lines.lines() {
+        match *line.splitn(3, ' ').collect::<Vec<_>>() {
+            ["copy", id, node] => {
+                set.members.push(Member { node: node.to_string(), copy: CopyId(u64::from_str_radix(id, 16).ok()?) });
+            }
+            ["covered", generation, offset] => set.coverage.since = at(generation, offset)?,
+            ["lossless", generation, offset] => set.coverage.lossless_since = Some(at(generation, offset)?),
+            ["retired", "yes"] => set.is_retired = true,
+            _ => return None,
+        }
+    }
+    Some(set)
 }
 
 /// The text without its last line, if that line is the correct checksum of the rest.
@@ -234,6 +245,16 @@ mod tests {
         assert!(kept.to_text().starts_with("hastmon vote 1\nepoch 7\nhold_ms 40000\nkept_ms 8000\nholder node-a\n"));
         let kept = VoteRecord { pinned_for: Some(Duration::from_secs(8)), ..kept };
         assert_eq!(VoteRecord::from_text(&kept.to_text()), Ok(kept));
+    }
+
+    #[test]
+    fn in_sync_set_is_read_with_and_without_its_optional_lines() {
+        let plain =
+            "hastmon vote 1\nepoch 7\nhold_ms 0\nholder a\nvoter a\nin_sync 7 2 90 sync\ncopy 00000000000000ff a\n";
+        for more in ["", "covered 2 10\nlossless 3 40\nretired yes\n"] {
+            let text = with_checksum(&[plain, more].concat());
+            assert_eq!(VoteRecord::from_text(&text).unwrap().to_text(), text);
+        }
     }
 
     #[test]

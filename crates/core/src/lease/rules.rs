@@ -2,6 +2,8 @@
 //! can disable a rule, to show that the simulator detects the resulting failure. In any other build all rules are
 //! enabled, and the checks compile to nothing.
 
+use hastmon_replica::mutations::{self, GateRule};
+
 /// A safety rule of `voter.rs`, `claim.rs`, or the code that drives them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 #[repr(u8)]
@@ -79,6 +81,26 @@ pub enum Rule {
     CatchUp,
     /// With two voters, a node takes over alone only if its peer cannot have changed the set without it.
     HeardPeer,
+    /// The set of a resource that has left the configuration elects nobody by itself.
+    Retired,
+    /// Without a set, copies are compared by ancestry, not by position.
+    Ancestry,
+    /// [`GateRule::Spare`]
+    Spare = GateRule::Spare as u8,
+    /// [`GateRule::LeftSet`]
+    LeftSet = GateRule::LeftSet as u8,
+    /// [`GateRule::Contained`]
+    Contained = GateRule::Contained as u8,
+    /// [`GateRule::SameDatabase`]
+    SameDatabase = GateRule::SameDatabase as u8,
+    /// [`GateRule::Origin`]
+    Origin = GateRule::Origin as u8,
+    /// [`GateRule::Covered`]
+    Covered = GateRule::Covered as u8,
+    /// [`GateRule::Lossless`]
+    Lossless = GateRule::Lossless as u8,
+    /// [`GateRule::Room`]
+    Room = GateRule::Room as u8,
 }
 
 impl Rule {
@@ -86,25 +108,14 @@ impl Rule {
     pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 }
 
-/// Whether a rule is disabled. Always false in this build.
-#[cfg(not(feature = "mutations"))]
-#[inline]
-pub(crate) const fn is_disabled(_: Rule) -> bool {
-    false
-}
-
-#[cfg(feature = "mutations")]
-static DISABLED: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
-
 /// Whether a rule is disabled.
-#[cfg(feature = "mutations")]
+#[inline]
 pub(crate) fn is_disabled(rule: Rule) -> bool {
-    DISABLED.load(core::sync::atomic::Ordering::Relaxed) & (1 << rule as u64) != 0
+    mutations::is_disabled(rule as u8)
 }
 
 /// Disables these rules and enables all others, for the whole process.
 #[cfg(feature = "mutations")]
 pub fn disable(rules: &[Rule]) {
-    let off = rules.iter().fold(0, |off, rule| off | 1 << *rule as u64);
-    DISABLED.store(off, core::sync::atomic::Ordering::Relaxed);
+    mutations::disable(rules.iter().map(|rule| *rule as u8));
 }

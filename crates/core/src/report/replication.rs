@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::ReplicationMode;
+use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
 use crate::resource::Supervisor;
@@ -38,7 +39,7 @@ impl CopyDetail {
 /// The copies on all data nodes. `None` if the resource is not replicated.
 pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetail> {
     let own = supervisor.replica_status(now)?;
-    let (me, set) = (supervisor.inbound().me(), supervisor.inbound().in_sync().newest());
+    let (me, set) = (supervisor.inbound().me(), valid_set(supervisor));
     let copy = |node: &str| {
         let status = if node == me { Some(&*own) } else { supervisor.shown_status(now, node) };
         let report = status.and_then(|status| status.report.as_ref());
@@ -54,6 +55,8 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             state: report.map(|report| report.state),
             detail: report.and_then(|report| report.detail.clone()),
             is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
+            needs_operator: status.is_some_and(|status| status.needs_operator),
+            kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             lag: status.and_then(|status| status.lag),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
@@ -63,12 +66,16 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
     Some(ReplicationDetail { is_synchronous: supervisor.is_synchronous(), copies, force_warning })
 }
 
+fn valid_set(supervisor: &Supervisor) -> Option<&InSyncSet> {
+    supervisor.inbound().in_sync().newest().filter(|set| !set.is_retired)
+}
+
 fn in_sync_nodes(copies: &[CopyDetail]) -> Vec<&str> {
     copies.iter().filter(|copy| copy.is_in_sync).map(|copy| copy.node.as_str()).collect()
 }
 
 fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
-    let (me, set) = (supervisor.inbound().me(), supervisor.inbound().in_sync().newest());
+    let (me, set) = (supervisor.inbound().me(), valid_set(supervisor));
     let own = copies.iter().find(|copy| copy.node == me);
     let loss = match (own, set) {
         (None, _) => return format!("{me} has no copy of the data, so it cannot become primary."),
@@ -99,10 +106,12 @@ fn is_strict(supervisor: &Supervisor) -> bool {
 
 pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let Some(ReplicationDetail { copies, .. }) = &detail.replication else { return Vec::new() };
-    let failed = copies.iter().filter(|copy| copy.state == Some(CopyState::Failed)).map(|copy| {
-        let why = copy.detail.as_deref().unwrap_or("no reason is known");
-        StatusProblem::new(detail.runs_on.is_none(), format!("the copy on {} has failed: {why}", copy.node))
-    });
+    let failed =
+        copies.iter().filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
+            let why = copy.detail.as_deref().unwrap_or("no reason is known");
+            let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
+            StatusProblem::new(detail.runs_on.is_none(), format!("the copy on {} {what}: {why}", copy.node))
+        });
     let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).filter_map(|copy| {
         Some(StatusProblem::new(false, format!("the copy on {} has a problem: {}", copy.node, copy.detail.as_ref()?)))
     });
@@ -129,9 +138,9 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
 pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
     let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
     let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
-    if supervisor.inbound().in_sync().newest().is_none() {
+    if valid_set(supervisor).is_none() {
         sentences
-            .push("This node has no in-sync set yet. A first start needs all nodes, and uses the newest data.".into());
+            .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
     for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync) {

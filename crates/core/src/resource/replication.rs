@@ -5,6 +5,7 @@
 //! operators' requests. The safety rules themselves are in [`crate::lease::in_sync`].
 
 mod commands;
+mod comparison;
 mod exchange;
 mod lead;
 mod membership;
@@ -14,7 +15,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 
-use hastmon_replica::{Rebuild, Upstream};
+use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Upstream};
 
 use super::{Context, Supervisor};
 use crate::config::{Host, Part, ReplicationMode, Resource};
@@ -58,6 +59,8 @@ pub(super) struct Replicas {
     was_blocked: bool,
     /// The copy that an operator wants replaced.
     rebuild: Option<CopyId>,
+    /// The refused act that an operator has confirmed, and when that ends.
+    confirmed: Option<(Act, Instant)>,
     command: Option<PendingCommand>,
     check_at: Option<Instant>,
 }
@@ -131,6 +134,14 @@ impl Supervisor {
             let detail = report.detail.clone();
             cx.event(&self.settings, Event::CopyChanged { state: report.state, detail });
         }
+        let (approved, refused) = replicas.report().map_or((None, None), |before| (before.approved, before.refused));
+        if let Some((act, ground)) = report.approved.filter(|new| approved != Some(*new)) {
+            replicas.confirmed.take_if(|(confirmed, _)| *confirmed == act);
+            cx.event(&self.settings, Event::DiscardApproved { act, ground });
+        }
+        if report.refused.is_some_and(Refusal::needs_operator) && !refused.is_some_and(Refusal::needs_operator) {
+            cx.event(&self.settings, Event::DiscardRefused { why: report.detail.clone().unwrap_or_default() });
+        }
         replicas.report = Some((id, report));
     }
 
@@ -146,6 +157,9 @@ impl Supervisor {
             self.update_copy_facts(cx);
         } else if let Some(command) = self.replicas.take().and_then(|replicas| replicas.command) {
             command.reply(cx, Err("the resource is no longer replicated".into()));
+        }
+        if self.leaving && !self.daemon_stopping {
+            self.inbound.retire_set(cx, &self.settings);
         }
         self.inbound.record_set(cx, &self.settings);
     }
@@ -168,7 +182,9 @@ impl Supervisor {
             return None;
         }
         let replicas = self.replicas.as_mut()?;
-        let order = CopyOrder { id: cx.new_id(), goal: Goal::Stop, ..replicas.order.take()? };
+        // The other nodes may be stopping their copies too.
+        let evidence = Evidence::default();
+        let order = CopyOrder { id: cx.new_id(), goal: Goal::Stop, evidence, ..replicas.order.take()? };
         (replicas.report, replicas.lead, replicas.rebuild) = (None, None, None);
         cx.out.extend([Action::SetCopyGoal(Box::new(order)), Action::EndCopy(self.settings.name.clone())]);
         Some(())
@@ -184,14 +200,42 @@ impl Supervisor {
             .is_none_or(|order| order.goal != goal || !has_same_helper_settings(&order.settings, &self.settings))
         {
             self.order_goal(cx, goal);
+            return Some(());
         }
+        let evidence = self.evidence(cx.now, &goal);
+        let order = self.replicas.as_mut()?.order.as_mut().filter(|order| order.evidence != evidence)?;
+        order.evidence = evidence;
+        cx.out.push(Action::SetCopyGoal(Box::new(order.clone())));
         Some(())
+    }
+
+    fn evidence(&self, now: Instant, goal: &Goal) -> Evidence {
+        let Some(replicas) = &self.replicas else { return Evidence::default() };
+        let (leader, set) = (self.leader(now).map(|(_, status)| status), self.inbound.in_sync().newest());
+        let is_spare = |(node, status): (&str, &ReplicaStatus)| {
+            let report = status.report.as_ref().filter(|report| report.state.is_promotable());
+            set.zip(report).is_some_and(|(set, report)| !set.is_retired && promotion::is_admitted(set, node, report))
+        };
+        // Two standbys that are being stopped must not rely on each other.
+        let has_spare = leader.is_some() || (*goal != Goal::Stop && self.recent_copies(now).any(is_spare));
+        let confirmed = replicas.confirmed.filter(|(_, until)| now < *until).map(|(act, _)| act);
+        let earlier = replicas.order.as_ref().filter(|order| order.goal == *goal).map(|order| order.evidence.clone());
+        let of_primary = match (goal, leader) {
+            (Goal::Follow { rebuild, .. }, Some(ReplicaStatus { report: Some(report), set, .. })) => Evidence {
+                coverage: set.as_ref().filter(|_| *rebuild != Rebuild::Forbidden).map(|set| set.coverage),
+                primary: report.ancestry.clone(),
+                ..Evidence::default()
+            },
+            _ => earlier.unwrap_or_default(),
+        };
+        Evidence { has_spare, confirmed, ..of_primary }
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.
     fn order_goal(&mut self, cx: &mut Context<'_>, goal: Goal) {
         let settings = Resource { exec: self.program().clone(), ..self.settings.clone() };
-        let order = CopyOrder { id: cx.new_id(), goal, settings, node: self.inbound.me().into() };
+        let evidence = self.evidence(cx.now, &goal);
+        let order = CopyOrder { id: cx.new_id(), goal, evidence, settings, node: self.inbound.me().into() };
         cx.out.push(Action::SetCopyGoal(Box::new(order.clone())));
         if let Some(replicas) = &mut self.replicas {
             replicas.order = Some(order);
@@ -246,7 +290,7 @@ impl Supervisor {
         });
         let was_allowed = matches!(
             replicas.goal(),
-            Some(Goal::Follow { primary: before, rebuild }) if before.member == primary.member && *rebuild != Rebuild::Forbidden
+            Some(Goal::Follow { primary: before, rebuild }) if (&before.member, before.generation) == (&primary.member, primary.generation) && *rebuild != Rebuild::Forbidden
         );
         // Only a committed removal allows a rebuild. Later changes for other nodes do not interrupt it.
         let rebuild = match replicas.rebuild {

@@ -5,6 +5,9 @@ use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
+
+use hastmon_replica::{Ancestry, Branch, Coverage, Kept, MAX_BRANCHES, Origin};
 
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
@@ -12,6 +15,12 @@ use crate::lease::in_sync::InSyncSet;
 use crate::readiness::sanitize;
 use crate::replication::{CopyDetail, CopyId, CopyState, Member, Position, ReplicaStatus, ReplicationDetail, Report};
 use crate::time::Duration;
+
+/// The number of kept directories that a node reports. A node keeps fewer.
+const MAX_KEPT: usize = 16;
+/// An unknown origin is not sent.
+const ORIGINS: [(Origin, &str); 3] =
+    [(Origin::Cluster, "cluster"), (Origin::OutsideStandby, "standby"), (Origin::OutsidePrimary, "primary")];
 
 pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
     let list = list
@@ -26,6 +35,7 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("sync_settled", status.is_settled)
         .with_flag("sync_first", status.is_first_start)
         .with_flag("sync_alone", status.is_alone)
+        .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild);
     status.removed.iter().enumerate().fold(list, |list, (at, (node, age))| {
         list.with_str(&nth("sync_removed", at), node).with_u64(&nth("sync_removed_ms", at), millis(*age))
@@ -50,13 +60,15 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
             is_settled: list.flag("sync_settled"),
             is_first_start: list.flag("sync_first"),
             is_alone: list.flag("sync_alone"),
+            needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
         })
     })
 }
 
 fn with_report(list: List, report: &Report) -> List {
-    list.with_str("copy_state", report.state.as_str())
+    with_kept(with_ancestry(list, &report.ancestry), "copy_kept", &report.kept)
+        .with_str("copy_state", report.state.as_str())
         .with_some(report.detail.as_ref(), |list, text| list.with_str("copy_detail", text))
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
@@ -75,8 +87,57 @@ fn report(list: &List) -> Option<Report> {
         database: list.str("copy_database").map(sanitize),
         position: position.map(|(generation, offset)| Position { generation, offset }),
         port: list.u64("copy_port").and_then(|port| port.try_into().ok()),
+        ancestry: ancestry(list),
+        kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })
+}
+
+/// Each branch takes three numbers. An ID of zero stands for none.
+fn with_ancestry(list: List, ancestry: &Ancestry) -> List {
+    let newest = ancestry.branches.iter().skip(ancestry.branches.len().saturating_sub(MAX_BRANCHES));
+    let numbers: Vec<u64> = newest.flat_map(|of| [of.generation, of.begin, of.id.unwrap_or(0)]).collect();
+    let origin = ORIGINS.iter().find(|(origin, _)| *origin == ancestry.origin);
+    list.with_some(numbers.first(), |list, _| list.with_u64s("copy_branches", &numbers))
+        .with_some(origin, |list, (_, name)| list.with_str("copy_origin", name))
+        .with_some(ancestry.checksum, |list, sum| list.with_u64("copy_checksum", sum))
+}
+
+fn ancestry(list: &List) -> Ancestry {
+    let (branches, _) = list.u64s("copy_branches").unwrap_or_default().as_chunks();
+    let branch = |&[generation, begin, id]: &[u64; 3]| Branch { generation, begin, id: (id != 0).then_some(id) };
+    let origin = ORIGINS.iter().find(|(_, name)| list.str("copy_origin") == Some(name));
+    Ancestry {
+        branches: branches.iter().skip(branches.len().saturating_sub(MAX_BRANCHES)).map(branch).collect(),
+        origin: origin.map_or(Origin::Unknown, |(origin, _)| *origin),
+        checksum: list.u64("copy_checksum"),
+    }
+}
+
+fn with_kept(list: List, field: &str, kept: &[Kept]) -> List {
+    // A shortened path could name live data in the command that removes kept data.
+    let whole = kept.iter().filter(|kept| sanitize(&kept.path) == kept.path);
+    whole.take(MAX_KEPT).enumerate().fold(list, |list, (at, kept)| {
+        list.with_str(&format!("path{at}_{field}"), &kept.path)
+            .with_str(&format!("what{at}_{field}"), &sanitize(&kept.what))
+            .with_u64(&format!("bytes{at}_{field}"), kept.bytes)
+    })
+}
+
+fn kept(fields: Fields<'_>, field: &str) -> Vec<Kept> {
+    let one = |at| {
+        Some(Kept {
+            path: fields.str(&format!("path{at}_{field}")).filter(|path| sanitize(path) == *path)?.to_owned(),
+            what: sanitize(fields.str(&format!("what{at}_{field}"))?),
+            bytes: fields.u64(&format!("bytes{at}_{field}"))?,
+        })
+    };
+    (0..MAX_KEPT).map_while(one).collect()
+}
+
+fn position(list: &List, field: &str) -> Option<Position> {
+    let &[generation, offset] = list.u64s(field)? else { return None };
+    Some(Position { generation, offset })
 }
 
 fn with_set(list: List, set: &InSyncSet) -> List {
@@ -84,6 +145,11 @@ fn with_set(list: List, set: &InSyncSet) -> List {
         .with_u64("sync_epoch", set.epoch)
         .with_u64("sync_version", set.version)
         .with_u64("sync_floor", set.floor)
+        .with_some(Some(set.coverage.since).filter(|at| *at != Position::default()), |list, at| {
+            list.with_u64s("sync_covered", &[at.generation, at.offset])
+        })
+        .with_some(set.coverage.lossless_since, |list, at| list.with_u64s("sync_lossless", &[at.generation, at.offset]))
+        .with_flag("sync_retired", set.is_retired)
         .with_flag("sync_waits", set.is_synchronous);
     set.members.iter().enumerate().fold(list, |list, (at, member)| {
         list.with_str(&nth("sync_node", at), &member.node).with_u64(&nth("sync_copy", at), member.copy.0)
@@ -99,6 +165,11 @@ fn set(list: &List) -> Option<InSyncSet> {
         members: (0..MAX_NODES).map_while(member).collect(),
         is_synchronous: list.flag("sync_waits"),
         floor: list.u64("sync_floor")?,
+        coverage: Coverage {
+            since: position(list, "sync_covered").unwrap_or_default(),
+            lossless_since: position(list, "sync_lossless"),
+        },
+        is_retired: list.flag("sync_retired"),
     })
 }
 
@@ -114,7 +185,9 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
         .with_flag(&nth("synchronous", i), detail.is_synchronous);
     detail.copies.iter().enumerate().fold(list, |list, (j, copy)| {
         let name = |field: &str| format!("copy_{field}{i}.{j}");
-        list.with_str(&name("on"), &copy.node)
+        with_kept(list, &name("kept"), &copy.kept)
+            .with_str(&name("on"), &copy.node)
+            .with_flag(&name("refused"), copy.needs_operator)
             .with_flag(&name("in_sync"), copy.is_in_sync)
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
             .with_some(copy.detail.as_ref(), |list, text| list.with_str(&name("detail"), text))
@@ -131,6 +204,8 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             state: fields.str(&name("state")).and_then(CopyState::from_name),
             detail: fields.str(&name("detail")).map(ToOwned::to_owned),
             is_in_sync: fields.flag(&name("in_sync")),
+            needs_operator: fields.flag(&name("refused")),
+            kept: kept(fields, &name("kept")),
             lag: fields.u64(&name("lag")),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })

@@ -35,6 +35,7 @@ const CMD_LEAVE: u8 = 18;
 const CMD_IN_SYNC: u8 = 40;
 const CMD_RESTART_REPLICA: u8 = 41;
 const CMD_REBUILD_REPLICA: u8 = 42;
+const CMD_CONFIRM_LOSS: u8 = 43;
 const CMD_OPERATE: u8 = 50;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
@@ -209,6 +210,7 @@ impl Request {
                     ReplicaCommand::InSync(nodes) => (CMD_IN_SYNC, nodes),
                     ReplicaCommand::Restart => (CMD_RESTART_REPLICA, &[]),
                     ReplicaCommand::Rebuild => (CMD_REBUILD_REPLICA, &[]),
+                    ReplicaCommand::Confirm => (CMD_CONFIRM_LOSS, &[]),
                 };
                 let list = encode_control(via, cmd, None, core::slice::from_ref(resource));
                 nodes.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("node", at), node))
@@ -290,6 +292,7 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
             Request::Replica { resource: resource()?, command: ReplicaCommand::InSync(nodes) }
         }
         CMD_RESTART_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Restart },
+        CMD_CONFIRM_LOSS => Request::Replica { resource: resource()?, command: ReplicaCommand::Confirm },
         CMD_REBUILD_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Rebuild },
         CMD_EXPLAIN => Request::Explain { resource: resource()? },
         CMD_ABOUT => Request::About,

@@ -168,7 +168,14 @@ impl Scenario {
 
     fn first_set(&self) -> InSyncSet {
         let members = NAMES[..self.data_nodes].iter().map(|name| Member { node: (*name).into(), copy: CopyId(0) });
-        InSyncSet { epoch: 1, version: 1, members: members.collect(), is_synchronous: true, floor: FLOOR }
+        InSyncSet {
+            epoch: 1,
+            version: 1,
+            members: members.collect(),
+            is_synchronous: true,
+            floor: FLOOR,
+            ..InSyncSet::default()
+        }
     }
 
     fn send(&self, world: &mut World, from: usize, to: usize) -> Option<()> {

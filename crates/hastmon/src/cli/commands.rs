@@ -127,7 +127,7 @@ pub enum CtlCommand {
         /// Do not ask
         #[arg(long)]
         yes: bool,
-        /// restart or rebuild
+        /// restart, rebuild or confirm
         #[arg(hide_possible_values = true)]
         action: ReplicaAction,
         /// The resource

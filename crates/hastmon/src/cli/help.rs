@@ -60,7 +60,7 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
                [--resource R] [--json] [-f | --cluster]
        hastmonctl explain [-d] [-c config] [-n node] RESOURCE
        hastmonctl check [--run] [--json] [-d] [-c config] [-n node]
-       hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE
+       hastmonctl replica [--yes] [-c config] [-n node] ACTION RESOURCE
        hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...
        hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE
        hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]
@@ -161,12 +161,14 @@ whose configuration differs. Warnings do not change the exit code.
 
 Exit code 78 if there is an error, otherwise 0.";
 
-pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [--yes] [-c config] [-n node] restart|rebuild RESOURCE";
+pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [--yes] [-c config] [-n node] ACTION RESOURCE";
 
 pub(super) const REPLICA_HELP: &str = "\
 restart stops the standby server on this node and starts it again, for example
 after a change of its settings. rebuild asks, and then replaces its data with
-that of the primary. Follow the progress with: hastmonctl status
+that of the primary. If two copies conflict at a first start, run it on the
+node with the unwanted one. confirm asks, and then accepts the loss of unsaved
+or unreplicated data. Follow the progress with: hastmonctl status
 
 Both are refused on the primary. First run: hastmonctl switchover RESOURCE";
 

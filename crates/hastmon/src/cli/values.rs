@@ -204,6 +204,8 @@ pub enum ReplicaAction {
     Restart,
     /// Replace the data with the primary's
     Rebuild,
+    /// Accept the loss of data that `status` names
+    Confirm,
 }
 
 /// A shell for which completion is available.

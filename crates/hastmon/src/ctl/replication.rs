@@ -14,16 +14,26 @@ pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Resul
 }
 
 pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes: bool) -> Result<u8, ControlError> {
-    if action == ReplicaAction::Restart {
-        return send(args, resource, ReplicaCommand::Restart);
-    }
-    let warning = format!(
-        "The data of {resource} on this node is replaced with that of the primary. This node cannot take over meanwhile.\n"
-    );
-    if !yes && !confirm(&warning, "you are sure", "replace the data on this node")? {
+    let (command, warning, deed) = match action {
+        ReplicaAction::Restart => return send(args, resource, ReplicaCommand::Restart),
+        ReplicaAction::Rebuild => (
+            ReplicaCommand::Rebuild,
+            format!(
+                "The data of {resource} on this node is replaced with that of the primary. This node cannot take over \
+                 meanwhile. The old data is set aside only if there is room.\n"
+            ),
+            "replace the data on this node",
+        ),
+        ReplicaAction::Confirm => (
+            ReplicaCommand::Confirm,
+            format!("The data that `hastmonctl status {resource}` names for this node will be LOST.\n"),
+            "accept the loss",
+        ),
+    };
+    if !yes && !confirm(&warning, "you are sure", deed)? {
         return Ok(sysexits::USAGE);
     }
-    send(args, resource, ReplicaCommand::Rebuild)
+    send(args, resource, command)
 }
 
 fn send(args: &CtlArgs, resource: &str, command: ReplicaCommand) -> Result<u8, ControlError> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hastmon_core::config::{Address, Host, ReplicationMode, Resource};
 use hastmon_core::node::Input;
 use hastmon_core::replication::CopyOrder;
-use hastmon_replica::{Goal, Report};
+use hastmon_replica::Report;
 use hkdf::Hkdf;
 use rustix::process::Signal;
 use serde::Serialize;
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::LoopEvent;
-use crate::helper::replica::{self, HelperSetup};
+use crate::helper::replica::{self, HelperOrder, HelperSetup};
 use crate::os::realtime::Starter;
 use crate::os::{clock, process};
 use crate::script::group_of;
@@ -41,8 +41,7 @@ const PASSWORD_SALT: &[u8] = b"hastmon replication password";
 #[derive(Clone)]
 struct Order {
     setup: HelperSetup,
-    id: u64,
-    goal: Goal,
+    line: HelperOrder,
 }
 
 /// Passes the core's goals to the tasks that own the helpers. It never blocks, because only the latest goal counts.
@@ -59,9 +58,9 @@ impl ReplicaHelpers {
         Self { to_loop, starter, tasks: BTreeMap::new(), ending: BTreeMap::new() }
     }
 
-    pub(super) fn set_goal(&mut self, statedir: &str, CopyOrder { id, goal, settings, node }: CopyOrder) {
+    pub(super) fn set_goal(&mut self, statedir: &str, CopyOrder { id, goal, evidence, settings, node }: CopyOrder) {
         let Some(setup) = helper_setup(&settings, node, statedir) else { return };
-        let order = Order { setup, id, goal };
+        let order = Order { setup, line: HelperOrder(id, goal, evidence) };
         if let Some((task, _)) = self.tasks.get(&settings.name) {
             task.send_replace(order);
             return;
@@ -72,7 +71,7 @@ impl ReplicaHelpers {
         self.tasks.insert(settings.name, (sender, task));
     }
 
-    /// Lets the helper exit. It first finishes its last goal if that is [`Goal::Stop`].
+    /// Lets the helper exit. It first finishes its last goal if that is `Goal::Stop`.
     pub(super) fn end(&mut self, resource: &str) {
         self.ending.retain(|_, task| !task.is_finished());
         self.ending.extend(self.tasks.remove_entry(resource).map(|(name, (_, task))| (name, task)));
@@ -135,7 +134,7 @@ impl HelperTask {
                 }
                 self.failures = self.failures.saturating_add(1);
                 if error.kind() == io::ErrorKind::TimedOut || self.failures >= MAX_SILENT_EXITS {
-                    let id = self.orders.borrow().id;
+                    let id = self.orders.borrow().line.0;
                     self.forward((id, replica::failed(why))).await;
                 }
                 tokio::time::sleep((began + RESTART_PAUSE).since(clock::now())).await;
@@ -164,9 +163,9 @@ impl HelperTask {
     async fn converse(&mut self, child: &mut Child) -> io::Result<()> {
         let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
         let mut reports = BufReader::new(output).lines();
-        let Order { setup, id, goal } = self.orders.borrow_and_update().clone();
+        let Order { setup, line } = self.orders.borrow_and_update().clone();
         send(&mut input, &setup).await?;
-        send(&mut input, &(id, goal)).await?;
+        send(&mut input, &line).await?;
         let mut due = clock::now() + HUNG_AFTER;
         loop {
             tokio::select! {
@@ -176,7 +175,7 @@ impl HelperTask {
                     if changed.is_err() || order.setup != setup {
                         return Ok(());
                     }
-                    send(&mut input, &(order.id, order.goal)).await?;
+                    send(&mut input, &order.line).await?;
                 }
                 line = reports.next_line() => {
                     self.forward(serde_json::from_str(&line?.ok_or_else(|| io::Error::other("it has exited"))?)?).await;

@@ -125,6 +125,10 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Recovere
     // Read the pauses before roles are assigned, because a paused resource keeps its role.
     let (pauses, damaged) = store.read_pauses(clock::unix_time_s())?;
     damaged.iter().for_each(|error| ::log::error!("{error}"));
+    // A full disk must not keep the daemon from adopting the running resources.
+    if let Err(error) = store.retire_sets(config.resources.iter().map(|resource| resource.name.as_str())) {
+        ::log::error!("{error}");
+    }
     let names = store.read_names();
     Ok((store, RecoveredState { pauses, names, ..RecoveredState::default() }))
 }

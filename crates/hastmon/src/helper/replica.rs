@@ -19,7 +19,7 @@ use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::redis::{RedisLine, RedisReplica};
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;
-use hastmon_replica::{CopyState, Goal, Replica, Report};
+use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};
 use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
 use rustix::process::{FlockType, Signal, fcntl_getlk, getpid, kill_process_group};
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,10 @@ pub(crate) struct HelperSetup {
     pub(crate) heartbeat: Duration,
     pub(crate) inherit_locale: bool,
 }
+
+/// A goal's ID, the goal, and the evidence for the gate. A daemon of an earlier release sends no evidence.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, #[serde(default)] pub(crate) Evidence);
 
 /// The command that starts the helper. The resource's name is only for ps(1).
 pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
@@ -96,9 +100,9 @@ fn run() -> io::Result<()> {
 }
 
 /// Passes goals on, and `None` at the end of the input. Then it ends the process, even in the middle of a step.
-fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<(u64, Goal)>>) {
+fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<HelperOrder>>) {
     let mut is_stop = false;
-    for order in input.map_while(|line| serde_json::from_str::<(u64, Goal)>(&line.ok()?).ok()) {
+    for order in input.map_while(|line| serde_json::from_str::<HelperOrder>(&line.ok()?).ok()) {
         is_stop = order.1 == Goal::Stop;
         let _ = sender.send(Some(order));
     }
@@ -109,8 +113,8 @@ fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<(u64, Goal)>
     exit_with_children();
 }
 
-fn serve(setup: &HelperSetup, goals: &Receiver<Option<(u64, Goal)>>, mut output: File) {
-    let Ok(Some((mut id, mut goal))) = goals.recv() else { return };
+fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, mut output: File) {
+    let Ok(Some(HelperOrder(mut id, mut goal, mut evidence))) = goals.recv() else { return };
     let is_script = matches!(setup.part, Part::ReplicatedExec(_));
     let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
     let (mut opened, mut last, mut is_ending) = (open(setup), None::<(u64, Report)>, false);
@@ -119,7 +123,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<(u64, Goal)>>, mut output:
         let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
         for order in first.into_iter().chain(goals.try_iter()) {
             match order {
-                Some(order) => (id, goal) = order,
+                Some(order) => HelperOrder(id, goal, evidence) = order,
                 None => is_ending = true,
             }
             (changed_at, step_at) = (clock::now(), clock::now());
@@ -127,11 +131,15 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<(u64, Goal)>>, mut output:
         if clock::now() >= step_at {
             opened = opened.or_else(|_| open(setup));
             let mut report = match &mut opened {
-                Ok((_lock, replica)) => replica.step(&goal),
+                Ok((_lock, replica)) => {
+                    replica.set_evidence(&evidence);
+                    replica.step(&goal)
+                }
                 Err(why) => failed(why.clone()),
             };
             report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
-            if is_ending && (opened.is_err() || matches!(report.state, CopyState::Down | CopyState::Empty)) {
+            let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
+            if is_ending && (opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
                 return;
             }
             let now = clock::now();

@@ -94,7 +94,7 @@ impl InSyncHolder {
         } else {
             u64::from(known.version > 0 || known.members != members)
         };
-        let set = InSyncSet { epoch, version, members, ..*known };
+        let set = InSyncSet { epoch, version, members, is_retired: false, ..*known };
         self.proposed = Some((set.clone(), BTreeSet::new()));
         Some(set)
     }

@@ -23,7 +23,8 @@ pub struct Candidate<'a> {
     pub copy: Option<(CopyId, u64)>,
     /// The version on its disk.
     pub set: Option<&'a InSyncSet>,
-    /// The candidate has heard every voter, and [`is_first_start`] holds for their sets.
+    /// The candidate has heard every voter, and [`is_first_start`] holds for their sets. If one of them is retired:
+    /// it has compared all copies.
     pub is_first_start: bool,
 }
 
@@ -51,7 +52,8 @@ impl InSyncVoter {
 
     /// Whether the newest version is on disk, possibly with a lower floor.
     pub fn is_version_recorded(&self) -> bool {
-        self.newest.as_ref().map(InSyncSet::id) == self.recorded.as_ref().map(InSyncSet::id)
+        let version = |set: &InSyncSet| (set.id(), set.is_retired);
+        self.newest.as_ref().map(version) == self.recorded.as_ref().map(version)
     }
 
     /// Whether there is nothing to write.
@@ -69,14 +71,25 @@ impl InSyncVoter {
         self.newest = None;
     }
 
+    /// Marks the set of a resource that has left the configuration. Returns whether that changes it.
+    pub fn retire(&mut self) -> bool {
+        let set = self.newest.as_mut().filter(|_| !is_disabled(Rule::Retired));
+        set.is_some_and(|set| !core::mem::replace(&mut set.is_retired, true))
+    }
+
     /// Adopts a newer version from any node. A voter without a set accepts only the lease holder's, because another
     /// node's version may be older than one that this voter helped to commit before it lost its record.
     pub fn learn(&mut self, set: &InSyncSet, is_from_holder: bool) {
+        // Only a lease holder's valid set shows that the resource is in use again.
+        let was_retired = self.newest.as_ref().unwrap_or(set).is_retired;
+        let is_retired = was_retired && (set.is_retired || !is_from_holder);
         match &mut self.newest {
             None if !is_from_holder && !is_disabled(Rule::LostSet) => {}
             Some(known) if known.id() > set.id() => {}
-            Some(known) if known.id() == set.id() => known.floor = known.floor.max(set.floor),
-            _ => self.newest = Some(set.clone()),
+            Some(known) if known.id() == set.id() => {
+                (known.floor, known.is_retired) = (known.floor.max(set.floor), is_retired)
+            }
+            _ => self.newest = Some(InSyncSet { is_retired, ..set.clone() }),
         }
     }
 
@@ -89,6 +102,9 @@ impl InSyncVoter {
             let promises_nothing = !is_synchronous && candidate.set.is_some_and(|set| !set.is_synchronous);
             return if candidate.is_first_start || promises_nothing { Ok(()) } else { Err(Veto::NoSet) };
         };
+        if known.is_retired {
+            return if candidate.is_first_start { Ok(()) } else { Err(Veto::NoSet) };
+        }
         // The winner derives its first version from the one that it knows.
         if candidate.set.is_none_or(|set| set.id() < known.id()) {
             return Err(Veto::NewerSet);

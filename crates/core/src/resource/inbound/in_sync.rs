@@ -26,6 +26,15 @@ impl Inbound {
         }
     }
 
+    /// Retires the set of a removed resource. The write is queued at once, because the resource may be gone after this step.
+    pub(crate) fn retire_set(&mut self, cx: &mut Context<'_>, settings: &Resource) {
+        if self.in_sync.retire()
+            && let Some(record) = self.voter.as_ref().and_then(|voter| voter.record(cx.now))
+        {
+            self.write_record(cx, settings, record);
+        }
+    }
+
     /// Writes the set if it has changed. Renewals do not wait for that, so a full disk costs no lease.
     pub(crate) fn record_set(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if settings.replication.is_none() {

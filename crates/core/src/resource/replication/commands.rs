@@ -1,13 +1,15 @@
-//! The requests of operators and scripts about replicated data: `in-sync`, `replica restart` and `replica rebuild`.
+//! The requests of operators and scripts about replicated data: `in-sync` and `replica`.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::Refusal;
+
 use crate::config::ReplicationMode;
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
-use crate::replication::{CopyState, Goal, Member, ReplicaCommand};
+use crate::replication::{CopyState, Goal, Member, Position, ReplicaCommand};
 use crate::resource::{Context, Supervisor};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -17,6 +19,10 @@ use crate::wire::reply::PauseReply;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// A script may see a replica streaming before the replica's daemon has reported that. It gets this many heartbeats.
 const REPORT_BEATS: u32 = 4;
+
+/// A confirmation that has not been used after this time lapses, so that it cannot apply to later data. It covers the
+/// clean shutdown of a large database.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(300);
 
 type Outcome = Result<String, String>;
 
@@ -43,7 +49,7 @@ impl Supervisor {
     /// Accepts a command. It replaces one that is still waiting, whose script may have been killed.
     pub(crate) fn on_replica_command(&mut self, cx: &mut Context<'_>, conn: ConnId, command: ReplicaCommand) {
         let pending = PendingCommand { conn, command, began: cx.now };
-        if let Err(why) = self.may_run(&pending.command) {
+        if let Err(why) = self.may_run(cx.now, &pending.command) {
             return pending.reply(cx, Err(why));
         }
         if let Some(earlier) = self.replicas.as_mut().and_then(|replicas| replicas.command.replace(pending)) {
@@ -51,7 +57,7 @@ impl Supervisor {
         }
     }
 
-    fn may_run(&self, command: &ReplicaCommand) -> Result<(), String> {
+    fn may_run(&self, now: Instant, command: &ReplicaCommand) -> Result<(), String> {
         let (name, me) = (&self.settings.name, self.inbound.me());
         if self.replicas.is_none() || self.managed_part().is_none() || self.leaving {
             return Err(format!("this node manages no replicated data for {name}"));
@@ -59,7 +65,10 @@ impl Supervisor {
         let ReplicaCommand::InSync(nodes) = command else {
             return match self.role {
                 _ if self.is_paused() => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
+                _ if *command == ReplicaCommand::Confirm => Ok(()),
                 Role::Secondary => Ok(()),
+                // A node with the role primary may be waiting for the choice between two copies.
+                Role::Primary if *command == ReplicaCommand::Rebuild && !self.holds_lease(now) => Ok(()),
                 Role::Primary => Err(format!("this node is the primary; first run: hastmonctl switchover {name}")),
                 role => Err(format!("this node has the role {role}, and runs no replica")),
             };
@@ -83,7 +92,7 @@ impl Supervisor {
     pub(super) fn check_replica_command(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let pending = self.replicas.as_ref()?.command.as_ref()?;
         let (command, waited) = (pending.command.clone(), cx.now.since(pending.began));
-        let outcome = match (self.may_run(&command), command) {
+        let outcome = match (self.may_run(cx.now, &command), command) {
             (Err(why), _) => Err(why),
             _ if waited >= COMMAND_TIMEOUT => Err(format!(
                 "not finished after {COMMAND_TIMEOUT:?}, but it may still take effect; see hastmonctl explain {}",
@@ -91,18 +100,44 @@ impl Supervisor {
             )),
             (_, ReplicaCommand::InSync(nodes)) => self.set_in_sync(cx.now, &nodes, waited)?,
             (_, ReplicaCommand::Rebuild) => self.begin_rebuild(cx.now),
+            (_, ReplicaCommand::Confirm) => self.confirm_loss(cx.now),
             (_, ReplicaCommand::Restart) => {
                 let report =
                     self.replicas.as_ref().filter(|replicas| replicas.goal() == Some(&Goal::Stop))?.current_report()?;
-                matches!(report.state, CopyState::Down | CopyState::Empty)
-                    .then(|| Ok("the replica has stopped and is starting again".into()))?
+                match (report.state, report.refused) {
+                    (CopyState::Down | CopyState::Empty, _) => {
+                        Ok("the replica has stopped and is starting again".into())
+                    }
+                    (_, Some(Refusal::OnlyCopy(_))) => {
+                        Err("the server was not restarted, because it has unsaved data that no primary has".into())
+                    }
+                    _ => return None,
+                }
             }
         };
         self.replicas.as_mut()?.command.take().map(|pending| pending.reply(cx, outcome))
     }
 
+    fn confirm_loss(&mut self, now: Instant) -> Outcome {
+        match self.copy_report().and_then(|report| report.refused) {
+            Some(Refusal::OnlyCopy(act)) => {
+                self.replicas.iter_mut().for_each(|replicas| replicas.confirmed = Some((act, now + CONFIRMATION_TIME)));
+                Ok(format!("confirmed: {act}"))
+            }
+            Some(other) => Err(other.explain(&self.settings.name, self.inbound.me())),
+            None => Err("nothing on this node waits for a confirmation".into()),
+        }
+    }
+
     fn begin_rebuild(&mut self, now: Instant) -> Outcome {
-        let (primary, _) = self.leader(now).ok_or("no primary is running, so there is nothing to clone from")?;
+        let rival = || {
+            let mut others = self.recent_copies(now).filter(|_| self.is_chosen_by_comparison(now));
+            others.find(|(_, other)| {
+                !other.wants_rebuild && other.copy().is_some() && other.position() > Some(Position::default())
+            })
+        };
+        let (primary, _) =
+            self.leader(now).or_else(rival).ok_or("no primary is running, so there is nothing to clone from")?;
         let message = format!("the replica will be cloned again from {primary}; hastmonctl status shows the progress");
         let copy = self.copy_report().and_then(|report| report.copy);
         let copy = copy.ok_or("this node has no complete copy; hastmonctl status shows what it is doing")?;
@@ -127,7 +162,7 @@ impl Supervisor {
     /// Proposes the set that a script asks for. Returns the outcome once that set is committed.
     fn set_in_sync(&mut self, now: Instant, nodes: &[String], waited: Duration) -> Option<Outcome> {
         let holder = &self.lead()?.holder;
-        let known = self.inbound.in_sync().newest().filter(|set| set.is_synchronous);
+        let known = self.inbound.in_sync().newest().filter(|set| set.is_synchronous && !set.is_retired);
         let mut wanted: Vec<Member> = Vec::new();
         for node in
             self.data_nodes().filter(|node| *node != holder.me().node && nodes.iter().any(|named| named == node))

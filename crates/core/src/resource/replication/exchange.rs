@@ -30,7 +30,12 @@ impl Supervisor {
         let removed =
             replicas.removed.iter().map(|(node, (at, age))| (node.clone(), age.saturating_add(now.since(*at))));
         Some(Box::new(ReplicaStatus {
-            report: replicas.report().map(|report| Report { leader: None, ..report.clone() }),
+            report: replicas.report().map(|report| Report {
+                leader: None,
+                approved: None,
+                refused: None,
+                ..report.clone()
+            }),
             lag: self.lag(now),
             set: self.inbound.in_sync().published().cloned(),
             removed: removed.collect(),
@@ -42,6 +47,7 @@ impl Supervisor {
             is_settled,
             is_first_start: self.may_start_first(now),
             is_alone: self.peer_known_off().is_some(),
+            needs_operator: replicas.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
             wants_rebuild: replicas.rebuild.is_some(),
         }))
     }
@@ -59,7 +65,7 @@ impl Supervisor {
         (status.lag, status.removed) = (None, Vec::new());
         status.set.iter_mut().for_each(|set| set.floor = 0);
         if let Some(report) = &mut status.report {
-            report.detail = None;
+            (report.detail, report.kept, report.ancestry.checksum) = Default::default();
             report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
         }
         let replicas = self.replicas.as_mut().filter(|replicas| replicas.announced != status)?;
@@ -73,7 +79,7 @@ impl Supervisor {
         let Some(replicas) = self.replicas.as_mut().filter(|_| self.inbound.voter().is_some()) else { return };
         if let Some(set) = &status.set {
             let before = self.inbound.in_sync().newest().map(InSyncSet::id);
-            self.inbound.learn_set(set, status.is_holder);
+            self.inbound.learn_set(set, status.is_holder && !self.leaving);
             if before < Some(set.id()) || (before == Some(set.id()) && replicas.removed.is_empty()) {
                 replicas.removed = status.removed.iter().map(|(node, age)| (node.clone(), (now, *age))).collect();
             }

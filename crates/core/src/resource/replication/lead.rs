@@ -4,7 +4,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::{Coverage, Position};
+
 use super::membership::Followers;
+use super::promotion::is_admitted;
 use crate::config::{Part, ReplicationMode};
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::Hook;
@@ -28,6 +31,8 @@ pub(super) struct Lead {
     pub(super) followers: Followers,
     /// The copy was already writable at the beginning, because the daemon or the worker was replaced.
     is_resumed: bool,
+    /// The coverage that this promotion continues. `None` if it begins with the first version.
+    inherited: Option<Coverage>,
     was_writable: bool,
     /// The resource was running at the last check.
     pub(super) was_running: bool,
@@ -118,19 +123,42 @@ impl Supervisor {
         let is_resumed = report.state == CopyState::Writable;
         self.check_copy(cx.now).ok().filter(|()| is_resumed || !self.is_paused())?;
         let holder = InSyncHolder::new(Member { node: self.inbound.me().into(), copy: report.copy? });
+        let inherited = self.inherited_coverage(cx.now, report);
         let (followers, replicas) = (Followers::default(), self.replicas.as_mut()?);
-        replicas.lead =
-            Some(Lead { holder, followers, is_resumed, was_writable: false, was_running: false, only_copy: None });
+        replicas.lead = Some(Lead {
+            holder,
+            followers,
+            is_resumed,
+            inherited,
+            was_writable: false,
+            was_running: false,
+            only_copy: None,
+        });
         (replicas.knows_peers_set, replicas.rebuild) = (true, None);
         let goal = self.lead_goal()?;
         self.order_goal(cx, goal);
         Some(())
     }
 
+    /// The coverage that is left when this copy is promoted.
+    fn inherited_coverage(&self, now: Instant, own: &Report) -> Option<Coverage> {
+        if self.runs_by_force() {
+            return Some(Coverage::default());
+        }
+        let set = self.inbound.in_sync().newest().filter(|set| !set.is_retired)?;
+        let since = set.coverage.since.min(own.position?);
+        if is_admitted(set, self.inbound.me(), own) {
+            return Some(Coverage { since, ..set.coverage });
+        }
+        // A node that appears empty may have the newest data on a disk that is not mounted.
+        let has_seen_all = self.recent_copies(now).all(|(_, status)| status.state() != Some(CopyState::Empty));
+        has_seen_all.then_some(Coverage { since, lossless_since: None })
+    }
+
     /// Whether a member's data is now behind the floor, for example because a backup was restored during a pause.
     fn has_gone_back(&self, report: &Report) -> bool {
         let is_overruled = self.runs_by_force() && self.lead().is_some_and(|lead| lead.holder.is_new());
-        let set = self.inbound.in_sync().newest().filter(|set| set.is_synchronous && !is_overruled);
+        let set = self.inbound.in_sync().newest().filter(|set| set.is_synchronous && !set.is_retired && !is_overruled);
         let offer = report.copy.zip(report.position);
         set.zip(offer)
             .is_some_and(|(set, (copy, at))| set.admits(self.inbound.me(), copy, at.offset) == Err(Veto::BehindFloor))
@@ -159,6 +187,7 @@ impl Supervisor {
         let me = lead.holder.me();
         let known = self.inbound.in_sync().newest().filter(|set| {
             set.members.contains(me)
+                && !set.is_retired
                 && set.is_synchronous == self.is_synchronous()
                 && (lead.is_resumed || !self.runs_by_force())
         });
@@ -178,16 +207,26 @@ impl Supervisor {
     /// Proposes that the set consist of this copy and `replicas`.
     pub(super) fn propose_set(&mut self, now: Instant, replicas: Vec<Member>) -> Option<()> {
         let (lead, epoch, is_synchronous) = (self.lead()?, self.epoch()?, self.is_synchronous());
-        let offset = self.copy_report()?.position.map_or(0, |position| position.offset);
+        let position @ Position { offset, .. } = self.copy_report()?.position.unwrap_or_default();
         let mut known = self.inbound.in_sync().newest().cloned().unwrap_or_else(|| {
             // A running primary may have lost its record. The clock is ahead of any version that it has used.
             let is_first = !lead.is_resumed && !self.runs_by_force();
             let (epoch, version) = if is_first { (0, 0) } else { (epoch, now.as_nanos()) };
-            InSyncSet { epoch, version, members: [lead.holder.me().clone()].into(), is_synchronous, floor: 0 }
+            InSyncSet {
+                epoch,
+                version,
+                members: [lead.holder.me().clone()].into(),
+                is_synchronous,
+                ..InSyncSet::default()
+            }
         });
         if known.floor > offset || !known.members.contains(lead.holder.me()) || known.is_synchronous != is_synchronous {
             known.floor = 0;
         }
+        if lead.holder.is_new() {
+            known.coverage = lead.inherited.unwrap_or(Coverage { since: position, lossless_since: None });
+        }
+        known.coverage.lossless_since = known.coverage.lossless_since.or(Some(position)).filter(|_| is_synchronous);
         known.is_synchronous = is_synchronous;
         let set = self.lead_mut()?.holder.propose(&known, epoch, replicas)?;
         let removed = &mut self.replicas.as_mut()?.removed;

@@ -7,6 +7,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::{Origin, Relation};
+
+use super::comparison::{check_contains, relation};
 use crate::eligibility::{CopyFacts, is_eligible_peer};
 use crate::event::RoleReason;
 use crate::lease::in_sync::voter::is_first_start;
@@ -46,7 +49,7 @@ fn describe_veto(veto: Veto, set: &InSyncSet) -> String {
     }
 }
 
-fn is_admitted(set: &InSyncSet, node: &str, report: &Report) -> bool {
+pub(super) fn is_admitted(set: &InSyncSet, node: &str, report: &Report) -> bool {
     report.copy.zip(report.position).is_some_and(|(copy, at)| set.admits(node, copy, at.offset).is_ok())
 }
 
@@ -65,17 +68,38 @@ impl Supervisor {
         let is_running = self.holds_lease(now) && report.state == CopyState::Writable;
         let set = match self.inbound.in_sync().newest() {
             _ if self.runs_by_force() => return Ok(()),
-            None if is_running => return Ok(()),
+            _ if self.has_retired_set(now) && !is_running => return self.check_return(now).map_err(Obstacle::Unfit),
+            None | Some(InSyncSet { is_retired: true, .. }) if is_running => return Ok(()),
             None => return self.check_first_start(now).map_err(Obstacle::Unfit),
             Some(set) => set,
         };
+        if !is_running {
+            self.check_outside_writes(now, set, report)?;
+        }
         match set.admits(self.inbound.me(), copy, position.offset) {
             Ok(()) if is_running => Ok(()),
             Ok(()) if set.is_synchronous => self.check_absent_peer(now),
             Ok(()) => self.check_final_position(now, set),
-            Err(_) if !set.is_synchronous && self.is_best_remaining(now, set) => Ok(()),
+            Err(veto) if self.has_no_asynchronous_member(now, set) => self
+                .check_all_copies(now, true)
+                .map_err(|why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)))),
             Err(veto) => Err(Obstacle::Unfit(describe_veto(veto, set))),
         }
+    }
+
+    /// The set does not account for writes that a member took while it ran without hastmon. That member goes first.
+    fn check_outside_writes(&self, now: Instant, set: &InSyncSet, own: &Report) -> Result<(), Obstacle> {
+        let writer = self.recent_copies(now).find(|(node, status)| {
+            status.report.as_ref().is_some_and(|report| {
+                report.ancestry.origin == Origin::OutsidePrimary
+                    && is_admitted(set, node, report)
+                    && matches!(relation(report, own), Relation::Ahead(_))
+            })
+        });
+        let writer = writer.filter(|_| self.leader(now).is_none());
+        writer.map_or(Ok(()), |(node, _)| {
+            Err(Obstacle::Unfit(format!("{node} took writes while it ran without hastmon")))
+        })
     }
 
     /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
@@ -123,34 +147,69 @@ impl Supervisor {
         self.quorum().and_then(|quorum| quorum.reply_of(node)).is_some_and(is_eligible_peer)
     }
 
-    /// Asynchronous replication: whether no member is left, and this copy is the most advanced of all. This is the case
-    /// when all servers of a store in memory have restarted.
-    fn is_best_remaining(&self, now: Instant, set: &InSyncSet) -> bool {
+    /// Asynchronous replication: whether no other member is heard. This is the case when all servers of a store in memory
+    /// have restarted.
+    fn has_no_asynchronous_member(&self, now: Instant, set: &InSyncSet) -> bool {
         let mut others = self.recent_copies(now).filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
-        !others.any(|(node, report)| is_admitted(set, node, report)) && self.check_most_advanced(now).is_ok()
+        !set.is_synchronous && !others.any(|(node, report)| is_admitted(set, node, report))
     }
 
-    /// Whether voters without a set may vote for this node.
+    /// The sets of this node and of the voters that it hears.
+    fn known_sets(&self, now: Instant) -> impl Iterator<Item = &InSyncSet> {
+        let others = self.settings.nodes.iter().filter_map(move |node| self.recent_status(now, node)?.set.as_ref());
+        others.chain(self.inbound.in_sync().newest())
+    }
+
+    fn has_retired_set(&self, now: Instant) -> bool {
+        self.known_sets(now).any(|set| set.is_retired)
+    }
+
+    /// Whether the next primary is chosen by comparing all copies.
+    pub(super) fn is_chosen_by_comparison(&self, now: Instant) -> bool {
+        self.has_retired_set(now)
+            || self.inbound.in_sync().newest().is_none_or(|set| {
+                let is_member = self.copy_report().is_some_and(|own| is_admitted(set, self.inbound.me(), own));
+                !is_member && self.has_no_asynchronous_member(now, set)
+            })
+    }
+
+    /// Checks the start of a resource that was out of some node's configuration. It is like a first start. But if a
+    /// voter has had the resource all along, no first start under another name has happened, and the set counts too.
+    fn check_return(&self, now: Instant) -> Result<(), String> {
+        self.check_all_heard(now)?;
+        let newest = self.known_sets(now).max_by_key(|set| set.id());
+        let valid = newest.filter(|_| !self.known_sets(now).all(|set| set.is_retired));
+        let is_member = |set| self.copy_report().is_some_and(|own| is_admitted(set, self.inbound.me(), own));
+        match valid {
+            Some(set) if set.is_synchronous && !is_member(set) => Err(describe_veto(Veto::NotMember, set)),
+            _ => self.check_all_copies(now, valid.is_some_and(|set| !set.is_synchronous)),
+        }
+    }
+
+    /// Whether voters without a valid set may vote for this node.
     pub(super) fn may_start_first(&self, now: Instant) -> bool {
         match self.inbound.in_sync().newest() {
-            None => self.copy_report().is_some() && self.check_first_start(now).is_ok(),
+            _ if self.has_retired_set(now) => self.check_return(now).is_ok(),
+            None => self.check_first_start(now).is_ok(),
             // The first primary failed before its set reached a quorum.
             Some(set) => set.version == 0 && self.check_no_earlier_primary(now).is_ok(),
         }
     }
 
     fn check_first_start(&self, now: Instant) -> Result<(), String> {
-        self.check_no_earlier_primary(now).and_then(|()| self.check_most_advanced(now))
+        self.check_no_earlier_primary(now).and_then(|()| self.check_all_copies(now, false))
     }
 
     fn check_no_earlier_primary(&self, now: Instant) -> Result<(), String> {
-        let me = self.inbound.me();
-        let others = self.settings.nodes.iter().filter(|node| *node != me);
-        let heard = |node: &str| self.recent_status(now, node).filter(|status| status.has_read_record);
-        let sets = others.clone().filter_map(|node| heard(node)).map(|status| status.set.as_ref());
-        if !is_first_start(me, sets.chain([self.inbound.in_sync().newest()])) {
+        if !is_first_start(self.inbound.me(), self.known_sets(now).map(Some)) {
             return Err("it has no record of which copies are in sync, and needs a primary to send it".into());
         }
+        self.check_all_heard(now)
+    }
+
+    fn check_all_heard(&self, now: Instant) -> Result<(), String> {
+        let others = self.settings.nodes.iter().filter(|node| *node != self.inbound.me());
+        let heard = |node: &str| self.recent_status(now, node).filter(|status| status.has_read_record);
         let missing: Vec<&str> = others.map(String::as_str).filter(|node| heard(node).is_none()).collect();
         if missing.is_empty() {
             return Ok(());
@@ -162,28 +221,18 @@ impl Supervisor {
     }
 
     /// Checks that every other data node is heard, and has nothing that this copy lacks.
-    fn check_most_advanced(&self, now: Instant) -> Result<(), String> {
+    fn check_all_copies(&self, now: Instant, accepts_loss: bool) -> Result<(), String> {
         let me = self.inbound.me();
-        let (database, own) = self.copy_report().map_or((None, None), |own| (own.database.as_ref(), own.position));
+        let unexamined = |node: &str| format!("the copy on {node} has not been examined yet");
+        let own = self.copy_report().ok_or_else(|| unexamined(me))?;
+        if self.replicas.as_ref().is_some_and(|replicas| replicas.rebuild.is_some()) {
+            return Err("an operator wants its copy of the data replaced".into());
+        }
         for node in self.data_nodes().filter(|node| *node != me) {
-            let report = self.recent_status(now, node).and_then(|status| status.report.as_ref());
-            let report = report.ok_or_else(|| format!("the copy on {node} has not been examined yet"))?;
-            if report.state == CopyState::Empty {
-                continue;
-            }
-            let choose = "move the unwanted data out of the way on one of them";
-            if let Some((ours, theirs)) = database.zip(report.database.as_ref()).filter(|(ours, theirs)| ours != theirs)
-            {
-                return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}); {choose}"));
-            }
-            let Some((theirs, own)) = report.position.filter(|_| report.state.is_promotable()).zip(own) else {
-                return Err(format!("the copy on {node} cannot be compared yet ({})", report.state));
-            };
-            if theirs > own {
-                return Err(format!("{node} has newer data"));
-            }
-            if theirs.offset > own.offset && self.inbound.in_sync().newest().is_none() {
-                return Err(format!("the data on {me} and on {node} has been changed separately; {choose}"));
+            let status = self.recent_status(now, node).ok_or_else(|| unexamined(node))?;
+            let report = status.report.as_ref().ok_or_else(|| unexamined(node))?;
+            if report.state != CopyState::Empty && !status.wants_rebuild {
+                check_contains((me, own), (node, report), accepts_loss, &self.settings.name)?;
             }
         }
         Ok(())

@@ -181,6 +181,20 @@ fn first_start_refuses_different_databases_and_waits_for_all_nodes() {
 }
 
 #[test]
+fn rebuild_on_the_unwanted_node_decides_a_first_start() {
+    for (unwanted, wanted) in [(A, B), (B, A)] {
+        let mut cluster = Cluster::starting("witness", DATABASE, A);
+        (cluster.stores[B].copy, cluster.stores[B].database) = (Some(CopyId(2)), 7);
+        (cluster.stores[unwanted].offset, cluster.stores[wanted].offset) = (900, 5);
+        assert!(!cluster.run(10_000));
+        cluster.assert_shows(unwanted, "hastmonctl replica rebuild");
+        cluster.command(unwanted, ReplicaCommand::Rebuild);
+        assert!(cluster.run(8000));
+        assert_eq!((cluster.primary(), cluster.members()), (Some(wanted), ["a", "b"].into()));
+    }
+}
+
+#[test]
 fn replica_takes_over_at_once_when_the_server_dies() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.crash_server(A);

@@ -57,7 +57,7 @@ _hastmonctl() {
             switchover:0|drill:0|explain:0|restart:0|test-exec:0|replica:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
-            replica:0) choice='restart rebuild' ;;
+            replica:0) choice='restart rebuild confirm' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;
             completion:0) choice='bash zsh fish' ;;

@@ -44,7 +44,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l exec -r -F -d '
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 'Fence script'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
-complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild'
+complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm'
 complete -c hastmonctl -n '__fish_seen_subcommand_from completion' -a 'bash zsh fish'
 complete -c hastmonctl -n '__fish_seen_subcommand_from man' -a 'hastmon hastmonctl hastmon.conf'
 complete -c hastmonctl -n '__fish_seen_subcommand_from help' -a "$commands"

@@ -1,0 +1,100 @@
+//! Chooses a primary by comparing all copies, for when no in-sync set can decide: at a first start, after the resource
+//! was out of the configuration, and when no asynchronous member is left.
+
+use alloc::format;
+use alloc::string::String;
+
+use hastmon_replica::{Origin, Position, Relation, Report};
+
+use crate::lease::rules::{Rule, is_disabled};
+
+/// A node's name and its copy.
+pub(super) type NodeCopy<'a> = (&'a str, &'a Report);
+
+/// How `other` relates to `own`.
+pub(super) fn relation(other: &Report, own: &Report) -> Relation {
+    match other.position.zip(own.position) {
+        _ if other.database.as_ref().zip(own.database.as_ref()).is_some_and(|(a, b)| a != b) => Relation::Unrelated,
+        Some((theirs, ours)) => other.ancestry.compare(theirs.offset, &own.ancestry, ours.offset),
+        None => Relation::Unknown,
+    }
+}
+
+/// Checks that promoting the first copy gives up nothing of the second. With `accepts_loss`, it may give up writes that
+/// an earlier asynchronous failover has already left behind.
+pub(super) fn check_contains(
+    (me, own): NodeCopy<'_>,
+    (node, other): NodeCopy<'_>,
+    accepts_loss: bool,
+    resource: &str,
+) -> Result<(), String> {
+    let choose =
+        format!("both are kept. On the node with the UNWANTED data, run: hastmonctl replica rebuild {resource}");
+    if let Some((ours, theirs)) = own.database.as_ref().zip(other.database.as_ref()).filter(|(a, b)| a != b) {
+        return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}); {choose}"));
+    }
+    let Some((theirs, ours)) = other.position.filter(|_| other.state.is_promotable()).zip(own.position) else {
+        return Err(format!("the copy on {node} cannot be compared yet ({})", other.state));
+    };
+    let origins = [own.ancestry.origin, other.ancestry.origin];
+    let is_accounted_for = accepts_loss && origins.iter().all(|of| matches!(of, Origin::Cluster | Origin::Unknown));
+    let shorter = if theirs > ours { own } else { other };
+    // Without ancestry, offsets are comparable only within one generation, and only if it had one writer.
+    let is_one_log = theirs.generation == ours.generation && shorter.ancestry.origin != Origin::OutsidePrimary;
+    let has_more = match relation(other, own) {
+        _ if theirs.min(ours) == Position::default() || is_disabled(Rule::Ancestry) => theirs > ours,
+        Relation::Same | Relation::Behind => false,
+        Relation::Ahead(_) => true,
+        _ if is_accounted_for => theirs > ours,
+        Relation::Unknown if is_one_log => theirs > ours,
+        Relation::Diverged(fork) => {
+            return Err(format!("the data on {me} and on {node} has been changed separately after {fork}; {choose}"));
+        }
+        Relation::Unknown | Relation::Unrelated => {
+            return Err(format!("the data on {me} and on {node} has no known common history; {choose}"));
+        }
+    };
+    if has_more { Err(format!("{node} has newer data")) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_replica::{Ancestry, Branch, CopyState};
+
+    use super::*;
+
+    /// A copy whose generations 1, 2, ... began at these offsets.
+    fn copy(begins: &[u64], offset: u64, origin: Origin) -> Report {
+        let branches = begins.iter().zip(1..).map(|(&begin, generation)| Branch { generation, begin, id: None });
+        let ancestry = Ancestry { branches: branches.collect(), origin, checksum: None };
+        let position = Some(Position { generation: begins.len() as u64, offset });
+        Report { state: CopyState::Standby, position, ancestry, ..Report::default() }
+    }
+
+    fn winners(a: &Report, b: &Report, accepts_loss: bool) -> [bool; 2] {
+        [(a, b), (b, a)].map(|(own, other)| check_contains(("a", own), ("b", other), accepts_loss, "db").is_ok())
+    }
+
+    #[test]
+    fn copy_that_was_promoted_for_a_test_does_not_win_by_its_numbers() {
+        let test = copy(&[0, 50], 900, Origin::OutsidePrimary);
+        for accepts_loss in [false, true] {
+            assert_eq!(winners(&copy(&[0], 70, Origin::Cluster), &test, accepts_loss), [false, false]);
+        }
+        assert_eq!(winners(&copy(&[0], 50, Origin::OutsidePrimary), &test, false), [false, true]);
+    }
+
+    #[test]
+    fn later_asynchronous_promotion_wins_only_under_its_set() {
+        let (old, new) = (copy(&[0], 70, Origin::Cluster), copy(&[0, 50], 60, Origin::Cluster));
+        assert_eq!([false, true].map(|accepts| winners(&old, &new, accepts)), [[false, false], [false, true]]);
+    }
+
+    #[test]
+    fn offsets_decide_without_ancestry_unless_the_shorter_copy_took_writes() {
+        let long = copy(&[], 90, Origin::OutsidePrimary);
+        assert_eq!(winners(&long, &copy(&[], 10, Origin::Unknown), false), [true, false]);
+        assert_eq!(winners(&long, &copy(&[], 10, Origin::OutsidePrimary), false), [false, false]);
+        assert_eq!(winners(&long, &copy(&[], 0, Origin::OutsidePrimary), false), [true, false]);
+    }
+}
