@@ -16,6 +16,9 @@ use crate::files;
 use crate::place::Place;
 use crate::program::{PATH, now, run};
 
+#[cfg(test)]
+pub(crate) mod tests;
+
 /// The time limit for `getent` and `id`, which may ask a directory server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
+use crate::files;
 use crate::process::{is_alive, start_time_of};
 use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 
@@ -22,7 +23,8 @@ pub fn watch(path: &Path) -> Watch {
 }
 
 fn open_process(path: &Path) -> Option<(Pid, std::os::fd::OwnedFd)> {
-    let process = Pid::from_raw(fs::read_to_string(path).ok()?.split_whitespace().next()?.parse().ok()?)?;
+    let number: u32 = files::read_text(path).ok()?.split_whitespace().next()?.parse().ok()?;
+    let process = Pid::from_raw(number.try_into().ok()?)?;
     let descriptor = pidfd_open(process, PidfdFlags::NONBLOCK).ok()?;
     let written = fs::metadata(path).and_then(|file| file.modified()).ok()?;
     (boot_time()? + start_time_of(process)? <= written + SLACK).then_some((process, descriptor))
@@ -39,6 +41,15 @@ fn boot_time() -> Option<SystemTime> {
 mod tests {
     use super::*;
     use std::process::Command;
+
+    #[test]
+    fn fifo_and_negative_number_are_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let [fifo, negative] = ["fifo", "negative"].map(|name| directory.path().join(name));
+        rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).unwrap();
+        fs::write(&negative, "-1").unwrap();
+        assert!(watch(&fifo).triggers.is_empty() && watch(&negative).triggers.is_empty());
+    }
 
     #[test]
     fn exit_is_detected_and_reused_pid_is_not_watched() {

@@ -44,13 +44,24 @@ struct Link {
 impl Place {
     /// Follows all links in `path`, and records who controls them.
     pub(crate) fn find(path: &Path) -> io::Result<Self> {
+        Self::walk(path, true)
+    }
+
+    /// Like [`find`](Self::find), but a link at the end of `path` is not followed.
+    pub(crate) fn entry(path: &Path) -> io::Result<Self> {
+        Self::walk(path, false)
+    }
+
+    fn walk(path: &Path, follow_last: bool) -> io::Result<Self> {
         let names = |path: &Path| path.iter().rev().map(PathBuf::from).collect::<Vec<_>>();
         let mut left = names(&std::path::absolute(path)?);
         let mut directory = openat(CWD, "/", DIRECTORY | SEARCH, Mode::empty())?;
         let (mut path, mut links) = (PathBuf::new(), Vec::new());
         while let Some(name) = left.pop().filter(|_| links.len() <= MAX_LINKS) {
             // Unlike stat, this does not wait for the server of a file system that is mounted on the name.
-            if let Ok(target) = readlinkat(&directory, &name, []) {
+            if (follow_last || !left.is_empty())
+                && let Ok(target) = readlinkat(&directory, &name, [])
+            {
                 let author = statat(&directory, &name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid;
                 links.push(Link { path: path.join(name), author, holder: fstat(&directory)?.st_uid });
                 left.extend(names(OsString::from_vec(target.into_bytes()).as_ref()));

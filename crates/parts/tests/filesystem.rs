@@ -9,7 +9,7 @@ mod release;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -109,6 +109,23 @@ impl Drop for Process {
 
 fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap()
+}
+
+#[test]
+fn link_of_a_user_redirects_neither_mount_nor_unmount() {
+    let Some(lab) = Lab::new("link_of_a_user_redirects_neither_mount_nor_unmount") else { return };
+    for (link, target) in [("to-www", "www"), ("to-disk", "disk")] {
+        symlink(target, lab.path(link)).unwrap();
+        lchown(lab.path(link), Some(1), None).unwrap();
+    }
+    for (device, directory) in [("disk", "to-www"), ("to-disk", "www")] {
+        let part = Filesystem::new(lab.text(device), lab.path(directory), None, None);
+        assert!(part.check().unwrap_err().contains("controls the link"));
+        assert!(part.start().unwrap_err().contains("controls the link"));
+    }
+    assert!(run("mount", &["-t", "tmpfs", "tmpfs", &lab.text("www")]));
+    Filesystem::new("tmpfs".into(), lab.path("to-www"), Some("tmpfs".into()), None).stop(STOP_TIMEOUT).unwrap();
+    assert!(run("umount", &[&lab.text("www")]), "another file system was unmounted");
 }
 
 #[test]

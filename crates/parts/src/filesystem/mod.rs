@@ -19,6 +19,7 @@ use std::time::Duration;
 use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
 
+use crate::place::Place;
 use crate::program::{PATH, run};
 use note::{InUse, MountRecord};
 use stop::Stop;
@@ -112,7 +113,12 @@ impl Filesystem {
         let table = system::table().map_err(|error| format!("cannot read the mount table: {error}"))?;
         let record = MountRecord::of(&self.directory);
         let with_owner = |mount: Mount| {
-            let ours = !system::is_other(&mount, &self.device, &table) || record.has(&self.device, &mount);
+            // Mounts such as tmpfs all look alike, so a user's link could pass any of them off as ours.
+            let is_planted = mount.directory != self.directory
+                && !mount.source.contains('/')
+                && Place::find(&self.directory).is_ok_and(|place| place.check_authors(0).is_err());
+            let ours =
+                !is_planted && !system::is_other(&mount, &self.device, &table) || record.has(&self.device, &mount);
             (mount, ours)
         };
         Ok(stack(&table, &self.directory).into_iter().map(with_owner).collect())
@@ -235,7 +241,16 @@ impl Filesystem {
         }
     }
 
+    /// Fails if a user's link leads to a mount point, an image or a directory that this user does not own.
+    fn check_links(&self) -> Result<(), String> {
+        // Other checks, or `mount`, report a missing path.
+        let paths = [&self.directory, Path::new(&self.device)].into_iter().filter(|path| path.is_absolute());
+        let checked = paths.flat_map(Place::find).try_for_each(|place| place.check_authors(place.owner().unwrap_or(0)));
+        checked.map_err(|error| error.to_string())
+    }
+
     fn mount(&self) -> Result<(), String> {
+        self.check_links()?;
         #[cfg(not(target_os = "linux"))]
         if !self.has_option(&["ro"]) {
             system::repair(&self.device, self.kind.as_deref())?;
@@ -308,6 +323,7 @@ impl Part for Filesystem {
         // A directory with a mount on it exists, and accessing it could hang.
         if self.mounts()?.is_empty() {
             self.check_directory()?;
+            self.check_links()?;
         }
         self.check_device()?;
         self.take_control()

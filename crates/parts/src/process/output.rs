@@ -2,25 +2,29 @@
 //! and disk space is reserved ahead, because a program that cannot write its next line may fail completely.
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 #[cfg(target_os = "linux")]
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 #[cfg(target_os = "linux")]
 use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{Mode, OFlags};
 #[cfg(target_os = "linux")]
 use rustix::io::Errno;
 
+use crate::files;
 use crate::names::file_name;
+use crate::place::{self, Place};
 use crate::program::last_lines;
 
 use super::{Owner, numbered};
 
 /// The log directory.
 const DIRECTORY: &str = "/var/log/hastmon";
+/// The permissions of a new log.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o640);
 /// Above this size, the contents are moved to a second file, replacing its old contents. It holds a few days of a
 /// verbose program.
 const MAX_SIZE: u64 = 16 << 20;
@@ -30,10 +34,8 @@ const MAX_SIZE: u64 = 16 << 20;
 const RESERVE: u64 = 256 << 10;
 /// The size to which the file is cut when the file system is full.
 const TRUNCATED_SIZE: u64 = 64 << 10;
-/// The number of bytes read from the end of the file for error messages.
-const TAIL: u64 = 4096;
 
-/// The log file of a program.
+/// The log file of a program. An administrator may have given its directory to the program's user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogFile(PathBuf);
 
@@ -50,17 +52,17 @@ impl LogFile {
 
     fn append(&self) -> io::Result<File> {
         if let Some(directory) = self.0.parent() {
-            DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
+            place::create_directories(directory, Mode::from_raw_mode(0o750))?;
         }
-        let mut file = File::options().create(true).read(true).append(true).mode(0o640).open(&self.0)?;
+        let mut file = open(&self.0, OFlags::CREATE)?;
         if self.make_room(&mut file) {
             return Ok(file);
         }
         // Move or remove the file, so that the next check notices that output is not going there.
         if file.metadata()?.len() > 0 {
-            fs::rename(&self.0, self.older())?
+            Place::entry(&self.0)?.rename(&Place::entry(&self.older())?)?
         } else {
-            fs::remove_file(&self.0)?
+            Place::entry(&self.0)?.remove()?
         }
         Err(ErrorKind::StorageFull.into())
     }
@@ -70,12 +72,16 @@ impl LogFile {
         self.0.with_extension("log.1")
     }
 
+    fn remove_older(&self) -> io::Result<()> {
+        Place::entry(&self.older())?.remove()
+    }
+
     /// Limits the file's size while the program writes to it, and reserves space for further output.
     ///
     /// # Errors
     /// If the program's output is being lost, or soon will be.
     pub(super) fn limit(&self) -> Result<(), String> {
-        let opened = File::options().read(true).append(true).open(&self.0);
+        let opened = open(&self.0, OFlags::empty());
         let mut file = opened.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!(
                 "the program's output is lost until it is restarted: {self} was removed, or the disk was full (df -h {DIRECTORY})"
@@ -97,11 +103,15 @@ impl LogFile {
         if file.metadata()?.len() <= MAX_SIZE {
             return Ok(());
         }
-        match fs::copy(&self.0, self.older()) {
+        // A new file cannot be a link to another one.
+        let _ = self.remove_older();
+        let mode = Mode::from_raw_mode(rustix::fs::fstat(&*file)?.st_mode) & FILE_MODE;
+        let older = Place::entry(&self.older())?.open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL, mode);
+        match older.and_then(|mut older| io::copy(file, &mut older)) {
             // The program continues to append at the new end.
             Ok(_) => file.set_len(0),
             Err(error) if is_disk_full(&error) => {
-                let _ = fs::remove_file(self.older());
+                let _ = self.remove_older();
                 shorten(file)
             }
             Err(error) => Err(error),
@@ -111,16 +121,14 @@ impl LogFile {
     /// Reserves space past the end of the file, deleting older output if necessary. Returns whether the full amount is
     /// reserved.
     fn make_room(&self, file: &mut File) -> bool {
-        reserve(file)
-            || (fs::remove_file(self.older()).is_ok() && reserve(file))
-            || (shorten(file).is_ok() && reserve(file))
+        reserve(file) || (self.remove_older().is_ok() && reserve(file)) || (shorten(file).is_ok() && reserve(file))
     }
 
     /// Releases the reserved space after the program has exited.
     pub(super) fn release_reserve(&self) {
         // Truncating a file to its own length frees the space reserved past its end.
         let cut = || {
-            let file = File::options().append(true).open(&self.0)?;
+            let file = open(&self.0, OFlags::empty())?;
             file.set_len(file.metadata()?.len())
         };
         // On failure, the next program uses the reserved space.
@@ -129,17 +137,14 @@ impl LogFile {
 
     /// The last lines printed since the file had this length.
     pub(super) fn since(&self, length: u64) -> String {
-        let read = || {
-            let mut file = File::open(&self.0)?;
-            let now = file.metadata()?.len();
-            let from = if now < length { 0 } else { length };
-            file.seek(SeekFrom::Start(from.max(now.saturating_sub(TAIL))))?;
-            let mut bytes = Vec::new();
-            file.take(TAIL).read_to_end(&mut bytes)?;
-            Ok::<_, io::Error>(bytes)
-        };
-        last_lines(&String::from_utf8_lossy(&read().unwrap_or_default()))
+        let file = Place::find(&self.0).and_then(|place| place.open(OFlags::RDONLY, Mode::empty()));
+        last_lines(&file.and_then(|file| files::tail_of(file, length)).unwrap_or_default())
     }
+}
+
+/// Opens a log for reading and appending.
+fn open(path: &Path, how: OFlags) -> io::Result<File> {
+    Place::find(path)?.open(OFlags::RDWR | OFlags::APPEND | how, FILE_MODE)
 }
 
 fn is_disk_full(error: &io::Error) -> bool {
@@ -204,7 +209,30 @@ impl fmt::Display for LogFile {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::account::tests::Lab;
+
+    #[test]
+    fn links_in_a_log_directory_of_the_service_are_not_followed() {
+        let Some(lab) = Lab::new() else { return };
+        lab.link("home/soft.log", "../root/note");
+        lab.link("home/logs", "../root");
+        fs::hard_link(lab.path("root/note"), lab.path("home/hard.log")).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, lab.path("home/fifo.log"), Mode::RWXU).unwrap();
+        for name in ["soft.log", "hard.log", "fifo.log", "logs/new.log", "logs/new/new.log"] {
+            let output = LogFile(lab.path("home").join(name));
+            writeln!(output.open().unwrap(), "output").unwrap();
+            assert!(output.limit().unwrap_err().contains("is lost"), "{name}");
+            assert_eq!(output.since(0), "");
+        }
+        lab.link("home/web.log.1", "../root/note");
+        let output = LogFile(lab.path("home/web.log"));
+        output.open().unwrap().set_len(MAX_SIZE + 1).unwrap();
+        output.limit().unwrap();
+        lab.assert_root_is_untouched();
+    }
 
     #[test]
     fn log_is_rotated_and_last_lines_come_from_the_current_run() {

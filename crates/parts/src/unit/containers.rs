@@ -2,13 +2,17 @@
 //! while the unit runs, ended through their engine, and count as running until the engine says otherwise.
 
 use std::ffi::OsStr;
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags};
 
 use super::command::now;
 use super::environment::{self, Environment};
 use super::family::{UnitFamily, UnitProperties};
 use crate::container::{self, Call, Kind};
+use crate::files;
+use crate::place::Place;
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";
@@ -191,7 +195,7 @@ impl Target {
             Kind::Pod => Vec::new(),
             Kind::Compose => vec![Self { engine, compose: Some(call.head.clone()), names }],
             Kind::Container => {
-                let id = call.id_file().filter(|_| names.is_empty()).and_then(|file| fs::read_to_string(file).ok());
+                let id = call.id_file().filter(|_| names.is_empty()).and_then(|file| read_id_file(file.as_ref()));
                 let is_id = |id: &String| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
                 names.extend(id.map(|id| id.trim().to_owned()).filter(is_id));
                 let target = |name| Self { engine: engine.clone(), compose: None, names: vec![name] };
@@ -204,6 +208,12 @@ impl Target {
         let head = self.compose.as_ref().unwrap_or(&self.engine).iter().cloned();
         head.chain(words.iter().map(|word| (*word).to_owned())).chain(self.names.iter().cloned()).collect()
     }
+}
+
+/// Reads a file that the unit's user may have replaced with a link, to learn the content of another file.
+fn read_id_file(path: &Path) -> Option<String> {
+    let file = Place::find(path).and_then(|place| place.open(OFlags::RDONLY, Mode::empty()));
+    file.and_then(|file| files::tail_of(file, 0)).ok()
 }
 
 /// The answer of an engine, from the best to the worst.

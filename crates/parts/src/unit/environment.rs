@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use super::command::{now, run};
 use super::family::UnitProperties;
+use crate::files;
 use crate::program::{self, RunOutput};
 
 /// The properties of a unit that are used here.
@@ -43,7 +43,8 @@ impl<'a> Environment<'a> {
         this.variables.extend(assignments.filter_map(|both| both.split_once('=').map(|(a, b)| (a.into(), b.into()))));
         for entry in unit.get("EnvironmentFiles").split_inclusive(')') {
             let Some((file, flag)) = entry.trim().rsplit_once(" (ignore_errors=") else { continue };
-            match fs::read_to_string(file) {
+            // systemd, too, reads these files as root and follows links. A FIFO must not delay a kill.
+            match files::read_text(file.as_ref()) {
                 Ok(text) => this.variables.extend(parse_file(&text)),
                 Err(_) if flag == "yes)" => {}
                 Err(error) => return Err(format!("cannot read its environment file {file}: {error}")),
@@ -185,7 +186,7 @@ mod tests {
     #[test]
     fn a_command_gets_the_directory_and_variables_of_its_unit() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("env"), "B=\"it's $(late)\"\n").unwrap();
+        std::fs::write(dir.path().join("env"), "B=\"it's $(late)\"\n").unwrap();
         let (path, dir) = (search_path(), dir.path().display());
         let unit = format!(
             "Id=a.service\nWorkingDirectory={dir}\nEnvironment=\"A=1 2\" B=early\n\
