@@ -21,6 +21,8 @@ pub(crate) mod tests;
 
 /// The time limit for `getent` and `id`, which may ask a directory server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The C library of a static build reads only /etc/passwd and /etc/group, so `getent` is asked for other names.
+const IS_STATIC: bool = cfg!(target_feature = "crt-static");
 
 /// An entry of the user database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,8 +51,7 @@ impl Account {
     pub(crate) fn find(name: &str) -> Result<Option<Self>, String> {
         let found = name.parse().map_or_else(|_| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
         let Some(user) = found.map_err(|error| format!("cannot look up the user {name}: {error}"))? else {
-            // The C library of a static build reads only /etc/passwd.
-            return Self::find_until(name, PATH.as_ref(), now() + LOOKUP_TIMEOUT);
+            return if IS_STATIC { Self::find_until(name, PATH.as_ref(), now() + LOOKUP_TIMEOUT) } else { Ok(None) };
         };
         let groups = CString::new(user.name.as_str()).ok().and_then(|name| unistd::getgrouplist(&name, user.gid).ok());
         let groups = groups.unwrap_or_else(|| vec![user.gid]).iter().map(|group| group.as_raw()).collect();
@@ -160,10 +161,14 @@ impl Account {
 }
 
 /// Looks a group up by name or number. `None` if there is no such group.
-pub(crate) fn find_group(name: &str) -> Result<Option<u32>, String> {
+///
+/// # Errors
+/// If the look-up fails.
+pub fn find_group(name: &str) -> Result<Option<u32>, String> {
     let found = name.parse().map_or_else(|_| Group::from_name(name), |id| Group::from_gid(Gid::from_raw(id)));
-    if let Some(group) = found.map_err(|error| format!("cannot look up the group {name}: {error}"))? {
-        return Ok(Some(group.gid.as_raw()));
+    let found = found.map_err(|error| format!("cannot look up the group {name}: {error}"))?;
+    if found.is_some() || !IS_STATIC {
+        return Ok(found.map(|group| group.gid.as_raw()));
     }
     let entry = ask(["getent", "group"], name, PATH.as_ref(), now() + LOOKUP_TIMEOUT)?;
     Ok(entry.split(':').nth(2).and_then(|id| id.parse().ok()))

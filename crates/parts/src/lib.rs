@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-mod account;
+pub mod account;
 pub mod address;
 mod container;
 #[cfg(target_os = "linux")]

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::rc::{Rc, Weak};
 
-use nix::unistd::Group;
+use hastmon_parts::account::find_group;
 use tokio::net::UnixStream;
 
 use super::control_socket::ControlSocket;
@@ -59,12 +59,12 @@ impl GroupAccess {
 
     async fn grant(self: Rc<Self>, group: String, socket: Weak<ControlSocket>) {
         let name = group.clone();
-        let found = thread::run("look-up", move || Group::from_name(&name)).await;
+        let found = thread::run("look-up", move || find_group(&name).map_err(io::Error::other)).await;
         if !self.wants(Some(&group), &socket) {
             return;
         }
         let found = found.and_then(|found| found?.ok_or_else(|| io::Error::other("this host has no such group")));
-        if let Err(error) = found.and_then(|found| set_group(&socket, Some(found.gid.as_raw()))) {
+        if let Err(error) = found.and_then(|gid| set_group(&socket, Some(gid))) {
             self.is_handled.set(false);
             if !self.has_logged.replace(true) {
                 log::warn!("control_group {group} has no access to the control socket: {error}; retrying");

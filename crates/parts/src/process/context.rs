@@ -1,12 +1,13 @@
 //! The user, working directory and environment of a program. The launcher applies them last, because it needs root to
 //! record the process.
 
-use std::ffi::CString;
 use std::path::Path;
 use std::process::Command;
 
-use nix::unistd::{self, Gid, Group, Uid, User};
+use nix::unistd;
 use rustix::fs::Mode;
+
+use crate::account::{Account, find_group};
 
 /// The prefix of the variables that carry a context to the launcher. The program's own variables get it too, so that
 /// one such as `LD_PRELOAD` does not affect the launcher.
@@ -54,30 +55,12 @@ impl Context {
     }
 
     /// Looks up the user and the group.
-    pub(super) fn identity(&self) -> Result<(Option<User>, Option<Gid>), String> {
-        let user = self
-            .user
-            .as_ref()
-            .map(|name| {
-                found(
-                    "user",
-                    name,
-                    name.parse().map_or_else(|_| User::from_name(name), |id| User::from_uid(Uid::from_raw(id))),
-                )
-            })
-            .transpose()?;
-        let group = self
-            .group
-            .as_ref()
-            .map(|name| {
-                found(
-                    "group",
-                    name,
-                    name.parse().map_or_else(|_| Group::from_name(name), |id| Group::from_gid(Gid::from_raw(id))),
-                )
-            })
-            .transpose()?;
-        let group = group.map(|group| group.gid).or(user.as_ref().map(|user| user.gid));
+    pub(super) fn identity(&self) -> Result<(Option<Account>, Option<u32>), String> {
+        let missing = |kind, name| format!("there is no {kind} {name} on this host");
+        let user =
+            self.user.as_ref().map(|name| Account::find(name)?.ok_or_else(|| missing("user", name))).transpose()?;
+        let group = self.group.as_ref().map(|name| find_group(name)?.ok_or_else(|| missing("group", name)));
+        let group = group.transpose()?.or(user.as_ref().map(|user| user.gid));
         Ok((user, group))
     }
 
@@ -94,16 +77,15 @@ impl Context {
         }
         let (user, group) = self.identity()?;
         if let Some(group) = group {
-            unistd::setgid(group).map_err(|error| format!("cannot change to group {group}: {error}"))?;
+            unistd::setgid(group.into()).map_err(|error| format!("cannot change to group {group}: {error}"))?;
         }
         if let Some((user, group)) = user.zip(group) {
-            if user.uid != unistd::geteuid() {
-                let name = CString::new(user.name.as_str()).map_err(|error| error.to_string())?;
-                unistd::initgroups(&name, group)
-                    .and_then(|()| unistd::setuid(user.uid))
+            if user.uid != unistd::geteuid().as_raw() {
+                user.set_groups(group)
+                    .and_then(|()| unistd::setuid(user.uid.into()))
                     .map_err(|error| format!("cannot change to user {}: {error}", user.name))?;
             }
-            command.env("HOME", &user.dir).env("USER", &user.name).env("LOGNAME", &user.name);
+            command.env("HOME", &user.home).env("USER", &user.name).env("LOGNAME", &user.name);
         }
         if let Some(directory) = &self.directory {
             std::env::set_current_dir(directory)
@@ -114,10 +96,4 @@ impl Context {
         command.envs(self.environment.iter().cloned());
         Ok(())
     }
-}
-
-fn found<T>(kind: &str, name: &str, lookup: nix::Result<Option<T>>) -> Result<T, String> {
-    lookup
-        .map_err(|error| format!("cannot look up {kind} {name}: {error}"))?
-        .ok_or_else(|| format!("there is no {kind} {name} on this host"))
 }

@@ -6,8 +6,9 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
-use super::command::{now, run};
+use super::command::now;
 use super::family::UnitProperties;
+use crate::account::Account;
 use crate::files;
 use crate::program::{self, RunOutput};
 
@@ -59,19 +60,18 @@ impl<'a> Environment<'a> {
     /// Returns the user's home directory.
     fn set_user(&mut self, unit: &UnitProperties, until: Duration) -> Result<String, String> {
         let user = unit.get("User");
-        let entry = run(self.path, "getent", &["passwd", "--", user], Some(until))?;
-        let [name, _, uid, gid, _, home, shell] = entry.text.trim().split(':').collect::<Vec<_>>()[..] else {
-            return Err(format!("its user {user} does not exist"));
-        };
-        let member_of = run(self.path, "id", &["-G", "--", name], Some(until))?.text;
-        let groups: Vec<&str> =
-            member_of.split_whitespace().chain(unit.get("SupplementaryGroups").split_whitespace()).collect();
-        let group = if unit.get("Group").is_empty() { gid } else { unit.get("Group") };
+        let account = Account::find_until(user, self.path, until)?;
+        let Account { name, uid, gid, groups, home, shell } =
+            account.ok_or_else(|| format!("its user {user} does not exist"))?;
+        let more = unit.get("SupplementaryGroups").split_whitespace().map(str::to_owned);
+        let groups = groups.iter().map(u32::to_string).chain(more).collect::<Vec<_>>().join(",");
+        let group = if unit.get("Group").is_empty() { &gid.to_string() } else { unit.get("Group") };
         self.change_user =
-            ["setpriv", "--reuid", uid, "--regid", group, "--groups", &groups.join(",")].map(str::to_owned).into();
-        let variables = [("USER", name), ("LOGNAME", name), ("HOME", home), ("SHELL", shell)];
-        self.variables.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Ok(home.to_owned())
+            ["setpriv", "--reuid", &uid.to_string(), "--regid", group, "--groups", &groups].map(str::to_owned).into();
+        let [home, shell] = [home, shell].map(|path| path.display().to_string());
+        let variables = [("USER", &name), ("LOGNAME", &name), ("HOME", &home), ("SHELL", &shell)];
+        self.variables.extend(variables.map(|(name, value)| (name.to_owned(), value.clone())));
+        Ok(home)
     }
 
     /// The words of a command line. As in systemd, `$NAME` as a word is split at spaces, and `${NAME}` is not.
