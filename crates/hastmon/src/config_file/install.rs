@@ -2,13 +2,12 @@
 //! here may block.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Permissions};
-use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use glob::Pattern;
 use hastmon_core::config::{ConfigFiles, Include, MAX_FILES, masked_text};
+use hastmon_parts::files::{Replace, StagedFile, behind_link, sync_directory};
 use rustix::fs::{Access, access};
 use zeroize::Zeroizing;
 
@@ -61,8 +60,8 @@ impl<'a> Installation<'a> {
             ));
         }
         files.read_secrets(|name| secret_file::read(name, main));
-        let kept: BTreeSet<PathBuf> = wanted.keys().map(|path| real(path)).collect();
-        matches.retain(|path| !kept.contains(&real(path)));
+        let kept: BTreeSet<PathBuf> = wanted.keys().map(|path| behind_link(path)).collect();
+        matches.retain(|path| !kept.contains(&behind_link(path)));
         Ok((Self { main, wanted, surplus: matches }, files))
     }
 
@@ -86,7 +85,7 @@ impl<'a> Installation<'a> {
 
     /// Checks that the directories can be written to.
     pub(crate) fn check_access(&self) -> Result<(), String> {
-        self.changed().map(|(path, _)| real(path)).chain(self.surplus.iter().cloned()).try_for_each(|path| {
+        self.changed().map(|(path, _)| behind_link(path)).chain(self.surplus.iter().cloned()).try_for_each(|path| {
             let around = directory(&path).ancestors().find(|around| around.exists()).unwrap_or(&path);
             access(around, Access::WRITE_OK).map_err(|error| {
                 format!("cannot replace {}: hastmon cannot write to {}: {error}", path.display(), around.display())
@@ -98,10 +97,12 @@ impl<'a> Installation<'a> {
     pub(crate) fn write(&self) -> Result<(), String> {
         let mut changed: Vec<_> = self.changed().collect();
         changed.sort_by_key(|(path, _)| *path == self.main);
-        let staged = changed.into_iter().map(|(path, text)| StagedFile::new(path, text));
-        staged.collect::<Result<Vec<_>, _>>()?.iter().try_for_each(StagedFile::commit)?;
+        let staged = changed.into_iter().map(|(path, text)| stage(path, text).map(|file| (path, file)));
+        for (path, file) in staged.collect::<Result<Vec<_>, _>>()? {
+            file.commit().map_err(cannot_write(path))?;
+        }
         self.surplus.iter().try_for_each(|path| {
-            let removed = fs::remove_file(path).and_then(|()| File::open(directory(path))?.sync_all());
+            let removed = fs::remove_file(path).and_then(|()| sync_directory(directory(path)));
             removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))
         })
     }
@@ -125,58 +126,19 @@ fn expand(
 
 /// Saves a snapshot as one file.
 pub(crate) fn save(path: &Path, snapshot: &Snapshot) -> Result<(), String> {
-    StagedFile::new(path, snapshot.text())?.commit()
+    stage(path, snapshot.text())?.commit().map_err(cannot_write(path))
 }
 
-/// A complete new file that has not replaced the old one yet. Dropping it removes it.
-struct StagedFile {
-    temporary: PathBuf,
-    path: PathBuf,
+fn stage(path: &Path, text: &str) -> Result<StagedFile, String> {
+    let mask = if masked_text(text) == text { u32::MAX } else { NOT_OTHERS };
+    let how = Replace { inherit: Some(mask), follow_link: true, ..Replace::DURABLE };
+    fs::create_dir_all(directory(path))
+        .and_then(|()| StagedFile::new(path, text.as_bytes(), how))
+        .map_err(cannot_write(path))
 }
 
-impl StagedFile {
-    fn new(path: &Path, text: &str) -> Result<Self, String> {
-        let path = real(path);
-        // No `*` matches a leading dot.
-        let name = format!(".{}.apply", path.file_name().unwrap_or_default().to_string_lossy());
-        let staged = Self { temporary: path.with_file_name(name), path };
-        staged.create(text).map_err(|error| staged.describe(&error))?;
-        Ok(staged)
-    }
-
-    fn create(&self, text: &str) -> io::Result<()> {
-        fs::create_dir_all(directory(&self.path))?;
-        // A killed daemon may have left it.
-        let _ = fs::remove_file(&self.temporary);
-        text_file::create(&self.temporary, text)?;
-        let Ok(old) = fs::metadata(&self.path) else { return Ok(()) };
-        // If the daemon may not set the owner, the file stays private to it.
-        if chown(&self.temporary, Some(old.uid()), Some(old.gid())).is_ok() {
-            let mode = if masked_text(text) == text { old.mode() } else { old.mode() & NOT_OTHERS };
-            fs::set_permissions(&self.temporary, Permissions::from_mode(mode))?;
-        }
-        Ok(())
-    }
-
-    fn commit(&self) -> Result<(), String> {
-        let renamed = fs::rename(&self.temporary, &self.path);
-        renamed.and_then(|()| File::open(directory(&self.path))?.sync_all()).map_err(|error| self.describe(&error))
-    }
-
-    fn describe(&self, error: &io::Error) -> String {
-        format!("cannot write {}: {error}", self.path.display())
-    }
-}
-
-impl Drop for StagedFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.temporary);
-    }
-}
-
-/// The file behind a symbolic link. A link to /dev/null is itself replaced.
-fn real(path: &Path) -> PathBuf {
-    fs::canonicalize(path).ok().filter(|real| real.is_file()).unwrap_or_else(|| path.to_owned())
+fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot write {}: {error}", path.display())
 }
 
 fn read(path: &Path) -> Option<Zeroizing<String>> {

@@ -4,9 +4,9 @@ use std::fs::{self};
 use std::path::Path;
 
 use hastmon_core::config::{self, ConfigFiles, ShortConfig, ShortenError};
+use hastmon_parts::files::{Replace, replace_file};
 
 use crate::config_file::LoadError;
-use crate::config_file::text_file;
 use crate::ctl::client::ControlError;
 
 /// The short form of a configuration, with its secrets, and a hint if it could not use `node` lines.
@@ -45,11 +45,7 @@ pub(crate) fn write(path: &Path, source: &Path, text: &str) -> Result<(), Contro
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return fs::write(path, text).map_err(failed);
     }
-    let path = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
-    let mut temporary = path.clone().into_os_string();
-    temporary.push(format!(".{}", std::process::id()));
-    text_file::create(temporary.as_ref(), text).map_err(failed)?;
-    fs::rename(&temporary, &path).inspect_err(|_| _ = fs::remove_file(&temporary)).map_err(failed)
+    replace_file(path, text, Replace { follow_link: true, concurrent: true, ..Replace::DURABLE }).map_err(failed)
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@
 //! is a separate file, since a worker of an earlier release rewrites the first one whenever its text differs.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::files::{self, Replace, replace_file};
 use crate::names::{file_name, resource_directory};
 
 /// The drop-in's name. It sorts last, so that no administrator's drop-in overrides it.
@@ -131,8 +132,7 @@ impl UnitGuard {
     /// Removes the drop-ins of a unit. The first one goes last: it is the one that [`all`] finds.
     pub(super) fn remove(&self, unit: &str) -> Result<(), String> {
         for path in [self.failure_path(unit), self.path(unit).with_file_name(SERVICE_NAME), self.path(unit)] {
-            ignore_missing(fs::remove_file(&path))
-                .map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
+            files::remove(&path).map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
         }
         // Somebody else may have drop-ins there.
         let _ = fs::remove_dir(self.units.join(format!("{unit}.d")));
@@ -222,13 +222,13 @@ impl UnitGuard {
 
     /// Clears the pending cleanup, once everything has stopped.
     pub(super) fn clear_pending_cleanup(&self) -> Result<(), String> {
-        ignore_missing(fs::remove_file(&self.cleanup_file))
+        files::remove(&self.cleanup_file)
             .map_err(|error| format!("{} cannot be removed: {error}", self.cleanup_file.display()))
     }
 
     /// Revokes the permission, so that nothing can start the unit.
     pub(super) fn forbid(&self) -> Result<(), String> {
-        ignore_missing(fs::remove_file(&self.permission)).map_err(|error| {
+        files::remove(&self.permission).map_err(|error| {
             format!("{} cannot be removed, so others may start the unit: {error}", self.permission.display())
         })
     }
@@ -276,19 +276,13 @@ fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
     if fs::read_to_string(path).is_ok_and(|now| now == text) {
         return Ok(false);
     }
-    // systemd reads no file of this name. The daemon and a worker may write the same drop-in at once.
-    let temporary = path.with_extension(format!("new{}", std::process::id()));
+    // The daemon and a worker may write the same drop-in at once.
+    let how = Replace { mode: 0o644, concurrent: true, ..Replace::UNSYNCED };
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     directory
-        .and_then(|()| fs::write(&temporary, text))
-        .and_then(|()| fs::rename(&temporary, path))
+        .and_then(|()| replace_file(path, text, how))
         .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))?;
     Ok(true)
-}
-
-/// Treats a missing file as successfully removed.
-pub(super) fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::command::{now, run, search_path};
+use crate::files::{Replace, replace_file};
 
 /// The time limit of a call of systemctl. A reload takes about a second on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -31,9 +32,8 @@ pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
     if !super::needs_upkeep() || fs::read_to_string(&path).is_ok_and(|found| found == text) {
         return Ok(());
     }
-    let written = fs::create_dir_all(&directory).and_then(|()| fs::write(&path, text));
-    written
-        .and_then(|()| fs::File::open(&path)?.sync_all())
+    fs::create_dir_all(&directory)
+        .and_then(|()| replace_file(&path, text, Replace { mode: 0o644, concurrent: true, ..Replace::DURABLE }))
         .map_err(|error| format!("cannot keep {unit} from starting: {}: {error}", path.display()))?;
     systemctl(&["daemon-reload"]).map(drop)
 }

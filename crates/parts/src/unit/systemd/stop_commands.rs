@@ -4,8 +4,9 @@
 use std::fs;
 
 use super::super::containers;
-use super::super::drop_in::{UnitGuard, ignore_missing, write_private};
+use super::super::drop_in::{UnitGuard, write_private};
 use super::super::family::{UnitFamily, UnitProperties};
+use crate::files;
 
 /// Records the units whose stop command is about to run. An entry is the unit's name, followed by systemd's result once
 /// the command has failed.
@@ -41,8 +42,7 @@ pub(super) fn verify(family: &UnitFamily, guard: &UnitGuard) -> Result<(), Strin
     }
     let failures: Vec<String> = entries.iter().filter_map(failure).collect();
     let Some((id, result)) = failures.first().and_then(|entry| entry.split_once(' ')) else {
-        return ignore_missing(fs::remove_file(file))
-            .map_err(|error| format!("cannot remove {}: {error}", file.display()));
+        return files::remove(file).map_err(|error| format!("cannot remove {}: {error}", file.display()));
     };
     if failures != entries {
         // Until this succeeds, systemd's result shows the failure.
