@@ -95,6 +95,7 @@ pub use masked_text::masked_text;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
 pub use process_line::ProcessLine;
+pub use program::properties::Properties;
 pub use program::{Part, Program};
 pub use replication::{Replication, ReplicationMode};
 pub(crate) use shared::{DIGEST, PARTS};

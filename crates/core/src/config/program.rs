@@ -20,6 +20,8 @@ use super::secret::MASK;
 use super::value::duration_within;
 use crate::time::Duration;
 
+pub(super) mod properties;
+
 /// The script or parts that start, stop and check a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Program {
@@ -90,18 +92,15 @@ pub enum Part {
 }
 
 impl Program {
-    /// Whether the resource can be killed at once, without its cooperation. A busy file system cannot, and for a script
-    /// or an agent it is unknown.
+    /// Whether the resource can be killed at once, without its cooperation.
     pub(super) fn can_kill_at_once(&self) -> bool {
-        let is_killable =
-            |part: &Part| matches!(part, Part::Address { .. } | Part::Unit(_) | Part::Process(_)) || part.is_database();
-        matches!(self, Self::Parts(parts) if parts.iter().all(is_killable))
+        matches!(self, Self::Parts(parts) if parts.iter().all(|part| part.properties().is_killable))
     }
 
     /// Whether a role change requires any action: scripts are notified, and hastmon takes or returns control of units
     /// and file systems.
     pub(crate) fn reacts_to_role_change(&self) -> bool {
-        let reacts = |part: &Part| matches!(part, Part::Unit(_) | Part::Filesystem { .. }) || part.is_database();
+        let reacts = |part: &Part| part.properties().takes_control;
         self.wants_notifications() || matches!(self, Self::Parts(parts) if parts.iter().any(reacts))
     }
 
@@ -234,7 +233,7 @@ enum Masking {
 impl Part {
     /// Whether the part keeps a copy of its data on each node that is not a witness.
     pub const fn is_replicated(&self) -> bool {
-        self.is_database() || matches!(self, Self::ReplicatedExec(_))
+        !self.properties().replication_modes.is_empty()
     }
 
     /// Whether the part is a floating address.
@@ -242,16 +241,11 @@ impl Part {
         matches!(self, Self::Address { .. })
     }
 
-    /// Whether the part is a built-in database.
-    pub(super) const fn is_database(&self) -> bool {
-        matches!(self, Self::Postgresql { .. } | Self::Redis { .. })
-    }
-
     /// Whether this part, written in an `on` section, takes the place of `common` on that node.
     pub(super) fn replaces(&self, common: &Self) -> bool {
         match (self, common) {
             (Self::Address { address, .. }, Self::Address { address: other, .. }) => address == other,
-            _ => self.is_database() && core::mem::discriminant(self) == core::mem::discriminant(common),
+            _ => self.is_replicated() && core::mem::discriminant(self) == core::mem::discriminant(common),
         }
     }
 

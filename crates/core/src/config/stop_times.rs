@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT, KILL_TIMEOUT_DIVISOR, MIN_DEFAULT_KILL_TIMEOUT};
+use super::limits::{CLEAN_STOP_TIMEOUT, KILL_TIMEOUT_DIVISOR, MIN_DEFAULT_KILL_TIMEOUT};
 use super::program::{Part, Program};
 use super::{Probe, Resource};
 use crate::time::Duration;
@@ -44,7 +44,7 @@ pub(super) fn resolve(
         return (stop_or(if kill.is_some() { CLEAN_STOP_TIMEOUT } else { heartbeat }), kill, StopDefaults::default());
     };
     let stop_timeout =
-        stop_or(if parts.iter().any(Part::is_database) { DATABASE_STOP_TIMEOUT } else { CLEAN_STOP_TIMEOUT });
+        stop_or(parts.iter().map(|part| part.properties().stop_timeout).max().unwrap_or(CLEAN_STOP_TIMEOUT));
     let has_agent = parts.iter().any(|part| matches!(part, Part::Ocf { .. }));
     let least_for_agent = if kill.is_some() { CLEAN_STOP_TIMEOUT } else { heartbeat };
     let defaults = StopDefaults {

@@ -58,9 +58,8 @@ fn databases(section: &Section) -> impl Iterator<Item = &PartLine> {
 pub(super) fn replication(file: &Section, section: &Section) -> Option<Replication> {
     let layers = Layers([None, Some(section), None, None]);
     let written = layers.get(Name::Replication, Value::try_as_replication);
-    let mode = match databases(section).next().map(|line| &line.part) {
-        Some(Part::Redis { .. }) => ReplicationMode::Async,
-        Some(_) => written.unwrap_or_default(),
+    let mode = match databases(section).next().map(|line| line.part.properties().replication_modes) {
+        Some(modes) => written.filter(|mode| modes.contains(mode)).or(modes.first().copied())?,
         None => written?,
     };
     let max_lag = layers.get(Name::MaxLag, Value::try_as_size).filter(|_| mode == ReplicationMode::Async);
@@ -115,7 +114,7 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
     {
         problems.report(setting.span.clone(), &Problem::RedisIsAsync);
     }
-    if matches!(first.part, Part::Postgresql { .. }) && !file.has_secret() && !section.has_secret() {
+    if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
         problems.report(first.keyword.clone(), &Problem::PostgresqlNeedsSecret);
     }
     let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());

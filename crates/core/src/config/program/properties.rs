@@ -1,0 +1,55 @@
+//! The properties of each kind of part. Other code asks for a property instead of naming kinds.
+
+use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
+use super::super::replication::ReplicationMode::{self, Async, Strict, Sync};
+use super::Part;
+use crate::time::Duration;
+
+/// The properties of one kind of part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Properties {
+    /// The supported modes, with the default first. Empty if the part does not replicate.
+    pub replication_modes: &'static [ReplicationMode],
+    /// Whether it can be ended at once, without its cooperation. A busy file system cannot, and for a script or an
+    /// agent it is unknown.
+    pub is_killable: bool,
+    /// The default time limit of a planned stop.
+    pub stop_timeout: Duration,
+    /// Whether its data is sure to outlast a restart. Redis may have its data only in memory.
+    pub survives_restart: bool,
+    /// Whether it cannot work without a password that is derived from the cluster's secret.
+    pub needs_secret: bool,
+    /// Whether a stop must succeed before the part counts as stopped, because its status checks less than its stop.
+    pub needs_journal: bool,
+    /// Whether hastmon keeps others from starting it, which takes a call at each role change.
+    pub takes_control: bool,
+}
+
+impl Part {
+    /// The properties of this kind of part.
+    pub const fn properties(&self) -> Properties {
+        const ALL_MODES: &[ReplicationMode] = &[Sync, Strict, Async];
+        const SCRIPT: Properties = Properties {
+            replication_modes: &[],
+            is_killable: false,
+            stop_timeout: CLEAN_STOP_TIMEOUT,
+            survives_restart: true,
+            needs_secret: false,
+            needs_journal: true,
+            takes_control: false,
+        };
+        const UNIT: Properties = Properties { is_killable: true, takes_control: true, ..SCRIPT };
+        const DATABASE: Properties = Properties { stop_timeout: DATABASE_STOP_TIMEOUT, ..UNIT };
+        match self {
+            Self::Address { .. } | Self::Process(_) => Properties { is_killable: true, needs_journal: false, ..SCRIPT },
+            Self::Filesystem { .. } => Properties { takes_control: true, ..SCRIPT },
+            Self::Unit(_) => UNIT,
+            Self::Ocf { .. } | Self::Exec(_) => SCRIPT,
+            Self::ReplicatedExec(_) => Properties { replication_modes: ALL_MODES, ..SCRIPT },
+            Self::Postgresql { .. } => Properties { replication_modes: ALL_MODES, needs_secret: true, ..DATABASE },
+            Self::Redis { .. } => {
+                Properties { replication_modes: &[Async], survives_restart: false, needs_journal: false, ..DATABASE }
+            }
+        }
+    }
+}
