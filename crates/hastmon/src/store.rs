@@ -12,13 +12,14 @@ mod retire;
 pub(crate) mod writer;
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
 use hastmon_core::pause::{self, PauseRecord};
 use hastmon_core::transport::dns_cache::{self, DnsCache};
+use hastmon_parts::files::{self, Replace, replace_file, sync_directory};
 use rustix::fs::{OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
@@ -43,7 +44,7 @@ const NAMES: &str = "names";
 const PROBE_FILE: &str = "room~";
 /// With fewer free blocks than this, a test write is made. A record takes one block, and its name may take another.
 const MIN_FREE_BLOCKS: u64 = 4;
-/// The suffix of a file that is being written. No encoded resource name ends with it.
+/// The suffix of a file that a crash has left unfinished. No encoded resource name ends with it.
 const UNFINISHED: &str = "~";
 
 /// Why a record cannot be stored or read.
@@ -145,8 +146,6 @@ fn advice(error: &io::Error) -> &'static str {
 pub(crate) struct Store {
     /// Absolute, since the daemon leaves its directory.
     directory: PathBuf,
-    /// The open directory, for syncing its entries.
-    handle: File,
     _lock: Pidfile,
 }
 
@@ -172,7 +171,7 @@ impl Store {
             PidfileError::Link(path) | PidfileError::NotAPidfile(path) => StoreError::NotALock(path),
             PidfileError::Io { step, path, source } => StoreError::Io { step, path, source },
         })?;
-        Ok(Self { directory, handle, _lock: lock })
+        Ok(Self { directory, _lock: lock })
     }
 
     /// The directory, for what is kept beside the votes.
@@ -216,9 +215,8 @@ impl Store {
             return Ok(());
         }
         let path = self.directory.join(PROBE_FILE);
-        remove(&path)?;
-        let written = write_synced(&path, PROBE_FILE);
-        remove(&path)?;
+        let written = self.replace(&path, PROBE_FILE, PROBE_FILE.len());
+        files::remove(&path).map_err(|source| failed("remove", &path, source))?;
         written
     }
 
@@ -226,19 +224,7 @@ impl Store {
         if text.len() > limit {
             return Err(StoreError::TooLong);
         }
-        let mut unfinished = path.as_os_str().to_os_string();
-        unfinished.push(UNFINISHED);
-        let unfinished = PathBuf::from(unfinished);
-        // Remove a file left by an earlier crash. Neither it nor the kernel's cached state of it is of use.
-        remove(&unfinished)?;
-        let written = write_synced(&unfinished, text)
-            .and_then(|()| fs::rename(&unfinished, path).map_err(|source| failed("rename to", path, source)));
-        if written.is_err() {
-            // On a full disk, the leftover would take the space that the next write needs.
-            let _ = fs::remove_file(&unfinished);
-        }
-        written?;
-        self.handle.sync_all().map_err(|source| failed("sync", &self.directory, source))
+        replace_file(path, text, Replace::DURABLE).map_err(|source| failed("write", path, source))
     }
 
     /// Records the pause state of a resource, as [`write`](Self::write) does.
@@ -321,25 +307,10 @@ fn create(directory: &Path) -> Result<(), StoreError> {
     match DirBuilder::new().mode(DIRECTORY_MODE).create(directory) {
         Ok(()) => {
             let above = directory.parent().unwrap_or(directory);
-            File::open(above).and_then(|above| above.sync_all()).map_err(|source| failed("sync", above, source))
+            sync_directory(above).map_err(|source| failed("sync", above, source))
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(source) => Err(failed("create the state directory", directory, source)),
-    }
-}
-
-fn write_synced(path: &Path, text: &str) -> Result<(), StoreError> {
-    let file = open_own(path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
-    let mut file = file.map_err(|error| failed("create", path, error.into()))?;
-    file.write_all(text.as_bytes()).map_err(|source| failed("write", path, source))?;
-    file.sync_all().map_err(|source| failed("sync", path, source))
-}
-
-/// Removes a file that may already be gone.
-fn remove(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path, error)),
-        _ => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the store with crashes, full and read-only disks, garbage, and other daemons.
 
 use std::fs::Permissions;
+use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -126,13 +127,13 @@ fn a_write_that_was_cut_short_anywhere_leaves_the_old_record() {
         for size in 0..=new.len() {
             old.iter().for_each(|old| store.write("web", old).unwrap());
             // Simulate what a crash leaves at each step before the rename.
-            fs::write(path.join("vote.web~"), &new[..size]).unwrap();
+            fs::write(path.join(".vote.web~"), &new[..size]).unwrap();
             assert_eq!(store.read("web").unwrap(), old);
             assert_eq!(store.read("web~").unwrap(), None);
         }
         store.write("web", &record(3)).unwrap();
         assert_eq!(store.read("web").unwrap(), Some(record(3)));
-        assert!(!path.join("vote.web~").exists());
+        assert!(!path.join(".vote.web~").exists());
     }
 }
 
@@ -172,7 +173,7 @@ fn record_that_is_not_a_regular_file_is_an_error_and_not_followed() {
     assert!(store.read("link").is_err());
     assert!(store.read("directory").is_err());
     assert!(store.write("directory", &record(2)).is_err());
-    symlink(&target, path.join("vote.web~")).unwrap();
+    symlink(&target, path.join(".vote.web~")).unwrap();
     store.write("web", &record(2)).unwrap();
     assert_eq!(fs::read_to_string(&target).unwrap(), record(1).to_text());
 }
@@ -266,9 +267,9 @@ fn fills_its_disk() {
     while filler.write_all(&[1; 512]).is_ok() {}
 
     let error = store.write("web", &record(2)).unwrap_err().to_string();
-    assert!(error.contains(&path.join("vote.web~").display().to_string()), "{error}");
+    assert!(error.contains(&path.join("vote.web").display().to_string()), "{error}");
     assert!(error.ends_with("make room there, or name a state directory elsewhere with -s"), "{error}");
-    assert!(!path.join("vote.web~").exists());
+    assert!(!path.join(".vote.web~").exists());
     assert_eq!(store.read("web").unwrap(), Some(record(1)));
     drop(filler);
     fs::remove_file(path.join("filler")).unwrap();
