@@ -196,7 +196,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     };
     let named = |(at, one): (usize, &Part)| {
         let name = one.to_string();
-        let journal = stopping::needs_journal(one).then(|| Journal::new(&resource, node, &journal_key(at, &name)));
+        let journal = one.properties().needs_journal.then(|| Journal::new(&resource, node, &journal_key(at, &name)));
         Ok(Named { name, part: part(one)?, journal: journal.unwrap_or_default() })
     };
     parts.iter().enumerate().map(named).collect()

@@ -56,9 +56,3 @@ fn abort_after(limit: Duration) {
     // Without the thread, the worker's limit still applies.
     let _ = crate::os::thread::spawn("stop limit", abort);
 }
-
-/// Whether a stop of this part must succeed before it counts as stopped. The status of an address, a process or Redis
-/// checks all that its stop does.
-pub(super) const fn needs_journal(part: &Part) -> bool {
-    !matches!(part, Part::Address { .. } | Part::Process(_) | Part::Redis { .. })
-}
