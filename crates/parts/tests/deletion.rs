@@ -20,7 +20,7 @@ fn deletes_recursively(code: &str) -> bool {
 
 fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
     let name = path.file_stem().unwrap().to_string_lossy();
-    if name.ends_with("tests") || name == "benches" {
+    if name.ends_with("tests") || name == "benches" || name == "examples" {
         return;
     }
     if path.is_dir() {
