@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use hastmon_core::config::{Part, StopDefaults};
+use hastmon_core::config::StopDefaults;
 use hastmon_parts::sequence::{self, Named};
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
