@@ -53,10 +53,7 @@ impl Driver {
     /// Takes one step as the server's user.
     pub(super) fn step(&mut self, goal: &Goal) -> Result<Report, String> {
         let account = self.instance.account.clone();
-        account.create_directory(&self.instance.side)?;
-        if matches!(goal, Goal::Follow { .. }) {
-            account.create_directory(&self.instance.data)?;
-        }
+        self.instance.create_directories(matches!(goal, Goal::Follow { .. }))?;
         (self.copy, self.control) = (None, None);
         let found = account.act(|| self.advance(goal)).unwrap_or_else(|why| report(CopyState::Failed, why));
         let database = self.control.map(|control| control.database.to_string());
