@@ -16,6 +16,8 @@ const TIMEOUTS: &str = "connect_timeout=3 tcp_user_timeout=5000 keepalives_idle=
 /// The nodes that hold copies of the database.
 #[derive(Clone)]
 pub(super) struct Cluster {
+    /// The resource's name.
+    pub(super) resource: String,
     /// This node's name.
     pub(super) node: String,
     /// The other data nodes, with their host names or IP addresses.

@@ -1,39 +1,27 @@
-//! Compares this copy with the primary, to decide whether it can stream, or needs a rewind or a new clone.
-//!
-//! Timeline numbers are not enough. Two nodes that were promoted without seeing each other use the same number, and
-//! neither PostgreSQL nor `pg_rewind` notices that. So the last WAL that both should share is compared too.
+//! Collects the facts from which `need` compares this copy with the primary.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use hastmon_replica::{Position, Upstream};
+use hastmon_replica::{Position, Relation, Upstream};
 
 use super::cluster::{conninfo, slot_name};
-use super::files;
 use super::instance::{Instance, output};
+use super::local_wal::LocalWal;
+use super::need::{self, CONFLICT, End, Logs, Need, SharedWal};
 use super::torn_record::TornRecord;
-use super::wal::{History, Span, parse_lsn, timeline_of};
+use super::wal::{History, parse_lsn, timeline_of};
 
-/// How much WAL is compared. Each record has a checksum and the position of the one before it.
-const COMPARED_BYTES: u64 = 8192;
 /// `server_version_num` divided by this is the major version.
 const VERSION_DIVISOR: u32 = 10_000;
 /// Separates the values in the output of psql.
 const SEPARATOR: &str = "\u{1f}";
 
-/// How a copy is made to match the primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
-    Rewind,
-    Clone,
-}
-
 /// The result of a comparison. It also shows that the primary can be reached and is ready to be copied.
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
     /// The rebuild that the copy needs, and why. `None` if it can stream.
-    pub(super) need: Option<(Method, &'static str)>,
+    pub(super) need: Option<Need>,
+    pub(super) relation: Relation,
     /// The primary has finished a checkpoint on its timeline. Before that, `pg_rewind` succeeds and does nothing.
     pub(super) can_rewind: bool,
     pub(super) torn_record: Option<TornRecord>,
@@ -46,17 +34,17 @@ pub(super) struct Comparison {
 struct RemoteLog<'a> {
     instance: &'a Instance,
     primary: &'a Upstream,
-    timeline: u64,
+    local: LocalWal,
     history: History,
     segment_size: u64,
 }
 
-/// Compares a copy that ends at `local`, or has no data, with the primary. It blocks while it waits for the network.
+/// Compares a copy that ends at `local`, if that is known, with the primary. It blocks while it waits for the network.
 pub(super) fn compare(
     instance: &Instance,
     node: &str,
     primary: &Upstream,
-    local: Option<Position>,
+    local: Option<End>,
 ) -> Result<Comparison, String> {
     let sql = format!(
         "SELECT system_identifier, timeline_id, file, pg_current_wal_flush_lsn(), bytes_per_wal_segment,
@@ -80,11 +68,13 @@ pub(super) fn compare(
         return Err(format!("the server on {name} reports an invalid position or version"));
     };
     let history = History::parse(history, Position { generation: timeline, offset });
-    let log = RemoteLog { instance, primary, timeline, history, segment_size };
+    let log = RemoteLog { instance, primary, local: LocalWal::new(instance, segment_size), history, segment_size };
+    let (relation, need) = local.map_or(Ok((Relation::Unknown, None)), |local| log.judge(local))?;
     Ok(Comparison {
-        need: local.map_or(Ok(Some((Method::Clone, "it has no usable data"))), |local| log.need(local))?,
+        need,
+        relation,
         can_rewind: checkpointed == timeline.to_string(),
-        torn_record: local.and_then(|local| log.torn_record(local)),
+        torn_record: local.and_then(|local| log.torn_record(local.position)),
         database: database.to_owned(),
         major: version / VERSION_DIVISOR,
         tablespaces: tablespaces.lines().map(PathBuf::from).filter(|path| path.is_absolute()).collect(),
@@ -92,72 +82,47 @@ pub(super) fn compare(
 }
 
 impl RemoteLog<'_> {
-    fn need(&self, local: Position) -> Result<Option<(Method, &'static str)>, String> {
-        const CONFLICT: Option<(Method, &str)> = Some((Method::Clone, "its timeline conflicts with the primary's"));
-        let history = self.local_history(local);
-        let Some(shared) = history.last_shared(&self.history) else { return Ok(CONFLICT) };
-        let (start, length) = self.window(shared);
-        let Some(theirs) = self.remote_bytes(start, length)? else {
-            return Ok(Some((Method::Clone, "the primary no longer has the WAL that it needs")));
+    fn judge(&self, end: End) -> Result<(Relation, Option<Need>), String> {
+        let history = self.local.history(end.position)?;
+        let Some(shared) = history.last_shared(&self.history) else { return Ok((Relation::Unknown, Some(CONFLICT))) };
+        let window = shared.window(self.segment_size);
+        let ours = self.local.bytes(&history, window)?.map(|bytes| format!("{:x}", bytes::Bytes::from(bytes)));
+        let wal = match (ours, self.remote_bytes(window)?) {
+            (_, None) => SharedWal::RemovedOnPrimary,
+            (None, _) => SharedWal::RemovedHere,
+            (ours, theirs) if ours == theirs => SharedWal::Equal,
+            _ => SharedWal::Different,
         };
-        if self.local_bytes(&history, start, length).is_some_and(|ours| ours != theirs) {
-            return Ok(CONFLICT);
-        }
-        Ok(if (shared.timeline, shared.end) == (local.generation, local.offset) {
-            CONFLICT.filter(|_| self.awaits_other_timeline(local))
-        } else if local.generation == self.timeline {
-            CONFLICT
-        } else {
-            Some((Method::Rewind, "it has WAL that the primary lacks"))
-        })
+        let awaits_other_timeline = self.awaits_other_timeline(end.position)?;
+        Ok(need::judge(&Logs { end, primary: &self.history, shared, wal, awaits_other_timeline }))
     }
 
     fn torn_record(&self, local: Position) -> Option<TornRecord> {
-        let file = self
-            .local_history(local)
-            .segment_file(local.offset, self.segment_size)
-            .filter(|_| self.history.forks_at(local))?;
-        TornRecord::find(self.instance.data.join("pg_wal").join(file), local.offset, self.segment_size)
+        let history = self.local.history(local).ok().filter(|_| self.history.forks_at(local))?;
+        TornRecord::find(self.local.segment(&history, local.offset)?, local.offset, self.segment_size)
     }
 
-    fn local_history(&self, last: Position) -> History {
-        let file = self.instance.data.join(format!("pg_wal/{:08X}.history", last.generation));
-        History::parse(&files::text(&file), last)
-    }
-
-    /// Whether the standby has fetched the history of an abandoned timeline, and would wait for its WAL for ever.
-    fn awaits_other_timeline(&self, local: Position) -> bool {
-        let known = files::entries(&self.instance.data.join("pg_wal"))
-            .filter_map(|path| timeline_of(path.file_name()?.to_str()?.strip_suffix(".history")?));
-        known.max().filter(|newest| *newest > local.generation).is_some_and(|generation| {
-            let shared = self.local_history(Position { generation, offset: u64::MAX }).last_shared(&self.history);
-            shared.is_none_or(|span| span.timeline != generation)
-        })
-    }
-
-    /// The start and length of the bytes to compare, within one segment.
-    fn window(&self, shared: Span) -> (u64, u64) {
-        let segment = shared.end.saturating_sub(1) / self.segment_size * self.segment_size;
-        let first = segment.max(shared.begin).min(shared.end);
-        let length = (shared.end - first).min(COMPARED_BYTES);
-        // A segment that was closed early ends in zeros.
-        (if shared.end - segment == self.segment_size { first } else { shared.end - length }, length)
+    fn awaits_other_timeline(&self, local: Position) -> Result<bool, String> {
+        let Some(generation) = self.local.newest_timeline().filter(|newest| *newest > local.generation) else {
+            return Ok(false);
+        };
+        let shared = self.local.history(Position { generation, offset: u64::MAX })?.last_shared(&self.history);
+        Ok(shared.is_none_or(|span| span.timeline != generation))
     }
 
     /// The primary's WAL in hexadecimal; `None` if it has been removed.
-    fn remote_bytes(&self, start: u64, length: u64) -> Result<Option<String>, String> {
+    fn remote_bytes(&self, (start, length): (u64, u64)) -> Result<Option<String>, String> {
         let file = self.history.segment_file(start, self.segment_size).unwrap_or_default();
         let at = start % self.segment_size;
         let sql = format!("SELECT 'x' || encode(pg_read_binary_file('pg_wal/{file}', {at}, {length}, true), 'hex')");
         Ok(ask(self.instance, self.primary, &sql)?.strip_prefix('x').map(str::to_owned))
     }
+}
 
-    fn local_bytes(&self, history: &History, start: u64, length: u64) -> Option<String> {
-        let path = self.instance.data.join("pg_wal").join(history.segment_file(start, self.segment_size)?);
-        let mut bytes = vec![0; usize::try_from(length).ok()?];
-        File::open(path).ok()?.read_exact_at(&mut bytes, start % self.segment_size).ok()?;
-        Some(format!("{:x}", bytes::Bytes::from(bytes)))
-    }
+/// The size of those databases of the primary that the replication role may measure.
+pub(super) fn database_bytes(instance: &Instance, primary: &Upstream) -> Option<u64> {
+    let sql = "SELECT sum(pg_database_size(oid)) FROM pg_database WHERE has_database_privilege(oid, 'CONNECT')";
+    ask(instance, primary, sql).ok()?.parse().ok()
 }
 
 /// Runs a query on the primary. psql does that with the same TLS and authentication as the server's own connection.

@@ -1,7 +1,6 @@
 //! Reads the server's control file, and keeps the ID of the copy.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +14,8 @@ use crate::names::file_name;
 /// The values of `DBState` in PostgreSQL's `pg_control.h`.
 const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
+const SHUTTING_DOWN: u32 = 3;
+const IN_CRASH_RECOVERY: u32 = 4;
 const IN_PRODUCTION: u32 = 6;
 
 /// The settings that must be at least as high on a standby as on its primary, with their labels in `pg_controldata`.
@@ -37,8 +38,17 @@ pub(super) struct Control {
 }
 
 impl Control {
+    /// `None` also if the file cannot be read.
     pub(super) fn read(instance: &Instance) -> Option<Self> {
-        let bytes = fs::read(control_file(instance)).ok()?;
+        Self::load(instance).ok().flatten()
+    }
+
+    /// `None` if the file is missing or incomplete.
+    pub(super) fn load(instance: &Instance) -> Result<Option<Self>, String> {
+        Ok(files::read(&control_file(instance))?.and_then(|bytes| Self::parse(&bytes)))
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
         let long = |at: usize| Some(u64::from_ne_bytes(*bytes.get(at..)?.first_chunk()?));
         let short = |at: usize| Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?));
         let checkpoint = Position { generation: short(48)?.into(), offset: long(32)? };
@@ -47,6 +57,15 @@ impl Control {
 
     pub(super) const fn is_in_production(self) -> bool {
         self.state == IN_PRODUCTION
+    }
+
+    /// Whether a primary was the last to write the file.
+    pub(super) const fn was_writable(self) -> bool {
+        matches!(self.state, SHUT_DOWN | SHUTTING_DOWN | IN_PRODUCTION)
+    }
+
+    pub(super) const fn is_in_crash_recovery(self) -> bool {
+        self.state == IN_CRASH_RECOVERY
     }
 
     pub(super) const fn is_clean(self) -> bool {
@@ -102,13 +121,8 @@ pub(super) fn copy_file(instance: &Instance) -> PathBuf {
 /// The ID of the copy. It is valid only for this node and this very control file, so data that was copied or restored
 /// file by file gets a new one, if `may_assign`.
 pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Result<Option<CopyId>, String> {
-    let (path, control) = (copy_file(instance), control_file(instance));
-    let inode = fs::metadata(&control).map_err(files::cannot("read", &control))?.ino();
-    let owner = format!(" {} {inode} {}\n", file_name(node), birth_time(&control).unwrap_or_default());
-    let text = match fs::read(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(files::cannot("read", &path)(error)),
-        read => String::from_utf8_lossy(&read.unwrap_or_default()).into_owned(),
-    };
+    let (path, owner) = (copy_file(instance), format!(" {} {}\n", file_name(node), file_identity(instance)?));
+    let text = String::from_utf8_lossy(&files::read(&path)?.unwrap_or_default()).into_owned();
     let stored = text.strip_suffix(&owner).and_then(|id| u64::from_str_radix(id, 16).ok()).map(CopyId);
     if stored.is_some() || !may_assign {
         return Ok(stored);
@@ -116,6 +130,13 @@ pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Resu
     let id = CopyId(getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?);
     files::replace(&path, format!("{id}{owner}"))?;
     Ok(Some(id))
+}
+
+/// Tells this control file from a copy of it.
+pub(super) fn file_identity(instance: &Instance) -> Result<String, String> {
+    let control = control_file(instance);
+    let inode = fs::metadata(&control).map_err(files::cannot("read", &control))?.ino();
+    Ok(format!("{inode} {}", birth_time(&control).unwrap_or_default()))
 }
 
 /// When a file was created. `Metadata::created` would give different answers with glibc and musl.

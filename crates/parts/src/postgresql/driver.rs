@@ -1,21 +1,25 @@
-//! Moves this node's copy towards its goal. Each step begins with the actual state of the files and processes.
+//! Moves this node's copy towards its goal. Each step observes the files and processes, lets `decide` choose, and acts.
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyId, CopyState, Goal, Rebuild, Report};
+use hastmon_replica::{Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Position, Rebuild, Report};
 
 use super::cluster::Cluster;
-use super::compare::Method;
-use super::control::{self, Control};
+use super::decide::{Observed, Server, Step, decide, may_act};
+use super::directory::{Data, Directory};
 use super::follow::Follower;
 use super::instance::Instance;
 use super::launch::{self, Launcher};
-use super::processes::{self, Phase, Postmaster};
+use super::local_wal::LocalWal;
+use super::need::Method;
+use super::origin::LastRole;
+use super::processes::{self, Postmaster};
 use super::rebuild::{self, Mark, Rebuilder};
 use super::running::Running;
 use super::settings::{self, Replication, Source};
 use super::unchanged::Unchanged;
-use super::{check, files};
+use super::{check, control, files, mounts};
+use crate::kept::KeptData;
 
 /// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
 const RECOVERY_STALL: Duration = Duration::from_secs(30);
@@ -29,14 +33,16 @@ pub(super) struct Driver {
     follower: Option<Follower>,
     running: Option<Running>,
     recovery: Unchanged<Option<String>>,
-    copy: Option<CopyId>,
-    control: Option<Control>,
+    kept: KeptData,
+    /// The data that this step has found.
+    data: Option<Data>,
     last: Report,
 }
 
 impl Driver {
     pub(super) fn new(instance: Instance, cluster: Cluster) -> Self {
         Self {
+            kept: instance.kept(),
             instance,
             cluster,
             launcher: Launcher::default(),
@@ -44,111 +50,159 @@ impl Driver {
             follower: None,
             running: None,
             recovery: Unchanged::default(),
-            copy: None,
-            control: None,
+            data: None,
             last: Report::default(),
         }
     }
 
     /// Takes one step as the server's user.
-    pub(super) fn step(&mut self, goal: &Goal) -> Result<Report, String> {
+    pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
         self.instance.create_directories(matches!(goal, Goal::Follow { .. }))?;
-        (self.copy, self.control) = (None, None);
-        let found = account.act(|| self.advance(goal)).unwrap_or_else(|why| report(CopyState::Failed, why));
-        let database = self.control.map(|control| control.database.to_string());
-        self.last = Report { copy: self.copy, database, ..found };
+        self.data = None;
+        let found = account.act(|| {
+            let found = self.advance(goal, evidence).unwrap_or_else(failed);
+            Ok(self.describe_data(found))
+        });
+        self.last = found.unwrap_or_else(failed);
         Ok(self.last.clone())
     }
 
-    fn advance(&mut self, goal: &Goal) -> Result<Report, String> {
-        let has_child = self.launcher.has_child();
+    fn advance(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
+        let is_launched = self.launcher.has_child() && self.running.is_none();
         if let Some(progress) = self.rebuilder.progress(&self.instance)? {
             if *goal == Goal::Stop {
-                rebuild::abort(&self.instance)?;
+                self.rebuilder.abort(&self.instance)?;
             }
             return Ok(report(CopyState::Preparing, progress));
         }
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
-        self.identify(goal)?;
-        if let Some(postmaster) = postmaster.as_ref().filter(|_| processes::may_write(&self.instance)) {
-            self.follower = None;
-            return self.on_writable(goal, postmaster);
-        }
-        // In the role init, an operator may run the server by hand.
-        if *goal == Goal::Stop && !postmaster.as_ref().is_some_and(|postmaster| postmaster.is_foreign) {
-            self.rebuilder.forget_failures();
-            if !self.launcher.stop(&self.instance)? || postmaster.is_some() {
-                return Ok(report(CopyState::Preparing, "shutting down"));
+        let directory =
+            Directory::read(&self.instance, &self.cluster.node, !matches!(goal, Goal::Observe | Goal::Stop));
+        let server = classify(&self.instance, postmaster.as_ref(), is_launched);
+        let mut seen = Observed { server, has_data: false, planned: None, facts: Facts::default() };
+        let directory = match directory {
+            Err(why) if decide(goal, &seen, evidence).0 == Step::Stop => {
+                return self.launcher.stop(&self.instance).and(Err(why));
             }
+            found => found?,
+        };
+        if let (Directory::Remains(mark), None) = (&directory, &postmaster)
+            && self.rebuilder.resume(&self.instance, mark)?
+        {
+            return Ok(report(CopyState::Preparing, "finishing the rebuild"));
         }
-        if let Some(report) = self.rebuild_if_planned(goal)? {
-            return Ok(report);
+        self.data = directory.data();
+        seen.has_data = self.data.is_some();
+        self.observe_primary(goal, &directory, &mut seen)?;
+        let (step, refused) = decide(goal, &seen, evidence);
+        let mut report = self.act(step, goal, postmaster.as_ref()).unwrap_or_else(failed);
+        if let Some(refusal) = refused {
+            report.detail.take_if(|_| refusal.needs_operator());
+            report.detail.get_or_insert_with(|| refusal.explain(&self.cluster.resource, &self.cluster.node));
+            (report.refused, report.copy) = (refused, directory.id());
         }
-        match (self.control, postmaster) {
-            (None, _) => self.on_empty(goal),
-            (Some(control), Some(postmaster)) => self.on_standby(goal, control, &postmaster),
-            (Some(_), None) if has_child && self.running.is_none() && may_act(goal) => {
-                Ok(report(CopyState::Preparing, "starting"))
-            }
-            (Some(control), None) => self.on_down(goal, control),
-        }
+        Ok(report)
     }
 
-    /// Finds out which database and copy the directory holds.
-    fn identify(&mut self, goal: &Goal) -> Result<(), String> {
-        let Some(control) = Control::read(&self.instance) else { return Ok(()) };
-        match Mark::unfinished(&self.instance) {
-            Some(mark) if mark.database == control.database.to_string() => return Ok(()),
-            // An operator has replaced the remains of the rebuild with another database.
-            Some(_) => files::remove(&self.instance.rebuilding_mark())?,
-            None => {}
+    /// Tracks the goal's primary, and adds what the comparison with it has found.
+    fn observe_primary(&mut self, goal: &Goal, directory: &Directory, seen: &mut Observed) -> Result<(), String> {
+        let (instance, data, mut known) = (&self.instance, self.data, self.follower.take());
+        let Goal::Follow { primary, rebuild } = goal else { return Ok(()) };
+        if matches!(seen.server, Server::Primary(_) | Server::ForeignPrimary) {
+            return Ok(());
         }
-        self.control = Some(control);
-        self.copy = control::copy_id(&self.instance, &self.cluster.node, !matches!(goal, Goal::Observe | Goal::Stop))?;
+        settings::write_password(instance, &self.cluster.password)?;
+        let (has_left_set, is_ordered) =
+            (*rebuild != Rebuild::Forbidden, directory.id().map(Rebuild::Replace) == Some(*rebuild));
+        let known = known.take_if(|known| known.continues(primary, data, is_ordered));
+        let new = || Follower::new(instance, &self.cluster.node, primary, data, is_ordered);
+        let follower = self.follower.insert(known.unwrap_or_else(new));
+        let need = match directory {
+            _ if !has_left_set || !self.rebuilder.is_due() => None,
+            _ if is_ordered => Some((Method::Clone, "an operator has ordered it")),
+            Directory::Empty => Some((Method::Clone, "it has no data")),
+            Directory::Remains(mark) => {
+                Some((mark.next_method(primary.member.copy), "the last rebuild did not finish"))
+            }
+            Directory::Data(_) => None,
+        };
+        if need.is_some() {
+            follower.examine(instance, || data.map(|data| data.least_end(instance)), need);
+        }
+        let plan = follower.plan.as_ref().filter(|_| self.rebuilder.is_due());
+        seen.planned = plan.map(|plan| plan.method);
+        seen.facts =
+            directory.facts(instance, primary, plan, Facts { has_left_set, is_ordered, ..Facts::default() })?;
         Ok(())
     }
 
-    /// Tracks the goal's primary, and carries out a planned rebuild as far as the goal allows.
-    fn rebuild_if_planned(&mut self, goal: &Goal) -> Result<Option<Report>, String> {
-        let (instance, node, known) = (&self.instance, self.cluster.node.as_str(), self.follower.take());
-        let Goal::Follow { primary, rebuild } = goal else { return Ok(None) };
-        if let Some(database) = &primary.database
-            && let Err(why) = rebuild::refuse_other_database(instance, self.control, &primary.member.node, database)
-        {
-            self.launcher.stop(instance)?;
-            return Err(why);
+    fn act(&mut self, step: Step, goal: &Goal, postmaster: Option<&Postmaster>) -> Result<Report, String> {
+        let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
+        match (step, self.data, postmaster) {
+            (Step::RunPrimary, _, Some(postmaster)) => self.run_primary(goal, postmaster),
+            (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
+            (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(data, postmaster),
+            (Step::Start, Some(data), _) => self.start(data),
+            (Step::Rebuild(approval), ..) => self.rebuild(approval),
+            (Step::Stop, ..) => {
+                if *goal == Goal::Stop {
+                    self.rebuilder.forget_failures();
+                }
+                let is_down = self.launcher.stop(&self.instance)? && postmaster.is_none();
+                if is_down { self.act(Step::ReportDown, goal, None) } else { waiting("shutting down") }
+            }
+            (Step::StopForeign, ..) => self.launcher.stop(&self.instance).and_then(|_| on_foreign(goal)),
+            (Step::Reject, ..) => {
+                self.launcher.stop(&self.instance).map(|_| Report { state: CopyState::Failed, ..Report::default() })
+            }
+            (Step::AwaitPlan, ..) => waiting(&self.rebuild_reason()),
+            (Step::AwaitStart, ..) => waiting("starting"),
+            (Step::AwaitShutdown, ..) => waiting("shutting down"),
+            (Step::ReportForeign, ..) => on_foreign(goal),
+            (_, Some(data), _) => Ok(self.on_down(data)),
+            (_, None, _) => self.on_empty(goal),
         }
-        if self.control.is_none() {
-            check::contents(instance)?;
-        }
-        settings::write_password(instance, &self.cluster.password)?;
-        let known = known.filter(|known| known.primary == *primary && known.copy == self.copy);
-        let follower = self.follower.insert(known.unwrap_or_else(|| Follower::new(instance, node, primary, self.copy)));
-        if *rebuild == Rebuild::Forbidden || !self.rebuilder.is_due() {
-            return Ok(None);
-        }
-        let is_requested = self.copy.map(Rebuild::Replace) == Some(*rebuild);
-        if follower.plan.is_none() && (is_requested || self.control.is_none()) {
-            follower.examine(instance, || None, None);
-        }
-        let Some(plan) = follower.plan.clone() else {
-            let waiting = || follower.problem.clone().unwrap_or_else(|| "preparing a new clone".to_owned());
-            return Ok(is_requested.then(|| report(CopyState::Preparing, waiting())));
+    }
+
+    /// Completes a report with the identity and history of the data, and with the kept data.
+    fn describe_data(&mut self, mut report: Report) -> Report {
+        report.kept = self.kept.maintain();
+        let Some(data) = self.data else { return report };
+        (report.copy, report.database) = (data.copy, Some(data.control.database.to_string()));
+        let Some(position) = report.position else { return report };
+        let is_still = matches!(report.state, CopyState::Standby | CopyState::Diverged);
+        let key = |of: &Report| {
+            (of.copy, of.state, of.position.map(|at| if is_still { at } else { Position { offset: 0, ..at } }))
         };
-        let reason = follower.problem.clone().filter(|_| !is_requested && self.control.is_some());
+        let ancestry = if key(&report) == key(&self.last) && !self.last.ancestry.branches.is_empty() {
+            self.last.ancestry.clone()
+        } else {
+            // An empty ancestry is an unknown one.
+            LocalWal::find(&self.instance).ancestry(position, is_still).unwrap_or_default()
+        };
+        Report { ancestry: Ancestry { origin: data.role.origin(), ..ancestry }, ..report }
+    }
+
+    fn rebuild_reason(&self) -> String {
+        let problem = self.follower.as_ref().and_then(|follower| follower.problem.clone());
+        problem.unwrap_or_else(|| "preparing a new clone".to_owned())
+    }
+
+    fn rebuild(&mut self, approval: Approval) -> Result<Report, String> {
+        let mut report = report(CopyState::Preparing, self.rebuild_reason());
         self.running = None;
-        if self.launcher.stop(instance)? {
-            let method = if is_requested { Method::Clone } else { plan.method };
-            self.rebuilder.start(instance, (node, primary), method, &plan.comparison)?;
-            (self.follower, self.copy) = (None, None);
+        if self.launcher.stop(&self.instance)?
+            && let Some(Follower { primary, plan: Some(plan), .. }) = self.follower.take()
+        {
+            self.rebuilder.start(&self.instance, (&self.cluster.node, &primary), plan, approval)?;
+            (self.data, report.approved) = (None, Some((approval.act, approval.ground)));
         }
-        Ok(Some(report(CopyState::Preparing, reason.unwrap_or_else(|| "preparing a new clone".to_owned()))))
+        Ok(report)
     }
 
     fn on_empty(&mut self, goal: &Goal) -> Result<Report, String> {
-        check::contents(&self.instance)?;
         // The directory may have been emptied under a running server.
         if self.running.take().is_some() && may_act(goal) {
             launch::kill_remains(&self.instance)?;
@@ -158,20 +212,20 @@ impl Driver {
         Ok(Report { state: CopyState::Empty, detail, ..Report::default() })
     }
 
-    fn on_down(&mut self, goal: &Goal, control: Control) -> Result<Report, String> {
+    fn on_down(&mut self, data: Data) -> Report {
         (self.running, self.recovery) = (None, Unchanged::default());
-        let instance = &self.instance;
-        let down = Report { state: CopyState::Down, position: control.final_position(), ..Report::default() };
-        if !may_act(goal) {
-            return Ok(down);
-        }
+        Report { state: CopyState::Down, position: data.control.final_position(), ..Report::default() }
+    }
+
+    fn start(&mut self, mut data: Data) -> Result<Report, String> {
+        let (down, instance) = (self.on_down(data), &self.instance);
         check::startable(instance)?;
         let failure = self.launcher.failure(instance);
         if let Some(follower) = self.follower.as_mut().filter(|_| failure.is_some()) {
             // Most causes, such as a wrong setting, are no reason to touch the data.
             let rewound = Mark::unproven(instance).filter(|mark| mark.method == Method::Rewind);
             let otherwise = rewound.map(|_| (Method::Clone, "it does not start after a rewind"));
-            follower.examine(instance, || Some(control.least_position(instance)), otherwise);
+            follower.examine(instance, || Some(data.least_end(instance)), otherwise);
         }
         if !self.launcher.is_due() || !launch::kill_remains(instance)? {
             return failure.map_or(Ok(down), Err);
@@ -179,64 +233,62 @@ impl Driver {
         // A backup that was restored over the old files has brought back the old ID.
         if failure.is_none() && instance.data.join("backup_label").exists() && Mark::unproven(instance).is_none() {
             files::remove(&control::copy_file(instance))?;
-            (self.copy, self.follower) = (None, None);
+            (data.copy, data.role) = (control::copy_id(instance, &self.cluster.node, true)?, LastRole::OutsideStandby);
+            (self.data, self.follower) = (Some(data), None);
         }
+        mounts::remember(instance)?;
+        data.copy.map_or(Ok(()), |copy| data.role.record(instance, copy))?;
         let source = self.follower.as_ref().map_or_else(Source::default, |follower| follower.source(instance));
         self.launcher.start(instance, source)?;
         failure.map_or(Ok(Report { position: down.position, ..report(CopyState::Preparing, "starting") }), Err)
     }
 
-    fn on_writable(&mut self, goal: &Goal, postmaster: &Postmaster) -> Result<Report, String> {
-        if postmaster.is_foreign {
-            return on_foreign(goal);
-        }
-        if postmaster.phase != Phase::Ready {
-            return Ok(report(CopyState::Preparing, "shutting down"));
-        }
+    fn run_primary(&mut self, goal: &Goal, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(true);
         let running = running(&mut self.running, postmaster, true);
         let mut report = running.as_primary((&self.instance, postmaster), goal, &self.last)?;
-        if let (Goal::Lead { .. }, CopyState::Writable, Some(copy)) = (goal, report.state, self.copy) {
+        if let (Goal::Lead { .. }, CopyState::Writable, Some(copy)) =
+            (goal, report.state, self.data.and_then(|data| data.copy))
+        {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             report.detail = running.upkeep.problem.clone().or(report.detail);
+            // This waits for the disk, so it comes after the report that clients wait for.
+            let is_settled = self.last.leader.as_ref().is_some_and(|leader| leader.waits_since.is_some());
+            if is_settled && self.instance.promoted_mark().exists() {
+                report.detail = report.detail.or(self.on_working(LastRole::Primary, copy).err());
+            }
         }
         Ok(Report { port: postmaster.port, ..report })
     }
 
-    fn on_standby(&mut self, goal: &Goal, control: Control, postmaster: &Postmaster) -> Result<Report, String> {
-        if postmaster.is_foreign || postmaster.phase == Phase::Stopping {
-            if may_act(goal) {
-                self.launcher.stop(&self.instance)?;
-            }
-            return if postmaster.is_foreign {
-                on_foreign(goal)
-            } else {
-                Ok(report(CopyState::Preparing, "shutting down"))
-            };
-        }
-        if postmaster.phase == Phase::Starting {
-            return self.on_recovering(control, postmaster);
-        }
+    fn run_standby(&mut self, goal: &Goal, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(false);
         let running = running(&mut self.running, postmaster, false);
         let mut report =
             running.as_standby((&self.instance, postmaster), may_act(goal), self.follower.as_mut(), &self.last)?;
-        if let Some(copy) = self.copy.filter(|_| may_act(goal)) {
+        if let Some(copy) = data.copy.filter(|_| may_act(goal)) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             report.detail = report.detail.or_else(|| running.upkeep.problem.clone());
-            if report.state == CopyState::Streaming {
-                Mark::prove(&self.instance)?;
-                self.rebuilder.forget_failures();
-            }
             if running.upkeep.ignores_reloads {
                 (report.state, report.detail) = (CopyState::Failed, running.upkeep.problem.clone());
+            }
+            if report.state == CopyState::Streaming {
+                report.detail = report.detail.or(self.on_working(LastRole::Standby, copy).err());
             }
         }
         Ok(Report { port: postmaster.port, ..report })
     }
 
+    /// Records that the copy works in the cluster, which also ends a rebuild.
+    fn on_working(&mut self, role: LastRole, copy: CopyId) -> Result<(), String> {
+        self.rebuilder.forget_failures();
+        Mark::prove(&self.instance)?;
+        self.kept.finish()?;
+        role.record(&self.instance, copy)
+    }
+
     /// Recovery may take any time, as long as it makes progress.
-    fn on_recovering(&mut self, control: Control, postmaster: &Postmaster) -> Result<Report, String> {
+    fn await_recovery(&mut self, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         let instance = &self.instance;
         let segment = processes::recovering_segment(instance);
         let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL && segment.is_some();
@@ -244,7 +296,7 @@ impl Driver {
             Replication::standby(follower.source(instance), is_stalled).apply(instance, postmaster, true)?;
             if is_stalled {
                 let otherwise = Some((Method::Rewind, "its recovery makes no progress"));
-                follower.examine(instance, || Some(control.least_position(instance)), otherwise);
+                follower.examine(instance, || Some(data.least_end(instance)), otherwise);
             }
         }
         let detail = match segment {
@@ -254,7 +306,7 @@ impl Driver {
             Some(at) => format!("recovering, at WAL segment {at}"),
             None => "starting".to_owned(),
         };
-        Ok(Report { position: control.final_position(), ..report(CopyState::Preparing, detail) })
+        Ok(Report { position: data.control.final_position(), ..report(CopyState::Preparing, detail) })
     }
 }
 
@@ -270,9 +322,18 @@ fn on_foreign(goal: &Goal) -> Result<Report, String> {
     if matches!(goal, Goal::Lead { .. }) { Err(why.to_owned()) } else { Ok(report(CopyState::Preparing, why)) }
 }
 
-/// Whether the goal asks for a running standby.
-const fn may_act(goal: &Goal) -> bool {
-    matches!(goal, Goal::Standby | Goal::Follow { .. })
+fn classify(instance: &Instance, postmaster: Option<&Postmaster>, is_launched: bool) -> Server {
+    let Some(postmaster) = postmaster else { return if is_launched { Server::Launched } else { Server::Down } };
+    match (postmaster.is_foreign, processes::may_write(instance)) {
+        (false, false) => Server::Standby(postmaster.phase),
+        (false, true) => Server::Primary(postmaster.phase),
+        (true, false) => Server::ForeignStandby,
+        (true, true) => Server::ForeignPrimary,
+    }
+}
+
+fn failed(why: String) -> Report {
+    report(CopyState::Failed, why)
 }
 
 pub(super) fn report(state: CopyState, detail: impl Into<String>) -> Report {

@@ -77,6 +77,14 @@ pub(super) fn entries(directory: &Path) -> impl Iterator<Item = std::path::PathB
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
+/// The paths in a directory; none if it does not exist.
+pub(super) fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        found => found.and_then(|all| all.map(|entry| Ok(entry?.path())).collect()).map_err(cannot("read", directory)),
+    }
+}
+
 /// Whether a directory is known to be empty or missing.
 pub(super) fn is_empty(directory: &Path) -> bool {
     fs::read_dir(directory).map_or_else(|error| error.kind() == ErrorKind::NotFound, |mut all| all.next().is_none())

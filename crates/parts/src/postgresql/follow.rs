@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyId, Position, Upstream};
+use hastmon_replica::{CopyId, Relation, Upstream};
 
 use super::cluster::{conninfo, slot_name, standby_name};
-use super::compare::{Comparison, Method, compare};
+use super::compare::{Comparison, compare};
+use super::directory::Data;
 use super::instance::Instance;
-use super::rebuild::Mark;
+use super::need::{End, Method, Need};
+use super::origin::LastRole;
+use super::rebuild::{Mark, Plan};
 use super::settings::Source;
 use super::standby::Sample;
 use super::task::Task;
@@ -23,19 +26,22 @@ const MAX_DELAY: Duration = Duration::from_secs(2);
 /// An attached standby that has not streamed for this long is compared again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// A rebuild that is needed, and for which the primary is ready.
-#[derive(Clone)]
-pub(super) struct Plan {
-    pub(super) method: Method,
-    pub(super) comparison: Comparison,
+/// The result of one examination.
+enum Finding {
+    CanStream(Comparison),
+    /// The reason, and the plan or the obstacle.
+    NeedsRebuild(&'static str, Result<Plan, String>),
 }
 
 /// The state of following one primary with one copy.
 pub(super) struct Follower {
     pub(super) primary: Upstream,
-    pub(super) copy: Option<CopyId>,
+    copy: Option<CopyId>,
+    role: Option<LastRole>,
+    /// An operator wants the copy replaced.
+    is_ordered: bool,
     node: String,
-    task: Option<Task<Comparison>>,
+    task: Option<Task<Finding>>,
     due: Duration,
     delay: Duration,
     may_attach: bool,
@@ -46,20 +52,37 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(instance: &Instance, node: &str, primary: &Upstream, copy: Option<CopyId>) -> Self {
+    pub(super) fn new(
+        instance: &Instance,
+        node: &str,
+        primary: &Upstream,
+        data: Option<Data>,
+        is_ordered: bool,
+    ) -> Self {
+        let role = data.map(|data| data.role);
         Self {
             primary: primary.clone(),
-            copy,
+            copy: data.and_then(|data| data.copy),
+            role,
+            is_ordered,
             node: node.to_owned(),
             task: None,
             due: Duration::ZERO,
             delay: MIN_DELAY,
             // A rebuilt copy may need more WAL from its source before it accepts connections.
-            may_attach: Mark::unproven(instance).is_some_and(|mark| mark.source == primary.member.copy),
+            may_attach: role == Some(LastRole::Standby)
+                && Mark::unproven(instance).is_some_and(|mark| mark.source == primary.member.copy),
             is_diverged: false,
             plan: None,
             problem: None,
         }
+    }
+
+    /// Whether the findings still apply. A copy becomes a standby of the cluster by following.
+    pub(super) fn continues(&mut self, primary: &Upstream, data: Option<Data>, is_ordered: bool) -> bool {
+        let before = std::mem::replace(&mut self.role, data.map(|data| data.role));
+        (&self.primary, self.copy, self.is_ordered) == (primary, data.and_then(|data| data.copy), is_ordered)
+            && [before, Some(LastRole::Standby)].contains(&self.role)
     }
 
     /// The source that the standby should have now; empty while it must stay detached.
@@ -75,8 +98,8 @@ impl Follower {
     }
 
     /// Compares a running standby with the primary, if it does not stream from it. Returns a record that must be erased
-    /// before it can stream.
-    pub(super) fn on_sample(&mut self, instance: &Instance, sample: &Sample) -> Option<TornRecord> {
+    /// before it can stream, with the copy's relation to the primary.
+    pub(super) fn on_sample(&mut self, instance: &Instance, sample: &Sample) -> Option<(TornRecord, Relation)> {
         let is_attached = sample.source.slot == self.slot();
         self.may_attach |= is_attached;
         if is_attached && sample.interrupted_for.is_none() && !self.is_diverged {
@@ -90,12 +113,17 @@ impl Follower {
             sample.source.conninfo.is_empty() && !sample.has_receiver
         };
         if is_still && sample.awaits_wal {
-            let found = self.examine(instance, || Some(sample.replayed), None)?;
+            let end =
+                End { position: sample.replayed, is_exact: true, is_own: self.role.is_none_or(LastRole::is_writer) };
+            let found = self.examine(instance, || Some(end), None)?;
             self.may_attach = found.torn_record.is_none();
             let log =
                 || format!("not streaming from {}: see {}", self.primary.member.node, instance.log_file().display());
             self.problem = is_attached.then(log);
-            return found.torn_record.filter(|record| record.offset == sample.replayed.offset);
+            return found
+                .torn_record
+                .filter(|record| record.offset == sample.replayed.offset)
+                .zip(Some(found.relation));
         }
         None
     }
@@ -105,28 +133,62 @@ impl Follower {
     pub(super) fn examine(
         &mut self,
         instance: &Instance,
-        local: impl FnOnce() -> Option<Position>,
-        otherwise: Option<(Method, &'static str)>,
+        local: impl FnOnce() -> Option<End>,
+        otherwise: Option<Need>,
     ) -> Option<Comparison> {
         let mut wait = Duration::ZERO;
         if self.task.is_none() && now() >= self.due {
             let (instance, node, primary, local) = (instance.clone(), self.node.clone(), self.primary.clone(), local());
-            self.task = Some(Task::start(move || compare(&instance, &node, &primary, local)));
+            let (earlier, is_ordered) = (self.plan.clone(), self.is_ordered);
+            self.task = Some(Task::start(move || {
+                let mut found = match compare(&instance, &node, &primary, local) {
+                    // The order also holds for a copy whose WAL cannot be read.
+                    Err(_) if is_ordered => compare(&instance, &node, &primary, None)?,
+                    found => found?,
+                };
+                found.need = found.need.filter(|_| !is_ordered).or(otherwise);
+                conclude(&instance, &primary, found, local, earlier)
+            }));
             wait = COMPARISON_WAIT;
         }
         let result = self.task.as_ref()?.result(wait)?;
         (self.task, self.plan, self.due) = (None, None, now() + self.delay);
         self.delay = (self.delay * 2).min(MAX_DELAY);
         self.problem = result.as_ref().err().cloned();
-        let comparison = result.ok()?;
-        let need = comparison.need.or(otherwise);
-        self.is_diverged = need.is_some();
-        let Some((method, why)) = need else { return Some(comparison) };
-        // A second rewind would fail like the first.
-        let was_rewound = Mark::unproven(instance).is_some_and(|mark| mark.method == Method::Rewind);
-        let method = if was_rewound { Method::Clone } else { method };
-        self.problem = Some(format!("the copy must be rebuilt from {}: {why}", self.primary.member.node));
-        self.plan = (method == Method::Clone || comparison.can_rewind).then_some(Plan { method, comparison });
-        None
+        let finding = result.ok()?;
+        self.is_diverged = matches!(finding, Finding::NeedsRebuild(..));
+        match finding {
+            Finding::CanStream(comparison) => Some(comparison),
+            Finding::NeedsRebuild(why, plan) => {
+                let obstacle = plan.as_ref().err().map_or_else(String::new, |obstacle| format!("; {obstacle}"));
+                self.problem =
+                    Some(format!("the copy must be rebuilt from {}: {why}{obstacle}", self.primary.member.node));
+                self.plan = plan.ok();
+                None
+            }
+        }
     }
+}
+
+/// Plans the rebuild that a comparison calls for.
+fn conclude(
+    instance: &Instance,
+    primary: &Upstream,
+    found: Comparison,
+    local: Option<End>,
+    earlier: Option<Plan>,
+) -> Result<Finding, String> {
+    let Some((method, why)) = found.need else { return Ok(Finding::CanStream(found)) };
+    // A second rewind would fail like the first.
+    let was_rewound = Mark::unproven(instance).is_some_and(|mark| mark.method == Method::Rewind);
+    let method = if was_rewound { Method::Clone } else { method };
+    if method == Method::Rewind && !found.can_rewind {
+        return Ok(Finding::NeedsRebuild(why, Err("waiting for the primary's first checkpoint".to_owned())));
+    }
+    let fork = match (found.relation, local) {
+        (Relation::Diverged(fork), _) => fork,
+        (_, Some(end)) => end.position,
+        (_, None) => Mark::unfinished(instance)?.map(|mark| mark.fork).unwrap_or_default(),
+    };
+    Ok(Finding::NeedsRebuild(why, Plan::new((instance, primary), method, found, fork, earlier)))
 }

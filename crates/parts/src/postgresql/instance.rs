@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::files;
 use crate::account::Account;
+use crate::kept::KeptData;
 use crate::program::{PATH, run};
 
 /// Debian keeps the configuration in VERSION/NAME below this directory.
@@ -73,6 +74,11 @@ impl Instance {
     /// Exists while the data is unusable because a rewind or clone has not finished.
     pub(super) fn rebuilding_mark(&self) -> PathBuf {
         self.side.join("rebuilding")
+    }
+
+    /// The data that rewinds and clones have set aside.
+    pub(super) fn kept(&self) -> KeptData {
+        KeptData::new(self.side.join("kept"))
     }
 
     /// The standard input of a server that hastmon has started. It identifies the server's processes.

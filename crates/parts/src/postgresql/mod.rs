@@ -2,8 +2,9 @@
 //! promotes and stops it in the worker's hooks. The two run in different processes, and share only files.
 //!
 //! - `hooks`, `check`: the part
-//! - `driver`, `running`: one step of the replica
-//! - `launch`, `standby`, `follow`, `compare`, `torn_record`, `rebuild`: making a standby follow the primary
+//! - `driver`, `decide`, `running`: one step of the replica
+//! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
+//! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`: synchronous replication on the primary
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
@@ -12,7 +13,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Goal, Replica, Report};
+use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 
 use self::cluster::Cluster;
 use self::driver::Driver;
@@ -26,6 +27,8 @@ mod commit_wait;
 mod compare;
 mod connection;
 mod control;
+mod decide;
+mod directory;
 mod driver;
 mod files;
 mod follow;
@@ -33,6 +36,10 @@ mod hooks;
 mod instance;
 mod launch;
 mod leader;
+mod local_wal;
+mod mounts;
+mod need;
+mod origin;
 mod processes;
 mod rebuild;
 mod running;
@@ -128,14 +135,20 @@ pub struct PostgresqlReplica {
     cluster: Cluster,
     /// `None` until the server's user and directory exist.
     driver: Option<Driver>,
+    evidence: Evidence,
 }
 
 impl PostgresqlReplica {
     /// Does nothing until the first step.
     #[must_use]
     pub fn new(server: Postgresql, setup: ReplicaSetup) -> Self {
-        let cluster = Cluster { node: setup.node, peers: setup.peers, password: setup.password.unwrap_or_default() };
-        Self { server, cluster, driver: None }
+        let cluster = Cluster {
+            resource: setup.resource,
+            node: setup.node,
+            peers: setup.peers,
+            password: setup.password.unwrap_or_default(),
+        };
+        Self { server, cluster, driver: None, evidence: Evidence::default() }
     }
 
     fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
@@ -146,7 +159,7 @@ impl PostgresqlReplica {
             Some(driver) => driver,
             None => Driver::new(self.server.instance()?, self.cluster.clone()),
         };
-        let report = driver.step(goal)?;
+        let report = driver.step(goal, &self.evidence)?;
         self.driver = Some(driver);
         Ok(report)
     }
@@ -155,5 +168,9 @@ impl PostgresqlReplica {
 impl Replica for PostgresqlReplica {
     fn step(&mut self, goal: &Goal) -> Report {
         self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why))
+    }
+
+    fn set_evidence(&mut self, evidence: &Evidence) {
+        self.evidence.clone_from(evidence);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Goal, LeaderReport, Report};
+use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, LeaderReport, Report, authorize};
 
 use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
@@ -86,6 +86,7 @@ impl Running {
         let (instance, postmaster) = server;
         let result = self.session.run(server, |connection| self.standby.sample(connection));
         if self.hangs(postmaster, &result) {
+            // A standby has on disk all that it has acknowledged, so this needs no approval.
             if may_act {
                 launch::kill_remains(instance)?;
             }
@@ -104,9 +105,13 @@ impl Running {
             postmaster.shut_down();
         }
         if let Some(follower) = &mut follower {
-            if let Some(torn_record) = follower.on_sample(instance, &sample) {
+            if let Some((torn_record, relation)) = follower.on_sample(instance, &sample)
+                && let Ok(approval) =
+                    authorize(Act::TrimLog, &Facts { relation, ..Facts::default() }, &Evidence::default())
+            {
                 postmaster.shut_down();
-                torn_record.erase()?;
+                torn_record.erase(approval)?;
+                report.approved = Some((approval.act, approval.ground));
             }
             qualify(&mut report, follower, &sample);
         }
@@ -164,7 +169,7 @@ fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
 fn repeat(last: &Report, detail: String) -> Report {
     let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
     let leader = last.leader.clone().map(|leader| LeaderReport { waits_since: None, floor: None, ..leader });
-    Report { state, detail: Some(detail), leader, ..last.clone() }
+    Report { state, detail: Some(detail), leader, approved: None, refused: None, ..last.clone() }
 }
 
 fn hang_message() -> String {

@@ -3,15 +3,14 @@
 //! If such a record continues in a later segment, the standby requests the new timeline from that segment on. It then
 //! waits for ever, or acknowledges WAL after a gap. `pg_rewind` finds nothing to do, because no data has diverged.
 
-use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use super::files;
-use super::wal::PAGE_BYTES;
+use hastmon_replica::Approval;
+use rustix::fs::OFlags;
 
-/// The offset of a page's own position in its header.
-const PAGE_ADDRESS_AT: u64 = 8;
+use super::files;
+use super::wal::{PAGE_ADDRESS_AT, PAGE_BYTES};
 
 /// The beginning of a record that nobody will complete.
 #[derive(Clone, Debug)]
@@ -24,7 +23,7 @@ pub(super) struct TornRecord {
 impl TornRecord {
     /// Finds a record at `offset`, where replay has ended, that reaches the last page of its segment.
     pub(super) fn find(segment: PathBuf, offset: u64, segment_size: u64) -> Option<Self> {
-        let file = File::open(&segment).ok()?;
+        let file = crate::files::open(&segment, OFlags::RDONLY).ok()?;
         let word = |at| {
             let mut bytes = [0; 8];
             file.read_exact_at(&mut bytes, at).ok().map(|()| u64::from_ne_bytes(bytes))
@@ -35,9 +34,9 @@ impl TornRecord {
     }
 
     /// Clears the rest of the record's first page, which marks the end of the WAL. The server must then be restarted.
-    pub(super) fn erase(&self) -> Result<(), String> {
+    pub(super) fn erase(&self, _: Approval) -> Result<(), String> {
         let zeros: Vec<u8> = (self.in_segment % PAGE_BYTES..PAGE_BYTES).map(|_| 0).collect();
-        let file = File::options().write(true).open(&self.segment);
+        let file = crate::files::open(&self.segment, OFlags::WRONLY);
         file.and_then(|file| file.write_all_at(&zeros, self.in_segment)).map_err(files::cannot("write", &self.segment))
     }
 }

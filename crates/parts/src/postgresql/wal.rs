@@ -4,6 +4,10 @@ use hastmon_replica::Position;
 
 /// The size of a WAL page.
 pub(super) const PAGE_BYTES: u64 = 8192;
+/// The offset of a page's own position in its header.
+pub(super) const PAGE_ADDRESS_AT: u64 = 8;
+/// How much WAL is compared. Each record has a checksum and the position of the one before it.
+const COMPARED_BYTES: u64 = 8192;
 
 /// Parses a log sequence number such as `1/6B3A2F8`.
 pub(super) fn parse_lsn(text: &str) -> Option<u64> {
@@ -17,12 +21,29 @@ pub(super) fn timeline_of(file: &str) -> Option<u64> {
     u64::from_str_radix(file.get(..8)?, 16).ok()
 }
 
+/// The offset at which the segment with this name begins.
+pub(super) fn segment_start(file: &str, segment_size: u64) -> Option<u64> {
+    let number = u64::from_str_radix(file.get(8..).filter(|rest| rest.len() == 16)?, 16).ok()?;
+    (number >> 32 << 32).checked_add((number & 0xFFFF_FFFF).checked_mul(segment_size)?)
+}
+
 /// The part of the log that was written on one timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) timeline: u64,
     pub(super) begin: u64,
     pub(super) end: u64,
+}
+
+impl Span {
+    /// The start and length of the last bytes, within one segment. They tell two logs apart.
+    pub(super) fn window(self, segment_size: u64) -> (u64, u64) {
+        let segment = self.end.saturating_sub(1) / segment_size * segment_size;
+        let first = segment.max(self.begin).min(self.end);
+        let length = (self.end - first).min(COMPARED_BYTES);
+        // A segment that was closed early ends in zeros.
+        (if self.end - segment == segment_size { first } else { self.end - length }, length)
+    }
 }
 
 /// The timelines that lead to a position, oldest first.
@@ -39,6 +60,10 @@ impl History {
         let span =
             |begin: &mut u64, (timeline, end)| Some(Span { timeline, begin: std::mem::replace(begin, end), end });
         Self(switches.chain([(last.generation, last.offset)]).scan(0, span).collect())
+    }
+
+    pub(super) fn spans(&self) -> &[Span] {
+        &self.0
     }
 
     /// The last span that both histories contain, judged by numbers only.

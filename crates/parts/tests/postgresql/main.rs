@@ -8,7 +8,7 @@ mod node;
 use std::process::Child;
 
 use hastmon_parts::{Part as _, PartState};
-use hastmon_replica::{CopyState, Goal, Rebuild};
+use hastmon_replica::{CopyState, Goal, Origin, Rebuild, Refusal, Relation};
 use node::{LIMIT, Node, finish, until};
 
 const ROWS: &str = "SELECT string_agg(n::text, ',' ORDER BY n) FROM t";
@@ -40,6 +40,18 @@ fn fails(client: Child) -> bool {
 
 fn detail(node: &Node) -> &str {
     node.report.detail.as_deref().unwrap_or_default()
+}
+
+/// The directory of the kept data with this description.
+fn kept(node: &mut Node, what: &str) -> String {
+    let find = |node: &Node| node.report.kept.iter().find(|kept| kept.what == what).map(|kept| kept.path.clone());
+    until(&mut [node], |node| find(node).is_some());
+    find(node).unwrap() + "/data"
+}
+
+fn relation(own: &Node, other: &Node) -> Relation {
+    let end = |node: &Node| node.report.position.unwrap().offset;
+    own.report.ancestry.compare(end(own), &other.report.ancestry, end(other))
 }
 
 #[test]
@@ -78,7 +90,8 @@ fn crashed_primary_is_rewound_only_when_allowed_and_keeps_its_configuration() {
     let (mut a, mut b) = pair();
     a.configure("work_mem = 77MB");
     b.reach(Goal::Stop, CopyState::Down);
-    a.sql("INSERT INTO t VALUES (2)");
+    a.shell("cd \"$PGDATA\"; mkdir log; echo mine >log/today");
+    a.sql("INSERT INTO t VALUES (2); COMMENT ON TABLE t IS 'only on a'");
     let busy = begin_until(&mut a, "DO $$ BEGIN FOR i IN 1..2000000000 LOOP END LOOP; END $$", "state = 'active'");
     a.signal_postmaster("KILL");
     a.reach(Goal::Observe, CopyState::Down);
@@ -95,6 +108,45 @@ fn crashed_primary_is_rewound_only_when_allowed_and_keeps_its_configuration() {
     assert_eq!([a.sql(ROWS), a.sql("SHOW work_mem")], ["1,3", "77MB"]);
     assert!(a.side_file("rebuild.log").contains("pg_rewind: Done"));
     assert!(a.report.copy != old && a.report.copy != b.report.copy);
+    let wal = kept(&mut a, "diverged WAL");
+    a.shell(&format!("grep -rq 'only on a' \"{wal}\"; grep -q mine \"$PGDATA/log/today\""));
+}
+
+#[test]
+fn standby_promoted_by_hand_is_replaced_only_on_an_order_and_its_data_still_starts() {
+    let (mut a, mut b) = pair();
+    assert_eq!(b.report.ancestry.origin, Origin::Cluster);
+    b.restart_helper();
+    let space = b.shell("pg_ctl -s promote; mkdir space; echo $PWD/space");
+    b.sql("SET synchronous_commit = local; ALTER ROLE CURRENT_USER SET synchronous_commit = local");
+    b.sql(&format!("CREATE TABLESPACE s LOCATION '{space}'"));
+    b.sql("INSERT INTO t VALUES (2); ALTER TABLE t SET TABLESPACE s");
+    b.part.stop(LIMIT).unwrap();
+    a.sql("INSERT INTO t VALUES (3)");
+    b.follow_until(&mut a, Rebuild::IfNeeded, |b| matches!(b.report.refused, Some(Refusal::OwnWrites(Some(_)))));
+    assert!(matches!(relation(&b, &a), Relation::Diverged(_)) && detail(&b).contains("replica rebuild db"));
+    assert_eq!((b.report.state, b.sql(ROWS).as_str()), (CopyState::Diverged, "1,2"));
+    b.follow(&mut a, Rebuild::Replace(b.member().copy));
+    assert_eq!(b.sql(ROWS), "1,3");
+    let old = kept(&mut b, "old data");
+    let query = format!("rm \"{old}/standby.signal\"; echo \"{ROWS}\" | postgres --single -D \"{old}\" postgres");
+    assert!(b.shell(&query).contains("\"1,2\""));
+}
+
+#[test]
+fn file_copies_that_both_ran_as_primary_have_diverged() {
+    let (mut a, mut b) = (Node::with_database("a"), Node::empty("b"));
+    b.shell(&format!("cp -a \"{}\" \"$PGDATA\"", a.data.display()));
+    for (node, rows) in [(&mut a, 500), (&mut b, 2)] {
+        node.shell(&format!(
+            "echo 'CREATE TABLE t AS SELECT generate_series(1, {rows}) n' | postgres --single postgres"
+        ));
+        node.reach(Goal::Standby, CopyState::Standby);
+    }
+    assert!(matches!(relation(&b, &a), Relation::Diverged(_)));
+    a.lead_alone();
+    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.refused.is_some());
+    assert_eq!(b.sql(ROWS), "1,2");
 }
 
 #[test]
@@ -111,6 +163,8 @@ fn copy_promoted_to_the_same_timeline_at_the_same_position_is_cloned() {
     b.sql("INSERT INTO t VALUES (3); CREATE TABLE more AS SELECT generate_series(1, 5000)");
     let fork = "cut -f 1,2 \"$PGDATA/pg_wal/00000003.history\"";
     assert_eq!(a.shell(fork), b.shell(fork));
+    a.reach(Goal::Standby, CopyState::Standby);
+    assert!(matches!(relation(&a, &b), Relation::Diverged(_)));
     a.follow(&mut b, Rebuild::IfNeeded);
     assert_eq!(a.sql(ROWS), "1,3");
 }
@@ -162,22 +216,27 @@ fn lost_slot_and_interrupted_clone_lead_to_a_new_clone_with_the_same_wal_directo
     a.configure("max_slot_wal_keep_size = 100MB");
     a.restart_helper();
     b.follow_until(&mut a, Rebuild::Forbidden, |b| detail(b).contains("no longer has the WAL"));
-    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.copy.is_none());
+    // The clone cannot finish without a checkpoint.
+    let checkpointer = a.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'");
+    a.shell(&format!("kill -STOP {checkpointer}"));
+    b.follow_until(&mut a, Rebuild::IfNeeded, |b| detail(b).starts_with("cloning"));
     b.restart_helper();
     b.reach(Goal::Stop, CopyState::Empty);
+    a.shell(&format!("kill -CONT {checkpointer}"));
     b.follow(&mut a, Rebuild::IfNeeded);
     assert_eq!(b.sql(ROWS), "1,2,3,4,5,6,7");
     assert!(b.data.join("pg_wal").is_symlink());
 }
 
 #[test]
-fn other_database_and_unknown_files_are_never_replaced() {
+fn other_database_and_unknown_files_are_not_replaced_unasked() {
     let (mut a, mut b, mut c) = (Node::with_database("a"), Node::with_database("b"), Node::empty("c"));
     a.lead_alone();
     b.reach(Goal::Standby, CopyState::Standby);
-    let replace = Rebuild::Replace(b.member().copy);
-    b.follow_until(&mut a, replace, |b| b.report.state == CopyState::Failed);
-    assert!(detail(&b).contains("holds another database"));
+    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.state == CopyState::Failed);
+    assert_eq!(b.report.refused, Some(Refusal::Unrelated));
+    b.follow(&mut a, Rebuild::Replace(b.member().copy));
+    kept(&mut b, "old data");
     c.reach(Goal::Standby, CopyState::Empty);
     c.shell("mkdir \"$PGDATA\"; touch \"$PGDATA/letter\"");
     c.follow_until(&mut a, Rebuild::IfNeeded, |c| c.report.state == CopyState::Failed);

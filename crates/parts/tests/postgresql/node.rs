@@ -11,7 +11,7 @@ use std::time::Duration;
 use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::replica::ReplicaSetup;
-use hastmon_replica::{CopyState, Goal, Member, Rebuild, Replica as _, Report, Upstream};
+use hastmon_replica::{CopyState, Coverage, Evidence, Goal, Member, Position, Rebuild, Replica as _, Report, Upstream};
 use nix::unistd::{User, geteuid};
 use tempfile::TempDir;
 
@@ -134,6 +134,8 @@ impl Node {
             };
             PostgresqlReplica::new(self.part.clone(), setup)
         });
+        let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
+        replica.set_evidence(&Evidence { coverage, ..Evidence::default() });
         let report = replica.step(&self.goal);
         if (report.state, &report.detail) != (self.report.state, &self.report.detail) {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);

@@ -1,0 +1,58 @@
+//! Tells an empty data directory from one whose disk is not mounted.
+
+use std::path::{Path, PathBuf};
+
+use super::files;
+use super::instance::Instance;
+
+/// The mount point that holds `path`, according to a table in the format of fstab(5).
+fn mount_point(table: &str, path: &Path) -> PathBuf {
+    let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let points = lines.filter_map(|line| Some(PathBuf::from(line.split_whitespace().nth(1)?.replace(r"\040", " "))));
+    points.filter(|point| path.starts_with(point)).max().unwrap_or_else(|| "/".into())
+}
+
+fn mounted(path: &Path) -> PathBuf {
+    mount_point(&files::text(Path::new("/proc/self/mounts")), path)
+}
+
+pub(super) fn is_mount_point(path: &Path) -> bool {
+    mounted(path) == path
+}
+
+/// Exists if the data was last seen on a file system of its own.
+fn mark(instance: &Instance) -> PathBuf {
+    instance.side.join("mounted")
+}
+
+/// Records where the data is.
+pub(super) fn remember(instance: &Instance) -> Result<(), String> {
+    if is_mount_point(&instance.data) { files::create(&mark(instance)) } else { files::remove(&mark(instance)) }
+}
+
+/// Fails if the data may be on a disk that is not mounted. Call it for a directory without data.
+pub(super) fn check(instance: &Instance) -> Result<(), String> {
+    let (fstab, mark, actual) = (Path::new("/etc/fstab"), mark(instance), mounted(&instance.data));
+    let (expected, record) = if mark.exists() {
+        (instance.data.clone(), mark.display().to_string())
+    } else {
+        (mount_point(&files::text(fstab), &instance.data), format!("its line in {}", fstab.display()))
+    };
+    if actual.starts_with(&expected) {
+        return Ok(());
+    }
+    Err(format!("{} is not mounted: mount it, or remove {record} if that disk is gone", expected.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deepest_mount_point_holds_a_path() {
+        let table = "a /srv/my\\040db/ xfs\n#b /srv/old xfs\nc /srv ext4\nd none swap\n";
+        for (path, point) in [("/srv/my db/15", "/srv/my db"), ("/srv/old/15", "/srv"), ("/srv2", "/")] {
+            assert_eq!(mount_point(table, Path::new(path)), Path::new(point));
+        }
+    }
+}

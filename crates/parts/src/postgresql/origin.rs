@@ -1,0 +1,166 @@
+//! Finds out whether the end of the copy's WAL was written under this cluster.
+//!
+//! The answer is recorded in standby.signal, whose content PostgreSQL ignores. A server cannot accept writes until that
+//! file is removed, so a promotion or a start by hand also removes the record.
+
+use std::fs;
+use std::path::Path;
+
+use hastmon_replica::{CopyId, Origin};
+
+use super::control::Control;
+use super::files;
+use super::instance::Instance;
+
+/// How the copy got the end of its WAL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum LastRole {
+    Primary,
+    Standby,
+    #[default]
+    OutsidePrimary,
+    OutsideStandby,
+}
+
+/// The content of standby.signal.
+#[derive(Clone, Copy, Debug, Default)]
+enum Record {
+    #[default]
+    Missing,
+    OfOtherCopy,
+    Valid(LastRole),
+}
+
+/// The last start of the server, according to postmaster.opts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Start {
+    #[default]
+    Never,
+    /// hastmon has rebuilt the copy, and it has not started since.
+    Rebuilt,
+    Managed,
+    /// hastmon has also promoted the server since.
+    Promoted,
+    ByHand,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Traces {
+    record: Record,
+    start: Start,
+    has_started_since_record: bool,
+    /// The control file was last written by a primary, and is not part of a base backup.
+    was_writable: bool,
+}
+
+impl LastRole {
+    const ALL: [Self; 4] = [Self::Primary, Self::Standby, Self::OutsidePrimary, Self::OutsideStandby];
+
+    pub(super) fn find(
+        instance: &Instance,
+        control: Control,
+        copy: Option<CopyId>,
+        is_rebuilt: bool,
+    ) -> Result<Self, String> {
+        let (signal, options) = (instance.standby_signal(), instance.data.join("postmaster.opts"));
+        let text = files::read(&signal)?.unwrap_or_default();
+        let recorded = copy.and_then(|copy| Self::ALL.into_iter().find(|role| role.line(copy).as_bytes() == text));
+        let other = if text.is_empty() { Record::Missing } else { Record::OfOtherCopy };
+        let changed = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+        let start = match files::read(&options)? {
+            None if is_rebuilt => Start::Rebuilt,
+            None => Start::Never,
+            Some(line) if is_foreign(instance, &line) => Start::ByHand,
+            // `pg_ctl restart` repeats hastmon's options.
+            Some(_) if changed(&instance.promoted_mark()) >= changed(&options) => Start::Promoted,
+            Some(_) => Start::Managed,
+        };
+        let is_primary = control.was_writable() || (control.is_in_crash_recovery() && !signal.exists());
+        Ok(judge(Traces {
+            record: recorded.map_or(other, Record::Valid),
+            start,
+            has_started_since_record: changed(&options) > changed(&signal),
+            was_writable: is_primary && !instance.data.join("backup_label").exists(),
+        }))
+    }
+
+    /// Records the role. This must precede each start, which overwrites all other traces.
+    pub(super) fn record(self, instance: &Instance, copy: CopyId) -> Result<(), String> {
+        files::replace(&instance.standby_signal(), self.line(copy)).map(drop)
+    }
+
+    fn line(self, copy: CopyId) -> String {
+        let role = match self {
+            Self::Primary => "primary",
+            Self::Standby => "standby",
+            Self::OutsidePrimary => "outside-primary",
+            Self::OutsideStandby => "outside-standby",
+        };
+        format!("hastmon {copy} {role}\n")
+    }
+
+    pub(super) const fn origin(self) -> Origin {
+        match self {
+            Self::Primary | Self::Standby => Origin::Cluster,
+            Self::OutsidePrimary => Origin::OutsidePrimary,
+            Self::OutsideStandby => Origin::OutsideStandby,
+        }
+    }
+
+    pub(super) const fn is_writer(self) -> bool {
+        matches!(self, Self::Primary | Self::OutsidePrimary)
+    }
+}
+
+/// Whether the server last ran as a primary without hastmon's settings.
+pub(super) fn was_written_by_hand(instance: &Instance, control: Control) -> Result<bool, String> {
+    let options = files::read(&instance.data.join("postmaster.opts"))?;
+    Ok(control.was_writable() && options.is_some_and(|line| is_foreign(instance, &line)))
+}
+
+/// The server does not sync postmaster.opts, so a power loss can leave it without a line.
+fn is_foreign(instance: &Instance, options: &[u8]) -> bool {
+    options.ends_with(b"\n")
+        && !String::from_utf8_lossy(options).contains(&format!("--config_file={}/", instance.side.display()))
+}
+
+const fn judge(traces: Traces) -> LastRole {
+    match (traces.record, traces.start) {
+        // Somebody has moved the file away and back.
+        (_, Start::ByHand) if traces.was_writable && traces.has_started_since_record => LastRole::OutsidePrimary,
+        (Record::Valid(role), _) => role,
+        (Record::Missing, Start::Promoted) => LastRole::Primary,
+        _ if traces.was_writable => LastRole::OutsidePrimary,
+        // Only 1.0.0-beta.1 starts a server without a record.
+        (Record::Missing, Start::Managed) | (_, Start::Rebuilt) => LastRole::Standby,
+        _ => LastRole::OutsideStandby,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LastRole::{OutsidePrimary, OutsideStandby, Primary, Standby};
+    use super::Record::{Missing, OfOtherCopy, Valid};
+    use super::Start::{ByHand, Managed, Never, Promoted, Rebuilt};
+    use super::*;
+
+    #[test]
+    fn only_writes_under_hastmon_belong_to_the_cluster() {
+        for (case, record, start, was_writable, role) in [
+            ("existing primary, or started by hand", Missing, ByHand, true, OutsidePrimary),
+            ("existing standby", Missing, ByHand, false, OutsideStandby),
+            ("base backup", OfOtherCopy, Never, false, OutsideStandby),
+            ("new clone", OfOtherCopy, Rebuilt, false, Standby),
+            ("primary of the earlier release", Missing, Promoted, true, Primary),
+            ("standby of the earlier release", Missing, Managed, false, Standby),
+            ("promoted by hand", Missing, Managed, true, OutsidePrimary),
+            ("signal moved away and back", Valid(Primary), ByHand, true, OutsidePrimary),
+            ("started read-only at boot", Valid(Primary), ByHand, false, Primary),
+            ("failed start", Valid(Primary), Managed, true, Primary),
+            ("taken over", Valid(OutsidePrimary), Managed, false, OutsidePrimary),
+            ("files of another cluster", OfOtherCopy, Promoted, true, OutsidePrimary),
+        ] {
+            assert_eq!(judge(Traces { record, start, was_writable, has_started_since_record: true }), role, "{case}");
+        }
+    }
+}

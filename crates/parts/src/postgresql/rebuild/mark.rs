@@ -1,0 +1,196 @@
+//! The record of a rebuild. Its first line is the whole record of 1.0.0-beta.1.
+
+use std::path::{Path, PathBuf};
+
+use hastmon_replica::{CopyId, Facts, Ground, Origin, Position, Relation};
+
+use super::steps::Stage;
+use crate::postgresql::control::{self, Control};
+use crate::postgresql::instance::Instance;
+use crate::postgresql::need::Method;
+use crate::postgresql::{files, origin};
+
+const METHODS: [(Method, &str); 2] = [(Method::Rewind, "rewind"), (Method::Clone, "clone")];
+const STAGES: [(Stage, &str); 7] = [
+    (Stage::Saving, "saving"),
+    (Stage::Rewinding, "rewinding"),
+    (Stage::Restoring, "restoring"),
+    (Stage::Damaged, "damaged"),
+    (Stage::Clearing, "clearing"),
+    (Stage::Cloning, "cloning"),
+    (Stage::Installing, "installing"),
+];
+const GROUNDS: [(Option<Ground>, &str); 6] = [
+    (None, "unknown"),
+    (Some(Ground::Empty), "empty"),
+    (Some(Ground::Redundant), "redundant"),
+    (Some(Ground::Unacknowledged), "unacknowledged"),
+    (Some(Ground::AcceptedLoss), "accepted-loss"),
+    (Some(Ground::Ordered), "ordered"),
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::postgresql) struct Mark {
+    pub(in crate::postgresql) method: Method,
+    /// The primary's system identifier, copy and node.
+    pub(super) database: String,
+    pub(in crate::postgresql) source: CopyId,
+    pub(super) node: String,
+    pub(super) stage: Stage,
+    /// Why the gate allowed the rebuild. `None` if 1.0.0-beta.1 began it.
+    pub(super) ground: Option<Ground>,
+    /// Where the old data left the primary's history, or else where it ended.
+    pub(in crate::postgresql) fork: Position,
+    /// Identifies the control file of the old data. The approval holds for no other data.
+    pub(super) control_file: String,
+}
+
+impl Mark {
+    /// The rebuild that has begun and not finished. Ends it if a database has been restored or mounted in its place.
+    pub(in crate::postgresql) fn unfinished(instance: &Instance) -> Result<Option<Self>, String> {
+        let path = instance.rebuilding_mark();
+        let Some(mark) = Self::read(&path)? else { return Ok(None) };
+        let is_replaced = Control::load(instance)?.is_some_and(|control| {
+            mark.stage == Stage::Cloning || (mark.database != control.database.to_string() && !mark.is_for(instance))
+        });
+        if is_replaced { files::remove(&path).map(|()| None) } else { Ok(Some(mark)) }
+    }
+
+    /// The finished rebuild after which the server has not streamed yet.
+    pub(in crate::postgresql) fn unproven(instance: &Instance) -> Option<Self> {
+        Self::read(&Self::unproven_file(instance)).ok().flatten()
+    }
+
+    /// Notes that the rebuilt copy works.
+    pub(in crate::postgresql) fn prove(instance: &Instance) -> Result<(), String> {
+        files::remove(&Self::unproven_file(instance))
+    }
+
+    pub(super) fn unproven_file(instance: &Instance) -> PathBuf {
+        instance.side.join("rebuilt")
+    }
+
+    fn is_for(&self, instance: &Instance) -> bool {
+        control::file_identity(instance).is_ok_and(|found| found == self.control_file)
+    }
+
+    /// Whether the directory holds nothing but what this rebuild was allowed to discard.
+    pub(in crate::postgresql) fn covers_data(&self, instance: &Instance) -> Result<bool, String> {
+        let Some(control) = Control::load(instance)? else { return Ok(self.stage != Stage::Cloning) };
+        Ok((self.ground.is_none() || self.is_for(instance)) && !origin::was_written_by_hand(instance, control)?)
+    }
+
+    /// The ID under which an operator can order the remains to be replaced.
+    pub(in crate::postgresql) const fn remains(&self) -> CopyId {
+        CopyId(!self.source.0)
+    }
+
+    /// The way to continue from the primary `source`. An interrupted `pg_rewind` cannot be repeated.
+    pub(in crate::postgresql) fn next_method(&self, source: CopyId) -> Method {
+        if self.stage == Stage::Saving && source == self.source { Method::Rewind } else { Method::Clone }
+    }
+
+    /// Adds what is still known about the old data, which can no longer be compared with the primary.
+    pub(in crate::postgresql) fn recall(&self, source: CopyId, database: &str, facts: Facts) -> Facts {
+        let known = Facts { origin: Origin::Cluster, position: Some(self.fork), ..facts };
+        match self.ground {
+            _ if database != self.database => Facts { relation: Relation::Unrelated, ..facts },
+            None => Facts { is_empty: facts.is_empty || !facts.has_room, ..known },
+            Some(Ground::Empty) => facts,
+            Some(Ground::Ordered) => Facts { is_ordered: true, ..facts },
+            Some(Ground::AcceptedLoss) => known,
+            Some(Ground::Redundant) if source == self.source => Facts { relation: Relation::Behind, ..known },
+            Some(Ground::Redundant | Ground::Unacknowledged) => {
+                Facts { relation: Relation::Diverged(self.fork), ..known }
+            }
+        }
+    }
+
+    pub(super) fn write(&self, instance: &Instance) -> Result<(), String> {
+        files::replace(&instance.rebuilding_mark(), self.text()).map(drop)
+    }
+
+    fn text(&self) -> String {
+        let Self { database, source, node, fork: Position { generation, offset }, control_file, .. } = self;
+        let (method, stage, ground) =
+            (word(&METHODS, self.method), word(&STAGES, self.stage), word(&GROUNDS, self.ground));
+        format!("{method} {database} {source} {node}\n{stage} {ground} {generation} {offset} {control_file}\n")
+    }
+
+    pub(super) fn read(path: &Path) -> Result<Option<Self>, String> {
+        let damaged = || format!("{} is damaged: move the data away, and remove that file", path.display());
+        files::read(path)?.map(|text| Self::parse(&String::from_utf8_lossy(&text)).ok_or_else(damaged)).transpose()
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let earlier = Self {
+            method: value(&METHODS, words.next()?)?,
+            database: words.next()?.to_owned(),
+            source: CopyId(u64::from_str_radix(words.next()?, 16).ok()?),
+            node: words.next()?.to_owned(),
+            // That release saved the node's files and overwrote the data in place, also for a clone.
+            stage: Stage::Rewinding,
+            ground: None,
+            fork: Position { generation: u64::MAX, offset: 0 },
+            control_file: String::new(),
+        };
+        let Some(stage) = words.next() else { return Some(earlier) };
+        Some(Self {
+            stage: value(&STAGES, stage)?,
+            ground: value(&GROUNDS, words.next()?)?,
+            fork: Position { generation: words.next()?.parse().ok()?, offset: words.next()?.parse().ok()? },
+            control_file: words.collect::<Vec<_>>().join(" "),
+            ..earlier
+        })
+    }
+}
+
+fn word<T: Copy + PartialEq>(table: &[(T, &'static str)], value: T) -> &'static str {
+    table.iter().find(|row| row.0 == value).map_or("", |row| row.1)
+}
+
+fn value<T: Copy>(table: &[(T, &str)], word: &str) -> Option<T> {
+    table.iter().find(|row| row.1 == word).map(|row| row.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_replica::{Act, Coverage, Evidence, Refusal, authorize};
+
+    use super::*;
+
+    const RELEASED: &str = "rewind 7311 00000000000000ab db-1\n";
+
+    #[test]
+    fn mark_extends_the_released_format() {
+        let old = Mark::parse(RELEASED).unwrap();
+        assert_eq!(
+            (old.method, &*old.database, old.source, &*old.node),
+            (Method::Rewind, "7311", CopyId(0xab), "db-1")
+        );
+        let text = format!("{RELEASED}saving accepted-loss 2 500 12 1700\n");
+        assert_eq!(Mark::parse(&text).unwrap().text(), text);
+    }
+
+    #[test]
+    fn clone_after_a_failed_rewind_passes_the_gate_again() {
+        let at = |generation| Position { generation, offset: 0 };
+        let evidence =
+            Evidence { coverage: Some(Coverage { since: at(2), lossless_since: Some(at(4)) }), ..Evidence::default() };
+        for (line, source, has_room, keeps) in [
+            ("", 0xab, true, Ok(true)),
+            ("", 0xab, false, Ok(false)),
+            ("damaged accepted-loss 4 9", 0xab, true, Ok(true)),
+            ("damaged accepted-loss 4 9", 0xab, false, Err(Refusal::NoRoom)),
+            ("damaged unacknowledged 4 9", 0xcd, false, Ok(false)),
+            ("damaged redundant 3 9", 0xab, false, Ok(false)),
+            ("damaged redundant 3 9", 0xcd, false, Err(Refusal::NoRoom)),
+            ("clearing empty 4 9", 0xab, true, Err(Refusal::OwnWrites(None))),
+        ] {
+            let mark = Mark::parse(&format!("{RELEASED}{line}")).unwrap();
+            let facts = mark.recall(CopyId(source), "7311", Facts { has_left_set: true, has_room, ..Facts::default() });
+            assert_eq!(authorize(Act::Clone, &facts, &evidence).map(|approval| approval.keeps), keeps, "{line}");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds out whether a rebuild can work, and whether there is room for what it discards. Changes nothing.
+
+use hastmon_replica::{Position, Upstream};
+
+use super::contents::Contents;
+use crate::kept::size_of;
+use crate::postgresql::compare::{Comparison, database_bytes};
+use crate::postgresql::instance::Instance;
+use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::mounts;
+use crate::postgresql::need::Method;
+
+/// A rebuild that is needed, and for which the primary is ready.
+#[derive(Clone)]
+pub(in crate::postgresql) struct Plan {
+    pub(in crate::postgresql) method: Method,
+    pub(in crate::postgresql) comparison: Comparison,
+    /// Where the copy leaves the primary's history, or else where it ends.
+    pub(in crate::postgresql) fork: Position,
+    pub(in crate::postgresql) has_room: bool,
+    /// How much is written to the file system of the kept data.
+    pub(super) bytes: u64,
+}
+
+impl Plan {
+    /// Blocks. Measuring a database takes long, so a refused plan keeps the size of the `earlier` one.
+    pub(in crate::postgresql) fn new(
+        (instance, primary): (&Instance, &Upstream),
+        method: Method,
+        comparison: Comparison,
+        fork: Position,
+        earlier: Option<Self>,
+    ) -> Result<Self, String> {
+        instance.bin(Some(comparison.major))?;
+        let old = Contents::read(instance)?;
+        if method == Method::Clone {
+            old.check_clone(instance, &comparison.tablespaces, comparison.major)?;
+        }
+        let bytes = match earlier.filter(|earlier| earlier.method == method) {
+            Some(earlier) => earlier.bytes,
+            None if method == Method::Rewind => {
+                LocalWal::find(instance).files_since(fork.offset)?.iter().map(|file| size_of(file)).sum()
+            }
+            None if old.is_empty() || mounts::is_mount_point(&instance.data) => old.bytes(),
+            // The old data is only renamed, but the clone needs room beside it.
+            None => old.bytes().max(database_bytes(instance, primary).unwrap_or_default()),
+        };
+        Ok(Self { method, comparison, fork, has_room: instance.kept().has_room(bytes), bytes })
+    }
+}
