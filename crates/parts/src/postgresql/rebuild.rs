@@ -6,7 +6,8 @@ mod job;
 mod mark;
 mod plan;
 mod steps;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 mod tree;
 

@@ -109,8 +109,8 @@ impl Contents {
         if wal.is_symlink() && !wal.exists() {
             return Err(format!("the target of the link {} is missing: mount or create it", wal.display()));
         }
-        let is_unused = !wal.is_symlink() && !(is_repeat && links(instance).join("wal").is_symlink());
-        if let Some(path) = instance.option("waldir").filter(|_| is_unused)
+        let is_linked = wal.is_symlink() || (is_repeat && links(instance).join("wal").is_symlink());
+        if let Some(path) = instance.option("waldir").filter(|_| !is_linked)
             && !list(Path::new(path))?.is_empty()
         {
             return Err(format!("waldir={path} is not empty"));
