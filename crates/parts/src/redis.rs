@@ -6,14 +6,19 @@
 //! - `instance`: the running server, and the files through which hastmon's processes share it
 //! - `hooks`: promotes and demotes
 //! - `replica`: launches the server, follows the primary and reports
-//! - `history`: turns replication IDs into comparable positions
+//! - `history`: finds out where the server's data comes from; `lineage` is the result
+//! - `storage`: the server's data files
+//! - `keep`: saves the data, and sets it aside
 
 mod client;
 mod history;
 mod hooks;
 mod instance;
+mod keep;
+mod lineage;
 mod replica;
 mod settings;
+mod storage;
 
 pub use hooks::Redis;
 pub use replica::RedisReplica;

@@ -44,6 +44,17 @@ fn replicated(cluster: &Replicated, writer: &Writer, replica: &str) -> Vec<Ackno
     writes
 }
 
+/// Whether a snapshot that was set aside on this node has the key.
+fn is_kept(cluster: &Replicated, node: &str, key: &str) -> bool {
+    let entries = fs::read_dir(cluster.lab.node_dir(node).join("data/dump.rdb.kept")).unwrap();
+    let mut snapshots = entries.map(|entry| fs::read(entry.unwrap().path().join("data/dump.rdb")).unwrap());
+    snapshots.any(|bytes| String::from_utf8_lossy(&bytes).contains(key))
+}
+
+fn wait_detail(cluster: &Replicated, node: &str, text: &str) {
+    wait_for(text, || cluster.copy(node, node)["detail"].to_string().contains(text));
+}
+
 fn helper(cluster: &Replicated, node: &str) -> i32 {
     let is_helper = |pid: &i32| process::title(*pid).is_some_and(|title| title.starts_with("hastmon replica"));
     wait_some("the helper runs", || process::children(cluster.lab.pid(node)).into_iter().find(is_helper))
@@ -126,11 +137,17 @@ fn most_advanced_replica_replaces_an_isolated_primary() {
     cluster.lab.hosts().cut(primary, behind);
     writer.wait_writes(primary);
     let writes = replicated(cluster, &writer, ahead);
+    let rule = |how| ["-w", how, "OUTPUT", "-o", "eth0", "-p", "tcp", "--sport", "6379", "-j", "DROP"];
+    let filter = |how| assert_eq!(run(cluster.lab.hosts().command(primary, "iptables").args(rule(how))).code, 0);
+    filter("-I");
+    assert!(call(cluster, primary, "INCR unreplicated").contains(":1"));
     cluster.lab.hosts().isolate(primary);
     writer.wait_writes(ahead);
     assert!(!call(cluster, primary, "SADD numbers 1").contains("\n:1"));
+    filter("-D");
     cluster.lab.hosts().heal();
     assert_eq!(cluster.wait_in_sync(), ahead);
+    assert!(is_kept(cluster, primary, "unreplicated"));
     cluster.data_nodes().for_each(|node| assert_stored(&writes, &numbers(cluster, node)));
 }
 
@@ -159,14 +176,67 @@ fn newest_data_wins_after_all_hosts_lost_power() {
 }
 
 #[test]
-fn hung_primary_is_killed_and_replaced() {
+fn hung_primary_is_killed_only_while_a_replica_has_its_data() {
     let Some(cluster) = &redis::cluster(PAIR, "rename-command CONFIG \"\"", LEASE) else { return };
     let (primary, writer) = start(cluster);
     let hung = server(cluster, primary);
+    let (second, config) = (cluster.other(primary), redis::config(cluster, primary));
+    let (writes, settings) = (replicated(cluster, &writer, second), fs::read_to_string(&config).unwrap());
+    // The first server stays down, so that it cannot synchronize before the second one hangs too.
+    fs::write(&config, format!("{settings}invalid\n")).unwrap();
     process::freeze(hung);
-    writer.wait_writes(cluster.other(primary));
+    writer.wait_writes(second);
     assert!(!process::alive(hung));
-    cluster.wait_in_sync();
+    let only = server(cluster, second);
+    process::freeze(only);
+    fs::write(&config, settings).unwrap();
+    wait_detail(cluster, second, "replica confirm");
+    process::signal(only, Signal::CONT);
+    assert_eq!(cluster.wait_in_sync(), second);
+    assert_stored(&writes, &numbers(cluster, primary));
+}
+
+#[test]
+fn only_copy_that_is_busy_when_the_lease_ends_keeps_its_memory() {
+    let Some(cluster) = &redis::cluster(PAIR, "lua-time-limit 100", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    cluster.lab.power_off(cluster.other(primary));
+    let (writes, pid) = (writer.acknowledged(), server(cluster, primary));
+    drop(writer);
+    // A script that has written cannot be aborted. This one ends when the lease is gone and it has been suspended.
+    let script = "redis.call('incr', 'n') local first = redis.call('time')[1] local now, last = first \
+                  repeat last = now now = redis.call('time')[1] until now - last > 2 or now - first > 120";
+    let send = move || redis::exchange(([127, 0, 0, 1].into(), 6379), &format!("EVAL \"{script}\" 0"));
+    let client = cluster.lab.hosts().inside(primary, || std::thread::spawn(send));
+    wait_detail(cluster, primary, "busy");
+    cluster.lab.hosts().isolate(primary);
+    client.join().unwrap();
+    wait_detail(cluster, primary, "suspended");
+    assert_eq!(call(cluster, primary, "PING"), "");
+    cluster.lab.hosts().heal();
+    Writer::start(cluster, redis::write).wait_writes(primary);
+    assert_eq!(server(cluster, primary), pid);
+    assert_stored(&writes, &numbers(cluster, primary));
+}
+
+#[test]
+fn last_server_without_persistence_stops_only_after_it_has_saved() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let [last, first] = [primary, cluster.other(primary)].map(|node| server(cluster, node));
+    cluster.ctl(cluster.other(primary), &["role", "init"]);
+    wait_for("the replica has exited", || !process::alive(first));
+    writer.wait_writes(primary);
+    let snapshot = cluster.lab.node_dir(primary).join("data/dump.rdb");
+    let _ = fs::remove_file(&snapshot);
+    fs::create_dir(&snapshot).unwrap();
+    cluster.ctl(primary, &["role", "init"]);
+    wait_for("the stop is refused", || cluster.lab.log_text(primary).contains("replica confirm"));
+    fs::remove_dir(snapshot).unwrap();
+    wait_for("the server has exited", || !process::alive(last));
+    cluster.data_nodes().for_each(|node| _ = cluster.ctl(node, &["role", "secondary"]));
+    assert_eq!(cluster.wait_in_sync(), primary);
+    assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
 }
 
 #[test]
@@ -206,13 +276,14 @@ fn existing_data_is_replaced_only_on_request() {
         call(cluster, node, &format!("{command}\r\nSHUTDOWN SAVE"));
     }
     cluster.lab.start_all();
-    wait_for("a refuses to follow", || cluster.copy("a", "a")["detail"].to_string().contains("replica rebuild"));
+    wait_for("neither copy is chosen", || cluster.ctl("a", &["explain"]).contains("replica rebuild"));
     assert_eq!(cluster.lab.ctl("a", &["replica", "rebuild", cluster.name()]).code, 64);
-    assert_eq!(cluster.lab.ctl("b", &["replica", "rebuild", "--yes", cluster.name()]).code, 1);
     assert_stays(Duration::from_secs(1), "a keeps its data", || call(cluster, "a", "EXISTS own").contains(":1"));
     cluster.ctl("a", &["replica", "rebuild", "--yes"]);
     assert_eq!(cluster.wait_in_sync(), "b");
     assert!(call(cluster, "a", "EXISTS own x y").contains(":2"));
+    assert!(is_kept(cluster, "a", "own"));
+    assert_eq!(cluster.lab.ctl("b", &["replica", "rebuild", "--yes", cluster.name()]).code, 1);
     let before = server(cluster, "a");
     cluster.ctl("a", &["replica", "restart"]);
     let after = server(cluster, "a");

@@ -5,12 +5,14 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
-
 use crate::program::now;
 
 /// The longest reply that is read. That of `INFO` has a few kilobytes.
 const MAX_REPLY: u64 = 1 << 20;
+/// A link that has been silent for more seconds than this is not streaming. The primary sends a ping each second.
+const MAX_SILENT_PRIMARY: u64 = 3;
+/// A replica that has been silent for more seconds than this is not streaming. It acknowledges once a second.
+const MAX_SILENT_REPLICA: u64 = 2;
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -22,6 +24,16 @@ pub(super) enum Error {
 }
 
 impl Error {
+    /// Whether the server is running a slow script or function.
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("BUSY"))
+    }
+
+    /// Whether the command is renamed, or forbidden by an ACL.
+    pub(super) fn is_disabled(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("ERR unknown command") || reply.starts_with("NOPERM"))
+    }
+
     /// Whether the server works, but accepts no further client.
     pub(super) fn is_full(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR max number of clients"))
@@ -45,6 +57,8 @@ impl fmt::Display for Error {
         match self {
             Self::Io(error) if error.kind() == ErrorKind::WouldBlock => f.write_str("the server does not answer"),
             Self::Io(error) => write!(f, "cannot reach the server: {error}"),
+            // The server's own text suggests SHUTDOWN NOSAVE.
+            Self::Refused(_) if self.is_busy() => f.write_str("the server is busy with a script"),
             Self::Refused(reply) => write!(f, "the server replies: {}", reply.trim_end_matches('.')),
         }
     }
@@ -58,11 +72,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn connect(path: &str, deadline: Duration) -> io::Result<Self> {
-        // A blocking connect would wait for ever once the queue of a hung server is full.
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let stream = UnixStream::from(socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?);
-        connect(&stream, &SocketAddrUnix::new(path)?)?;
+    pub(super) fn new(stream: UnixStream, deadline: Duration) -> io::Result<Self> {
         stream.set_nonblocking(false)?;
         Ok(Self { stream: BufReader::new(stream), deadline })
     }
@@ -113,6 +123,11 @@ impl Client {
         self.call(&["CLIENT", "UNPAUSE"]).map(drop)
     }
 
+    /// Sets the seconds between two pings to the replicas.
+    pub(super) fn set_ping_period(&mut self, seconds: &str) -> Result<(), Error> {
+        self.call_if_allowed(&["CONFIG", "SET", "repl-ping-replica-period", seconds])
+    }
+
     /// Sends a command that an administrator may have disabled.
     pub(super) fn call_if_allowed(&mut self, words: &[&str]) -> Result<(), Error> {
         match self.call(words) {
@@ -142,23 +157,74 @@ impl Info {
         self.text("master_link_status") == "up"
     }
 
+    pub(super) fn is_receiving(&self) -> bool {
+        self.is_linked() && self.number("master_last_io_seconds_ago") <= MAX_SILENT_PRIMARY
+    }
+
+    /// Whether the server has the address of a primary.
+    pub(super) fn is_attached(&self) -> bool {
+        self.number("master_port") != 0
+    }
+
+    pub(super) fn is_copying(&self) -> bool {
+        self.number("master_sync_in_progress") == 1
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        self.number("loading") == 1
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        self.number("rdb_bgsave_in_progress") == 1 || self.number("aof_rewrite_in_progress") == 1
+    }
+
+    /// Whether the server writes an append-only file.
+    pub(super) fn has_log(&self) -> bool {
+        self.number("aof_enabled") == 1
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        self.number("repl_backlog_active") == 1
+    }
+
+    /// Whether the data has a place in a replication stream. A replica without one shows the offset 0 or 1.
+    pub(super) fn has_stream(&self) -> bool {
+        self.has_backlog() || self.number("slave_repl_offset") > 1
+    }
+
+    /// Whether the data is that of the snapshot. A full synchronization counts no changes, but creates a backlog, which
+    /// Redis 6 frees again at the next one.
+    pub(super) fn is_as_loaded(&self) -> bool {
+        let is_unchanged = self.text("rdb_changes_since_last_save") == "0";
+        is_unchanged && !self.has_log() && !self.has_backlog() && self.is_at_least([7, 0])
+    }
+
+    /// The first 64 bits of a run ID or a replication ID.
+    pub(super) fn id(&self, name: &str) -> u64 {
+        self.text(name).get(..16).and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn is_at_least(&self, version: [u32; 2]) -> bool {
+        self.text("redis_version").split('.').map(|number| number.parse::<u32>().unwrap_or_default()).ge(version)
+    }
+
     pub(super) fn cannot_save(&self) -> bool {
         ["rdb_last_bgsave_status", "aof_last_write_status"].iter().any(|name| self.text(name) == "err")
     }
 
     /// The length of the replication stream that the data reflects.
     pub(super) fn offset(&self) -> u64 {
-        self.number(if self.is_writable() { "master_repl_offset" } else { "slave_repl_offset" })
+        self.number("master_repl_offset")
     }
 
     pub(super) fn keys(&self) -> u64 {
         self.0.lines().filter(|line| line.starts_with("db")).filter_map(|line| field(line, "keys=")).sum()
     }
 
-    /// The acknowledged offsets of the replicas that were heard within `seconds`.
-    pub(super) fn replica_offsets(&self, seconds: u64) -> impl Iterator<Item = u64> {
+    /// The acknowledged offsets of the replicas that are streaming.
+    pub(super) fn replica_offsets(&self) -> impl Iterator<Item = u64> {
         let online = self.0.lines().filter(|line| line.contains(",state=online,"));
-        online.filter(move |line| field(line, "lag=") <= Some(seconds)).filter_map(|line| field(line, "offset="))
+        online.filter(|line| field(line, "lag=") <= Some(MAX_SILENT_REPLICA)).filter_map(|line| field(line, "offset="))
     }
 }
 

@@ -1,58 +1,110 @@
-//! Gives the data of a server a position that can be compared with those of other nodes.
+//! Finds out where the data of a server comes from, and records that for the next server.
 //!
-//! Offsets alone cannot be compared: a former primary may have written more than its successor, and a restart may reset
-//! them. So each replication ID is recorded with the generation of the primary that created it. A snapshot contains its
-//! ID and offset, and therefore gets its true position however old it is.
+//! A snapshot usually contains its replication ID and offset, and therefore gets its true position however old it is. An
+//! append-only file contains neither, nor does the snapshot of a server that has never replicated. Such files are
+//! recognized by their fingerprint.
 
 use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use hastmon_replica::Position;
+use hastmon_replica::{Branch, CopyId, Origin, Position};
+use serde::{Deserialize, Serialize};
 
 use super::client::Info;
+use super::lineage::Lineage;
+use super::storage::Fingerprint;
+use crate::files::{self, Replace, replace_file};
 
-/// The number of replication IDs that are kept. A snapshot from before so many promotions counts as unknown data.
+/// The number of replication IDs that are kept. A snapshot from before so many promotions counts as outside data.
 const MAX_ENTRIES: usize = 64;
-/// The file with one replication ID and its generation per line, oldest first.
+/// The file with one replication ID of the cluster and its generation per line, oldest first.
 const GENERATIONS: &str = "redis-generations";
-/// The file with a recent position, because an append-only file contains none.
+/// The file in which earlier releases stored a recent position of the append-only file.
 const POSITION: &str = "redis-position";
+/// The file with the [`Record`].
+const RECORD: &str = "redis-lineage";
+/// The file with the [`Mark`].
+const MARK: &str = "redis-files";
 /// Takes the place of the ID for a primary that has never had a replica. Its snapshots contain no ID.
 const NO_ID: &str = "-";
+
+/// The part that the server plays in the cluster.
+#[derive(Clone, Copy)]
+pub(super) enum Duty<'a> {
+    /// It is writable under the lease with this epoch.
+    Primary(u64),
+    /// It receives from the primary with this generation and these branches.
+    Replica(u64, &'a [Branch]),
+    /// Somebody else has promoted it.
+    PromotedByHand,
+    Other,
+}
+
+/// The latest server and its data. A change of only the offset or the number of keys is not written.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    run_id: Option<u64>,
+    replication_id: u64,
+    /// How often this server has lost its data.
+    losses: u64,
+    lineage: Lineage,
+    keys: u64,
+    /// The latest branch on which the server did not count its writes.
+    uncounted: Option<u64>,
+    /// Its snapshots contain no replication ID.
+    is_anonymous: bool,
+    /// It has had the address of a primary since it was last writable.
+    was_attached: bool,
+    /// It was seen to exit, so it has not changed its files since the mark.
+    has_exited: bool,
+}
+
+/// The data files when they were last seen to change, and the server's data at that time.
+#[derive(Serialize, Deserialize)]
+struct Mark {
+    files: Fingerprint,
+    lineage: Lineage,
+}
 
 pub(super) struct History {
     directory: PathBuf,
     entries: Vec<(String, u64)>,
-    /// Whether this node's data belongs to the resource.
-    has_joined: bool,
-    is_saved: bool,
-    saved_position: Position,
+    are_entries_saved: bool,
+    record: Record,
+    is_record_saved: bool,
+    mark: Option<Mark>,
+    earlier_position: Position,
 }
 
 impl History {
     pub(super) fn open(directory: &Path) -> Self {
+        let read = |file| files::read_text(&directory.join(file)).unwrap_or_default();
         let pair = |line: &str| line.split_once(' ').and_then(|(a, b)| Some((a.to_owned(), b.parse::<u64>().ok()?)));
-        let read = |file| Some(fs::read_to_string(directory.join(file)).ok()?.lines().filter_map(pair).collect());
-        let [entries, position]: [Option<Vec<_>>; 2] = [GENERATIONS, POSITION].map(read);
-        let (generation, offset) = position.unwrap_or_default().pop().unwrap_or_default();
+        let (generation, offset) = pair(read(POSITION).trim_end()).unwrap_or_default();
         Self {
             directory: directory.to_owned(),
-            has_joined: entries.is_some(),
-            entries: entries.unwrap_or_default(),
-            is_saved: true,
-            saved_position: Position { generation: generation.parse().unwrap_or_default(), offset },
+            entries: read(GENERATIONS).lines().filter_map(pair).collect(),
+            are_entries_saved: true,
+            record: serde_json::from_str(&read(RECORD)).unwrap_or_default(),
+            is_record_saved: true,
+            mark: serde_json::from_str(&read(MARK)).ok(),
+            earlier_position: Position { generation: generation.parse().unwrap_or_default(), offset },
         }
     }
 
-    pub(super) const fn has_joined(&self) -> bool {
-        self.has_joined
+    pub(super) const fn lineage(&self) -> &Lineage {
+        &self.record.lineage
     }
 
-    pub(super) const fn join(&mut self) {
-        self.is_saved &= self.has_joined;
-        self.has_joined = true;
+    /// Whether this server has been observed before.
+    pub(super) fn knows(&self, info: &Info) -> bool {
+        self.record.run_id == Some(info.id("run_id"))
+    }
+
+    /// The run ID is random, and new at each start.
+    pub(super) fn copy(&self, info: &Info) -> CopyId {
+        CopyId(info.id("run_id").wrapping_add(if self.knows(info) { self.record.losses } else { 0 }))
     }
 
     fn generation(&self, id: &str) -> Option<u64> {
@@ -63,117 +115,186 @@ impl History {
         self.entries.last().map_or(0, |(_, generation)| *generation)
     }
 
-    fn record(&mut self, id: &str, generation: u64) {
+    fn add_entry(&mut self, id: &str, generation: u64) {
         if self.generation(id) < Some(generation) {
             self.entries.retain(|(known, _)| known != id);
             self.entries.push((id.to_owned(), generation));
             self.entries.drain(..self.entries.len().saturating_sub(MAX_ENTRIES));
-            (self.has_joined, self.is_saved) = (true, false);
+            self.are_entries_saved = false;
         }
     }
 
-    /// Records that the server receives from a primary of this generation.
-    pub(super) fn record_replica(&mut self, info: &Info, generation: u64) {
-        self.record(info.text("master_replid"), generation);
-    }
-
-    /// Records that the server is the primary. The lease's epoch is the generation, unless the voters have lost theirs.
-    pub(super) fn record_primary(&mut self, info: &Info, epoch: u64) {
-        let id = info.text("master_replid");
-        let new = if epoch >= self.latest() { epoch } else { self.latest().saturating_add(1) };
-        let generation = self.generation(id).unwrap_or(new);
-        self.record(id, generation);
-        if info.number("repl_backlog_active") == 0 {
-            self.record(NO_ID, generation);
-        }
-    }
-
-    pub(super) fn position(&self, info: &Info) -> Position {
+    /// Identifies the data of a server that is seen for the first time, and has loaded these files.
+    pub(super) fn identify(&mut self, info: &Info, files: Fingerprint) {
+        let (id, offset) = (info.id("master_replid"), info.offset());
         let known = ["master_replid", "master_replid2"].iter().find_map(|name| self.generation(info.text(name)));
         // A server with a backlog has replicated since its start, if only while hastmon was not looking.
-        if let Some(generation) = known.or_else(|| (info.number("repl_backlog_active") == 1).then(|| self.latest())) {
-            return Position { generation, offset: info.offset() };
-        }
-        if info.keys() == 0 {
-            return Position::default();
-        }
-        let estimate = if info.number("aof_enabled") == 1 {
-            self.saved_position.max(Position { generation: self.latest(), offset: 0 })
-        } else {
-            Position { generation: self.generation(NO_ID).unwrap_or_default(), offset: 0 }
+        let known = known.or_else(|| (info.has_backlog() && !self.entries.is_empty()).then(|| self.latest()));
+        let lineage = match (self.record.lineage.up_to(id, offset), known) {
+            (Some(lineage), _) => lineage,
+            (None, Some(generation)) => Lineage::rootless(id, Position { generation, offset }),
+            (None, None) if info.keys() == 0 => Lineage::default(),
+            (None, None) if info.has_stream() => Lineage::outside(id, Some(offset.max(1))),
+            (None, None) => self.identify_files(info, files),
         };
-        estimate.max(Position { generation: 0, offset: info.keys() })
+        let (run_id, uncounted) = (Some(info.id("run_id")), self.record.uncounted);
+        self.record = Record { run_id, replication_id: id, lineage, keys: info.keys(), uncounted, ..Record::default() };
+        self.is_record_saved = false;
+        if !info.has_backlog() && !info.is_writable() {
+            self.set_mark(files, Replace::DURABLE);
+        }
     }
 
-    /// Writes new generations to disk.
-    pub(super) fn save(&mut self) -> Result<(), String> {
-        if !self.is_saved {
+    /// The lineage of files without a replication ID.
+    fn identify_files(&self, info: &Info, files: Fingerprint) -> Lineage {
+        let (record, outside) = (&self.record, Lineage::outside(files.content, None));
+        let Some(Mark { files: before, lineage }) = &self.mark else {
+            // An earlier release has run the last server, or a power loss has taken the mark.
+            let logged = self.earlier_position.max(Position { generation: self.latest(), offset: 0 });
+            let saved = Position { generation: self.generation(NO_ID).unwrap_or_default(), offset: 1 };
+            let position = if info.has_log() { logged.max(record.lineage.position()) } else { saved };
+            return if self.entries.is_empty() { outside } else { Lineage::rootless(files.content, position) };
+        };
+        let is_same_log = info.has_log() && before.series == files.series;
+        let is_own_change = !record.has_exited
+            && (info.has_log() || record.is_anonymous)
+            && (is_same_log || files.modified >= before.modified);
+        let newest = if lineage.position() < record.lineage.position() { &record.lineage } else { lineage };
+        if !lineage.is_empty() && before.content == files.content {
+            lineage.clone()
+        } else if lineage.origin == Origin::Cluster && is_same_log && files.bytes < before.bytes {
+            lineage.clone().shortened(before.bytes - files.bytes)
+        } else if newest.origin == Origin::Cluster && is_own_change {
+            let grown = if is_same_log { files.bytes.saturating_sub(before.bytes) } else { 0 };
+            newest.clone().extended(files.content, grown)
+        } else {
+            outside
+        }
+    }
+
+    /// Follows the changes of a server that has been identified.
+    pub(super) fn observe(&mut self, info: &Info, duty: Duty<'_>) {
+        let (mut before, id) = (self.record.clone(), info.id("master_replid"));
+        self.record.was_attached = !info.is_writable() && (before.was_attached || info.is_attached());
+        if id != before.replication_id || (before.lineage.is_empty() && info.has_backlog()) {
+            self.record.lineage = self.under_new_id(info, duty);
+        } else if self.has_lost_data(info) {
+            (self.record.lineage, self.record.losses) = (Lineage::default(), before.losses.wrapping_add(1));
+        }
+        self.record_duty(info, duty);
+        let record = &mut self.record;
+        if info.is_writable() && !info.has_backlog() {
+            record.uncounted = Some(id);
+        }
+        let tip = record.lineage.tip();
+        if tip.id == Some(id) {
+            let least = tip.begin.saturating_add(u64::from(record.uncounted == Some(id)));
+            record.lineage.offset = record.lineage.offset.max(least).max(info.offset());
+        }
+        (record.replication_id, record.keys, record.is_anonymous) = (id, info.keys(), !info.has_stream());
+        (before.lineage.offset, before.keys) = (record.lineage.offset, record.keys);
+        self.is_record_saved &= before == *record;
+    }
+
+    /// A server that fails to load the primary's data keeps its replication ID, but has none or only some of the keys.
+    fn has_lost_data(&self, info: &Info) -> bool {
+        // Redis 6 forgets its place in the stream when the transfer begins, while its keys are still intact.
+        let has_changed = info.keys() == 0 || (info.is_at_least([7, 0]) && info.keys() != self.record.keys);
+        self.record.was_attached && !self.record.lineage.is_empty() && !info.has_stream() && has_changed
+    }
+
+    fn under_new_id(&self, info: &Info, duty: Duty<'_>) -> Lineage {
+        let (id, old) = (info.id("master_replid"), self.record.lineage.clone());
+        let at = if info.id("master_replid2") == self.record.replication_id {
+            info.number("second_repl_offset").saturating_sub(1)
+        } else if info.is_attached() {
+            return Lineage::rootless(id, Position { generation: self.latest(), offset: info.offset() });
+        } else {
+            // A primary also changes its ID when its first replica connects.
+            old.offset.min(info.offset())
+        };
+        let origin = if matches!(duty, Duty::PromotedByHand) { Origin::OutsidePrimary } else { old.origin };
+        Lineage { origin, ..old.fork(id, at) }
+    }
+
+    /// Records that the data belongs to the cluster.
+    fn record_duty(&mut self, info: &Info, duty: Duty<'_>) {
+        let (name, id, offset) = (info.text("master_replid"), info.id("master_replid"), info.offset());
+        let (generation, branches) = match duty {
+            // The lease's epoch is the generation, unless the voters have lost theirs.
+            Duty::Primary(epoch) => {
+                let new = if epoch >= self.latest() { epoch } else { self.latest().saturating_add(1) };
+                (self.generation(name).unwrap_or(new), Vec::new())
+            }
+            Duty::Replica(generation, branches) => (generation, branches.to_vec()),
+            Duty::PromotedByHand | Duty::Other => return,
+        };
+        self.add_entry(name, generation);
+        if info.is_writable() && !info.has_backlog() {
+            self.add_entry(NO_ID, generation);
+        }
+        let lineage = &mut self.record.lineage;
+        if let Some(of_primary) = (Lineage { branches, ..Lineage::default() }).up_to(id, offset) {
+            *lineage = of_primary;
+        } else if let Some(tip) = lineage.branches.last_mut().filter(|tip| tip.id == Some(id)) {
+            tip.generation = generation;
+        } else {
+            *lineage = Lineage::rootless(id, Position { generation, offset });
+        }
+        lineage.origin = Origin::Cluster;
+    }
+
+    /// Records the files that the server has written. An append-only file changes too often to wait for the disk.
+    pub(super) fn note_files(&mut self, files: Fingerprint) {
+        if self.mark.as_ref().is_none_or(|mark| mark.files.content != files.content) {
+            self.set_mark(files, Replace::UNSYNCED);
+        }
+    }
+
+    /// Records the files that the server has left. Whoever changes them after this is not part of the cluster.
+    pub(super) fn note_exit(&mut self, files: Fingerprint) {
+        let unchanged = self.mark.take().filter(|mark| mark.files.content == files.content);
+        let mark = unchanged.unwrap_or_else(|| Mark { files, lineage: self.record.lineage.clone() });
+        self.record.has_exited = self.write_json(MARK, &mark, Replace::DURABLE).is_ok();
+        (self.mark, self.is_record_saved) = (Some(mark), false);
+    }
+
+    fn set_mark(&mut self, files: Fingerprint, how: Replace) {
+        self.mark = Some(Mark { files, lineage: self.record.lineage.clone() });
+        // An older mark only makes the next server's position less exact.
+        let _ = self.write_json(MARK, &self.mark, how);
+    }
+
+    /// Writes new generations to disk. A new primary's writes wait only for this file.
+    pub(super) fn save_generations(&mut self) -> Result<(), String> {
+        if !self.are_entries_saved {
             let mut text = String::new();
             self.entries.iter().for_each(|(id, generation)| _ = writeln!(text, "{id} {generation}"));
-            self.replace(GENERATIONS, &text, true)
-                .map_err(|error| format!("cannot write to {}: {error}", self.directory.display()))?;
-            self.is_saved = true;
+            self.write(GENERATIONS, &text, Replace::DURABLE)?;
+            self.are_entries_saved = true;
         }
         Ok(())
     }
 
-    /// Saves a position without waiting for the disk. If it is lost, the data only looks older after a restart.
-    pub(super) fn save_position(&mut self, position: Position) {
-        if std::mem::replace(&mut self.saved_position, position) != position {
-            let _ = self.replace(POSITION, &format!("{} {}\n", position.generation, position.offset), false);
+    /// Writes all changes to disk.
+    pub(super) fn save(&mut self) -> Result<(), String> {
+        self.save_generations()?;
+        if !self.is_record_saved {
+            self.write_json(RECORD, &self.record, Replace::DURABLE)?;
+            self.is_record_saved = true;
         }
+        Ok(())
     }
 
-    fn replace(&self, name: &str, text: &str, is_durable: bool) -> io::Result<()> {
-        let sync = |file: File| if is_durable { file.sync_all() } else { Ok(()) };
-        let path = self.directory.join(name);
-        let mut file = File::create(path.with_extension("new"))?;
-        file.write_all(text.as_bytes())?;
-        sync(file)?;
-        fs::rename(path.with_extension("new"), path)?;
-        sync(File::open(&self.directory)?)
+    fn write_json(&self, name: &str, value: &impl Serialize, how: Replace) -> Result<(), String> {
+        self.write(name, &serde_json::to_string(value).map_err(|error| error.to_string())?, how)
+    }
+
+    fn write(&self, name: &str, text: &str, how: Replace) -> Result<(), String> {
+        replace_file(&self.directory.join(name), text, how)
+            .map_err(|error| format!("cannot write to {}: {error}", self.directory.display()))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn info(id: &str, offset: u64, more: &str) -> Info {
-        Info(format!("master_replid:{id}\r\nslave_repl_offset:{offset}\r\n{more}"))
-    }
-
-    fn after_restart(history: &mut History, info: &Info) -> (u64, u64) {
-        history.save().unwrap();
-        let position = History::open(&history.directory).position(info);
-        (position.generation, position.offset)
-    }
-
-    #[test]
-    fn restarted_server_has_the_position_of_the_data_that_it_loaded() {
-        let dir = tempfile::tempdir().unwrap();
-        let history = &mut History::open(dir.path());
-        assert_eq!(after_restart(history, &info("foreign", 900, "db0:keys=2,expires=0\ndb1:keys=3")), (0, 5));
-        history.record_replica(&info("old", 0, ""), 3);
-        history.record_primary(&info("new", 0, "repl_backlog_active:1"), 7);
-        history.save_position(Position { generation: 7, offset: 800 });
-        assert_eq!(after_restart(history, &info("random", 1, "")), (0, 0));
-        assert_eq!(after_restart(history, &info("random", 1, "aof_enabled:1")), (0, 0));
-        assert_eq!(after_restart(history, &info("old", 500, "db0:keys=1")), (3, 500));
-        assert_eq!(after_restart(history, &info("new", 600, "db0:keys=1")), (7, 600));
-        assert_eq!(after_restart(history, &info("random", 1, "aof_enabled:1\ndb0:keys=1")), (7, 800));
-        history.record_primary(&info("alone", 0, ""), 9);
-        assert_eq!(after_restart(history, &info("random", 1, "db0:keys=1")), (9, 0));
-    }
-
-    #[test]
-    fn generation_increases_although_the_epoch_starts_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let history = &mut History::open(dir.path());
-        history.record_replica(&info("old", 0, ""), 30);
-        for _ in 0..2 {
-            history.record_primary(&info("new", 0, ""), 1);
-            assert_eq!(after_restart(history, &info("new", 5, "")), (31, 5));
-        }
-    }
-}
+mod tests;

@@ -2,30 +2,29 @@
 
 use std::time::Duration;
 
+use hastmon_replica::{Act, Evidence, Facts, authorize};
 use rustix::process::Signal;
 
-use super::client::{Client, Error};
-use super::instance::{BLOCKED, HUNG, Instance, PROMOTED};
-use super::settings::{RedisLine, Settings};
+use super::client::{Client, Error, Info};
+use super::instance::{BLOCKED, BY_HAND, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
+use super::settings::RedisLine;
 use crate::process::Launcher;
 use crate::program::{now, sleep};
 use crate::watch::Watch;
 use crate::{Part, PartState};
 
-/// A server that does not answer for this time hangs. The server itself reports a script as busy after the same time.
-pub(super) const HUNG_AFTER: Duration = Duration::from_secs(5);
+/// How long `status` and `start` wait for a promoted server. The replica helper decides whether it hangs.
+const PRIMARY_TIMEOUT: Duration = Duration::from_millis(500);
+/// An older observation is from a replica helper that has ended. A running one writes one each second.
+const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(3);
 /// How long `status` waits for a server that was not promoted. Only a promotion by hand would change the result.
 const STANDBY_TIMEOUT: Duration = Duration::from_millis(200);
 /// The pause after a promotion. The replica helper or a demotion ends it long before.
 const UNTIL_RESUMED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The longest wait for replicas in a `stop`. They acknowledge once a second.
 const MAX_DRAIN: Duration = Duration::from_secs(5);
-/// A `stop` does not wait for a replica that has been silent for more seconds than this.
-const MAX_SILENT_SECONDS: u64 = 2;
 /// The interval for polling the replicas' acknowledgements or the server's exit, during which writes wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The server's setting for the seconds between two pings to its replicas.
-const PING_PERIOD: &str = "repl-ping-replica-period";
 
 /// A Redis or Valkey server as a part. It counts as running while it is writable.
 pub struct Redis(Instance);
@@ -37,11 +36,13 @@ impl Redis {
         Self(Instance::new(line, resource, node, launcher))
     }
 
-    /// Demotes the server, or kills it if that fails. Replicas get `drain` to receive everything.
+    /// Demotes the server, or suspends it if that fails. Replicas get `drain` to receive everything.
     fn end_writes(&self, within: Duration, drain: Duration) -> Result<(), String> {
         let end = now() + within;
         self.0.remove(BLOCKED);
-        if self.0.server.main()?.is_some() {
+        if self.0.has(SUSPENDED) {
+            self.0.server.signal(Signal::STOP);
+        } else if self.0.server.main()?.is_some() {
             let limit = if self.0.may_be_writable() { drain + HUNG_AFTER } else { STANDBY_TIMEOUT };
             // Waiting again could use up the time limit of every retry on a busy host.
             let limit = if self.0.has(HUNG) { Duration::ZERO } else { limit.min(drain + within / 3) };
@@ -54,9 +55,10 @@ impl Redis {
                 if error.is_full() && !drain.is_zero() && self.shut_down(end - within / 4) {
                     eprintln!("the server could not be made read-only and was shut down: {error}");
                 } else {
-                    self.0.server.signal(Signal::KILL);
-                    eprintln!("the server cannot be made read-only and is KILLED: {error}");
-                    self.wait_for_exit(end)?;
+                    // SIGSTOP ends writes as surely as SIGKILL, and keeps the memory.
+                    self.0.server.signal(Signal::STOP);
+                    self.0.write(SUSPENDED, "")?;
+                    eprintln!("the server cannot be made read-only and is SUSPENDED: {error}");
                 }
             }
         }
@@ -67,25 +69,27 @@ impl Redis {
 
     /// Needs no connection. The server sends its last writes to the replicas and saves. Returns whether it has exited.
     fn shut_down(&self, until: Duration) -> bool {
-        self.0.server.signal(Signal::TERM);
-        self.wait_for_exit(until).is_ok()
-    }
-
-    /// Waits only for the main process. Its children accept no writes, and a search for them may take too long.
-    fn wait_for_exit(&self, until: Duration) -> Result<(), String> {
-        while let Some(main) = self.0.server.main()? {
+        let Observation { at, report, has_spare } = self.0.read_json(OBSERVED).unwrap_or_default();
+        let facts = Facts { origin: report.ancestry.origin, ..Facts::default() };
+        let evidence = Evidence { has_spare: has_spare && now() < at + MAX_OBSERVATION_AGE, ..Evidence::default() };
+        let Ok(approval) = authorize(Act::EndServer, &facts, &evidence) else { return false };
+        self.0.end(Signal::TERM, approval);
+        // The server's children accept no writes, and a search for them may take too long.
+        while self.0.server.main() != Ok(None) {
             if now() >= until {
-                return Err(format!("process {main} has not exited yet after SIGKILL"));
+                return false;
             }
             sleep(POLL_INTERVAL);
         }
-        Ok(())
+        true
     }
 
     fn demote(&self, within: Duration, drain: Duration) -> Result<(), Error> {
         let mut client = self.0.connect(within)?;
-        if client.info()?.is_writable() && !self.0.has(PROMOTED) {
-            // Somebody promoted the server by hand. The mark gets it killed if it does not obey.
+        let info = if self.0.has(PROMOTED) { info_after_script(&mut client) } else { client.info() };
+        if info?.is_writable() && !self.0.has(PROMOTED) {
+            let _ = self.0.write(BY_HAND, "");
+            // Somebody promoted the server by hand. The mark gets it suspended if it does not obey.
             let _ = self.0.write(PROMOTED, "");
             client.detach()?;
         }
@@ -105,15 +109,28 @@ impl Redis {
     }
 }
 
+/// Aborts a slow script, or waits for it. The server aborts only one that has not written anything.
+fn info_after_script(client: &mut Client) -> Result<Info, Error> {
+    loop {
+        match client.info() {
+            Err(error) if error.is_busy() => {
+                ["SCRIPT", "FUNCTION"].iter().try_for_each(|kind| client.call_if_allowed(&[kind, "KILL"]))?;
+                sleep(POLL_INTERVAL);
+            }
+            answer => return answer,
+        }
+    }
+}
+
 /// Pauses writes, and waits until the connected replicas have all of them.
 fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> Result<(), Error> {
     // A ping would put this server ahead of its replicas again.
-    client.call_if_allowed(&["CONFIG", "SET", PING_PERIOD, "1000000"])?;
+    client.set_ping_period("1000000")?;
     loop {
         // Pause each time: the replica helper may just have ended the pause of the promotion.
         client.pause_writes(pause)?;
         let info = client.info()?;
-        if info.replica_offsets(MAX_SILENT_SECONDS).all(|offset| offset >= info.offset()) || now() >= until {
+        if info.replica_offsets().all(|offset| offset >= info.offset()) || now() >= until {
             return Ok(());
         }
         sleep(POLL_INTERVAL);
@@ -123,7 +140,7 @@ fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> R
 impl Part for Redis {
     fn check(&self) -> Result<(), String> {
         let line = &self.0.line;
-        line.account(&Settings::read(&line.config)?)?;
+        line.load()?;
         line.program()?;
         line.stopped_units().map(drop)
     }
@@ -135,17 +152,30 @@ impl Part for Redis {
 
     fn warning(&self) -> Option<String> {
         let config = &self.0.line.config;
-        Some(format!("{} in {config}", Settings::read(config).ok()?.why_unreachable()?))
+        Some(format!("{} in {config}", self.0.line.load().ok()?.0.why_unreachable()?))
     }
 
     fn start(&self) -> Result<(), String> {
         self.0.server.main()?.ok_or("the server is not running, so there is nothing to promote")?;
         let _lock = self.0.lock()?;
-        let mut client = self.0.connect(HUNG_AFTER)?;
-        let is_writable = client.info()?.is_writable();
         self.0.remove(HUNG);
+        if self.0.has(SUSPENDED) {
+            // With the second mark, the replica helper undoes the first steps of the interrupted demotion.
+            [PROMOTED, BLOCKED].iter().try_for_each(|mark| self.0.write(mark, ""))?;
+            self.0.remove(SUSPENDED);
+        }
+        let was_promoted = self.0.has(PROMOTED);
+        if was_promoted {
+            self.0.server.signal(Signal::CONT);
+        }
+        let client = self.0.connect(if was_promoted { PRIMARY_TIMEOUT } else { HUNG_AFTER });
+        let (is_writable, mut client) = match client.and_then(|mut client| Ok((client.info()?.is_writable(), client))) {
+            Err(_) if was_promoted => return Ok(()),
+            answer => answer?,
+        };
+        client.deadline = now() + HUNG_AFTER;
         self.0.write(PROMOTED, "")?;
-        client.call_if_allowed(&["CONFIG", "SET", PING_PERIOD, "1"])?;
+        client.set_ping_period("1")?;
         if !is_writable {
             self.0.write(BLOCKED, "")?;
             client.pause_writes(UNTIL_RESUMED)?;
@@ -164,18 +194,19 @@ impl Part for Redis {
 
     fn status(&self) -> PartState {
         match self.0.server.main() {
-            Ok(Some(_)) => {}
-            Ok(None) => return PartState::Stopped,
+            Ok(Some(_)) if !self.0.has(SUSPENDED) => {}
+            Ok(_) => return PartState::Stopped,
             Err(why) => return PartState::Unclear(why),
         }
         let may_be_writable = self.0.may_be_writable();
-        let limit = if may_be_writable { HUNG_AFTER } else { STANDBY_TIMEOUT };
+        let limit = if may_be_writable { PRIMARY_TIMEOUT } else { STANDBY_TIMEOUT };
         match self.0.connect(limit).and_then(|mut client| client.info()) {
             Ok(info) if info.is_writable() => PartState::Running,
             _ if !may_be_writable => PartState::Stopped,
             Ok(_) => PartState::Unclear("the server was promoted, but is a replica".to_owned()),
             // A failover would only move the clients to another server with the same limit.
             Err(error) if error.is_full() => PartState::Degraded(format!("{error}; raise maxclients")),
+            Err(error) if self.0.has(PROMOTED) => PartState::Degraded(error.into()),
             Err(error) => PartState::Unclear(error.into()),
         }
     }

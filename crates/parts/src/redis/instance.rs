@@ -3,17 +3,24 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
+use std::os::unix::fs::{DirBuilderExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
-use rustix::fs::{FlockOperation, OFlags, flock};
+use hastmon_replica::{Approval, Report};
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::Signal;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Error};
 use super::settings::{RedisLine, Settings, quote, split};
+use super::storage::Storage;
+use crate::account::Account;
+use crate::files::{self, Replace, replace_file};
 use crate::names::{file_name, resource_directory, run_directory};
-use crate::process::{Account, Launcher, Owner, Server};
+use crate::process::{Launcher, Owner, Server};
 use crate::program::{last_lines, now};
 use crate::replica::ReplicaSetup;
 use crate::unit;
@@ -24,12 +31,29 @@ const ACCESS: &str = "access";
 pub(super) const PROMOTED: &str = "promoted";
 /// The file that exists while a promoted server still delays writes.
 pub(super) const BLOCKED: &str = "blocked";
-/// The file that exists once the server is known to hang, or has had its one chance to obey a `kill`.
+/// The file that exists once the server has had its one chance to obey a `kill`.
 pub(super) const HUNG: &str = "hung";
+/// The file that exists while a writable server is stopped with SIGSTOP. Only `start` may resume it.
+pub(super) const SUSPENDED: &str = "suspended";
+/// The file that exists from the demotion of a server that somebody else promoted, until the replica helper has seen it.
+pub(super) const BY_HAND: &str = "promoted-by-hand";
+/// The file with the latest [`Observation`].
+pub(super) const OBSERVED: &str = "observed";
+/// The file with the server's [`Storage`].
+const STORAGE: &str = "storage";
+/// A server that does not answer for this time hangs. The server itself reports a script as busy after the same time.
+pub(super) const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// The children of a dead server, which write its data files, exit within this time after SIGKILL.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of bytes read from the end of the server's log for an error message.
-const LOG_TAIL: usize = 600;
+
+/// The replica helper's knowledge, for the hooks and the next helper. They may be unable to ask the server.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Observation {
+    pub(super) at: Duration,
+    pub(super) report: Report,
+    pub(super) has_spare: bool,
+}
 
 pub(super) struct Instance {
     pub(super) line: RedisLine,
@@ -53,6 +77,31 @@ impl Instance {
 
     pub(super) fn write(&self, file: &str, text: &str) -> Result<(), String> {
         fs::write(self.directory.join(file), text).map_err(|error| self.failed(&error))
+    }
+
+    pub(super) fn read_json<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
+        serde_json::from_slice(&files::read(&self.directory.join(file)).ok()?).ok()
+    }
+
+    pub(super) fn write_json(&self, file: &str, value: &impl Serialize) -> Result<(), String> {
+        let how = Replace { concurrent: true, ..Replace::UNSYNCED };
+        let bytes = serde_json::to_vec(value).map_err(io::Error::from);
+        bytes.and_then(|bytes| replace_file(&self.directory.join(file), bytes, how)).map_err(|why| self.failed(&why))
+    }
+
+    /// The user and the files of the latest server. Earlier releases did not record them.
+    pub(super) fn storage(&self) -> Result<Storage, String> {
+        let configured = || {
+            let storage = self.line.load().map(|(settings, account)| Storage::new(&settings, account))?;
+            let _ = self.write_json(STORAGE, &storage);
+            Ok(storage)
+        };
+        self.read_json(STORAGE).map_or_else(configured, Ok)
+    }
+
+    /// Sends the server a signal that ends it.
+    pub(super) fn end(&self, signal: Signal, _: Approval) {
+        self.server.signal(signal);
     }
 
     pub(super) fn remove(&self, file: &str) {
@@ -82,20 +131,26 @@ impl Instance {
 
     /// Opens a connection on which all commands together may take `within`.
     pub(super) fn connect(&self, within: Duration) -> Result<Client, Error> {
+        // The socket may be on a disk that hangs.
+        if within.is_zero() {
+            return Err(Error::Io(ErrorKind::WouldBlock.into()));
+        }
         let [socket, user, password, _] = self.access()?;
-        let mut client = Client::connect(&socket, now() + within)?;
+        let deadline = now() + within;
+        let stream = self.storage().and_then(|storage| storage.act(|| Ok(files::connect(&socket))));
+        let mut client = Client::new(stream.map_err(io::Error::other)??, deadline)?;
         client.call(&["AUTH", &user, &password])?;
         Ok(client)
     }
 
     /// Launches the server as a replica of nothing. Its configuration has passwords, so it is passed as its input.
     pub(super) fn launch(&self, setup: &ReplicaSetup) -> Result<Child, String> {
-        let settings = Settings::read(&self.line.config)?;
-        let (program, account) = (self.line.program()?, self.line.account(&settings)?);
+        let ((settings, account), program) = (self.line.load()?, self.line.program()?);
         self.line.stopped_units()?.iter().try_for_each(|unit| unit::keep_off(unit, &setup.resource))?;
         self.server.kill(CLEANUP_TIMEOUT)?;
         for file in ["pidfile", "unixsocket"].into_iter().filter_map(|name| settings.path(name)) {
-            create_runtime_directory(&file, &account).map_err(|error| format!("{}: {error}", file.display()))?;
+            create_runtime_directory(&file, &settings, &account)
+                .map_err(|error| format!("{}: {error}", file.display()))?;
         }
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| format!("cannot create a password: {error}"))?;
@@ -106,8 +161,8 @@ impl Instance {
         created.map_err(|error| self.failed(&error))?;
         self.write(ACCESS, &[&settings.socket(), user, password, &settings.port().to_string()].map(quote).join(" "))?;
         self.write("config", &settings.launch_text(&self.line.config, &random, setup.password.as_deref()))?;
-        self.remove(PROMOTED);
-        self.remove(BLOCKED);
+        self.write_json(STORAGE, &Storage::new(&settings, account.clone()))?;
+        [PROMOTED, BLOCKED, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
         let input = File::open(self.directory.join("config")).map_err(|error| self.failed(&error))?;
         self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
     }
@@ -123,20 +178,23 @@ impl Instance {
     }
 
     fn log_tail(&self) -> Option<String> {
-        let settings = Settings::read(&self.line.config).ok()?;
-        let (path, account) = (settings.path("logfile")?, self.line.account(&settings).ok()?);
-        let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path).ok()?;
-        let length = file.metadata().ok().filter(|file| file.uid() == account.uid)?.len();
-        let mut tail = [0; LOG_TAIL];
-        let read = file.read_at(&mut tail, length.saturating_sub(LOG_TAIL as u64)).ok()?;
-        Some(last_lines(String::from_utf8_lossy(tail.get(..read)?).lines().last()?))
+        let (settings, account) = self.line.load().ok()?;
+        let path = settings.path("logfile")?;
+        Some(last_lines(account.act(|| Ok(files::tail(&path, 0))).ok()?.lines().last()?))
     }
 }
 
 /// Creates the directory of a file like /run/redis/redis.sock, as the distribution's unit would.
-fn create_runtime_directory(file: &Path, account: &Account) -> io::Result<()> {
+fn create_runtime_directory(file: &Path, settings: &Settings, account: &Account) -> io::Result<()> {
     let is_in_run = |path: &Path| ["/run", "/var/run"].iter().any(|run| path.parent() == Some(Path::new(run)));
     let Some(directory) = file.parent().filter(|path| is_in_run(path) && !path.exists()) else { return Ok(()) };
+    // The server's user must not be able to obtain a directory that root trusts, such as /run/tmpfiles.d.
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    if settings.is_user_owned && name != account.name && !["redis", "valkey"].iter().any(|word| name.contains(word)) {
+        // The server runs without its pidfile.
+        let advice = "create its directory, or use one with redis or valkey in its name";
+        return if file == Path::new(&settings.socket()) { Err(io::Error::other(advice)) } else { Ok(()) };
+    }
     fs::create_dir(directory)?;
     lchown(directory, Some(account.uid), Some(account.gid))
 }

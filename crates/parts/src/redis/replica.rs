@@ -1,17 +1,21 @@
 //! Keeps the server running as a replica of the present primary, and reports its state.
 
+mod ending;
+mod follow;
+
 use std::process::Child;
 use std::time::Duration;
 
-use hastmon_replica::{CopyId, CopyState, Goal, Rebuild, Replica, Report, Upstream};
-use rustix::process::{Pid, Signal};
+use hastmon_replica::{Approval, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Replica, Report};
+use rustix::process::Pid;
 
+use self::follow::host_index;
 use super::client::{Client, Error, Info};
-use super::history::History;
-use super::hooks::HUNG_AFTER;
-use super::instance::{BLOCKED, HUNG, Instance, PROMOTED};
-use super::settings::{REPLICATION_USER, RedisLine, Settings};
-use crate::process::Account;
+use super::history::{Duty, History};
+use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
+use super::keep::Keeper;
+use super::settings::{REPLICATION_USER, RedisLine};
+use super::storage::Storage;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
 
@@ -19,13 +23,9 @@ use crate::replica::ReplicaSetup;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time between two launches of a server that does not come up.
 const RELAUNCH_PAUSE: Duration = Duration::from_secs(3);
-/// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.
-const TERMINATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// A link that has been silent for more seconds than this is not streaming. The primary sends a ping each second.
-const MAX_SILENT_SECONDS: u64 = 3;
-/// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
-const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);
-/// The interval for saving the position and limiting the log. An append-only file is synced as often by default.
+/// The most seconds between the last write to a snapshot and the server's record of it. The file is synced in between.
+const MAX_SAVE_DELAY: u64 = 10;
+/// The interval for recording the data files and limiting the log. An append-only file is synced as often by default.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The first version that can pause writes alone.
 const MIN_VERSION: [u32; 2] = [6, 2];
@@ -35,16 +35,28 @@ pub struct RedisReplica {
     instance: Instance,
     setup: ReplicaSetup,
     history: History,
+    evidence: Evidence,
+    keeper: Option<Keeper>,
     child: Option<Child>,
     client: Option<Client>,
-    /// The last report on the server that is running now.
+    /// The state of the server that is running now, as of its last answer.
     last: Report,
+    /// Whether the server was a primary without a streaming replica then.
+    was_alone: bool,
+    /// Whether the server writes an append-only file, once that is known.
+    has_log: Option<bool>,
+    /// The act that this step has begun.
+    approved: Option<Approval>,
+    was_refused: bool,
+    /// Whether the server has failed to connect to one of the primary's addresses.
+    is_retrying: bool,
     /// When the server was last asked to exit.
     terminated: Option<Duration>,
     /// Why the last launch failed.
     launch_error: Option<String>,
     next_launch: Duration,
     next_upkeep: Duration,
+    observation: Observation,
     answered_at: Duration,
     /// When the link to the primary last worked, or was given a new address.
     linked_at: Duration,
@@ -52,11 +64,25 @@ pub struct RedisReplica {
 
 impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        let report = self.instance.server.main().and_then(|main| match main {
-            Some(main) => self.step_running(goal, main),
-            None => self.step_down(goal),
+        let mut keeper = self.instance.storage().map(|storage| {
+            self.keeper.take().filter(|keeper| keeper.storage == storage).unwrap_or_else(|| Keeper::new(storage))
         });
-        report.unwrap_or_else(|why| self.last_with(CopyState::Failed, why))
+        let report = self.instance.server.main().and_then(|main| match main {
+            Some(_) if self.instance.has(SUSPENDED) => self.step_suspended(goal),
+            Some(main) => self.step_running(goal, main, keeper.as_mut().map_err(|why| why.clone())?),
+            None => self.step_down(goal, keeper.as_mut().ok()),
+        });
+        let report = report.unwrap_or_else(|why| self.last_with(CopyState::Failed, why));
+        self.share_observation(goal);
+        (self.keeper, self.was_refused) = (keeper.ok(), report.refused.is_some());
+        let works = matches!(report.state, CopyState::Streaming | CopyState::Writable);
+        let kept = self.keeper.as_mut().map(|keeper| keeper.maintain(works)).unwrap_or_default();
+        let approved = self.approved.take().filter(|approval| approval.ground != Ground::Empty);
+        Report { kept, approved: approved.map(|approval| (approval.act, approval.ground)), ..report }
+    }
+
+    fn set_evidence(&mut self, evidence: &Evidence) {
+        self.evidence.clone_from(evidence);
     }
 }
 
@@ -64,13 +90,23 @@ impl RedisReplica {
     /// Creates the replica without touching the server.
     #[must_use]
     pub fn new(line: RedisLine, setup: ReplicaSetup) -> Self {
+        let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
+        let Observation { report: last, has_spare, .. } = instance.read_json(OBSERVED).unwrap_or_default();
         Self {
-            instance: Instance::new(line, &setup.resource, &setup.node, setup.launcher),
+            instance,
             history: History::open(&setup.state_dir),
             setup,
             child: None,
             client: None,
-            last: Report::default(),
+            evidence: Evidence::default(),
+            keeper: None,
+            was_alone: last.state == CopyState::Writable && !has_spare,
+            last,
+            has_log: None,
+            approved: None,
+            was_refused: false,
+            is_retrying: false,
+            observation: Observation::default(),
             terminated: None,
             launch_error: None,
             next_launch: Duration::ZERO,
@@ -84,7 +120,36 @@ impl RedisReplica {
         Report { state, detail: Some(detail.into()), ..self.last.clone() }
     }
 
-    fn step_down(&mut self, goal: &Goal) -> Result<Report, String> {
+    fn share_observation(&mut self, goal: &Goal) {
+        let (before, has_spare) = (&self.observation, self.has_spare(goal));
+        if now() >= before.at + UPKEEP_INTERVAL
+            || (before.report.state, before.has_spare) != (self.last.state, has_spare)
+        {
+            self.observation = Observation { at: now(), report: self.last.clone(), has_spare };
+            // Without the file, no other process ends the server.
+            let _ = self.instance.write_json(OBSERVED, &self.observation);
+        }
+    }
+
+    fn refuse(&self, state: CopyState, what: &str, refusal: Refusal) -> Report {
+        let detail = format!("{what}; {}", refusal.explain(&self.setup.resource, &self.setup.node));
+        Report { refused: Some(refusal), ..self.last_with(state, detail) }
+    }
+
+    /// Whether an operator wants this very copy replaced.
+    fn is_ordered(&self, goal: &Goal) -> bool {
+        matches!(goal, Goal::Follow { rebuild: Rebuild::Replace(copy), .. } if Some(*copy) == self.last.copy)
+    }
+
+    fn step_down(&mut self, goal: &Goal, keeper: Option<&mut Keeper>) -> Result<Report, String> {
+        if let Some((keeper, has_log)) = keeper.zip(self.has_log.take()) {
+            keeper.forget_save();
+            if self.terminated.is_some() {
+                self.history.note_exit(keeper.storage.fingerprint(has_log)?);
+                // A full disk must not keep the server from starting again. The next step with a server reports it.
+                let _ = self.history.save();
+            }
+        }
         let was_up = std::mem::take(&mut self.last).position.is_some() | self.terminated.take().is_some();
         self.client = None;
         let exit = self.child.take().and_then(|mut child| child.wait().ok());
@@ -106,43 +171,36 @@ impl RedisReplica {
         self.launch_error.clone().map_or_else(|| Ok(self.last_with(CopyState::Preparing, "starting the server")), Err)
     }
 
-    fn step_running(&mut self, goal: &Goal, main: Pid) -> Result<Report, String> {
-        let answer = self.query();
-        let is_writable = answer.as_ref().map_or_else(|_| self.instance.has(PROMOTED), |(_, info)| info.is_writable());
-        if *goal == Goal::Stop && !is_writable {
-            if self.terminated.is_none_or(|at| now() - at >= TERMINATE_AGAIN_AFTER) {
-                self.terminated = Some(now());
-                self.last.position.into_iter().for_each(|position| self.history.save_position(position));
-                self.instance.server.signal(Signal::TERM);
-            }
-            return Ok(self.last_with(CopyState::Preparing, format!("waiting for process {main} to save and exit")));
-        }
-        let (mut client, info) = match answer {
+    fn step_running(&mut self, goal: &Goal, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
+        let was_demoted = self.instance.has(BY_HAND) && !self.instance.has(PROMOTED);
+        let (mut client, info) = match self.query() {
             Ok(answer) => answer,
-            Err(error) => return self.unanswered(&error, main),
+            Err(error) => return self.unanswered(goal, &error, main),
         };
-        if now() - self.answered_at >= HUNG_AFTER {
-            self.instance.remove(HUNG);
-        }
         self.answered_at = now();
-        self.last = self.describe(goal, &info)?;
-        if self.last.position.is_some() {
-            self.launch_error = None;
-            self.upkeep(&info);
-            if let Goal::Follow { primary, rebuild } = goal {
-                self.join(&info, primary, *rebuild)?;
-            }
-            // A full disk must not prevent a failover.
-            let saved = self.history.save();
-            client.deadline = now() + TIMEOUT;
-            let acted = self.act(goal, &mut client, &info);
-            self.last.detail = acted.clone().and(saved).err().or(self.last.detail.take());
-            if acted.is_err() {
-                return Ok(self.last.clone());
-            }
+        self.terminated.take_if(|_| *goal != Goal::Stop);
+        if !info.is_at_least(MIN_VERSION) && *goal != Goal::Stop {
+            return Err(format!("Redis {} is too old: install version 6.2 or later", info.text("redis_version")));
         }
-        self.client = Some(client);
-        Ok(self.last.clone())
+        let before = self.last.position;
+        self.last = self.describe(goal, &info, &keeper.storage)?;
+        if before != self.last.position || info.is_linked() || info.is_writable() {
+            keeper.forget_save();
+        }
+        // A full disk must not prevent a failover. The error is reported below.
+        let _ = self.history.save_generations();
+        client.deadline = now() + TIMEOUT;
+        let acted = self.act(goal, keeper, &mut client, &info);
+        self.client = acted.is_ok().then_some(client);
+        let mut report = acted.unwrap_or_else(|why| self.last_with(self.last.state, why));
+        if !info.is_writable() || !self.instance.has(BLOCKED) {
+            report.detail = self.history.save().err().or(report.detail);
+        }
+        if was_demoted {
+            self.instance.remove(BY_HAND);
+        }
+        self.upkeep(&info, &keeper.storage);
+        Ok(report)
     }
 
     /// Asks for the server's state. The connection is kept, so that it also works when all others are in use.
@@ -157,7 +215,7 @@ impl RedisReplica {
         let mut client = self.instance.connect(deadline.saturating_sub(now()))?;
         // The secret may have changed since the server was launched.
         if let Some(password) = &self.setup.password
-            && Settings::read(&self.instance.line.config).is_ok_and(|settings| settings.takes_users())
+            && self.instance.line.load().is_ok_and(|(settings, _)| settings.takes_users())
         {
             client.call_if_allowed(&["ACL", "SETUSER", REPLICATION_USER, "resetpass", &format!(">{password}")])?;
             client.call_if_allowed(&["CONFIG", "SET", "masterauth", password])?;
@@ -165,145 +223,85 @@ impl RedisReplica {
         client.info().map(|info| (client, info))
     }
 
-    fn unanswered(&self, error: &Error, main: Pid) -> Result<Report, String> {
-        if now() - self.answered_at >= HUNG_AFTER && !error.is_full() {
-            if self.instance.has(PROMOTED) {
-                let _ = self.instance.write(HUNG, "");
-            }
-            return Err(format!("{error} (process {main})"));
-        }
-        match (&self.launch_error, self.instance.has(PROMOTED)) {
-            (Some(why), _) => Err(why.clone()),
-            (None, true) if self.last.copy.is_some() => Ok(self.last_with(self.last.state, error.to_string())),
-            (None, _) if matches!(error, Error::Io(_)) => {
-                Ok(self.last_with(CopyState::Preparing, "waiting for the server"))
-            }
-            (None, _) => Ok(self.last_with(CopyState::Preparing, error.to_string())),
-        }
-    }
-
-    fn describe(&mut self, goal: &Goal, info: &Info) -> Result<Report, String> {
-        let version = info.text("redis_version");
-        if version.split('.').map(|number| number.parse::<u32>().unwrap_or_default()).lt(MIN_VERSION) {
-            return Err(format!("Redis {version} is too old: install version 6.2 or later"));
-        }
-        // The run ID is random, and new at each start.
-        let copy = info.text("run_id").get(..16).and_then(|id| u64::from_str_radix(id, 16).ok()).map(CopyId);
-        let report = Report { copy, port: self.instance.port(), ..Report::default() };
-        if info.number("loading") == 1 {
+    fn describe(&mut self, goal: &Goal, info: &Info, storage: &Storage) -> Result<Report, String> {
+        let report = Report { copy: Some(self.history.copy(info)), port: self.instance.port(), ..Report::default() };
+        if info.is_loading() {
             let detail = Some(format!("loading data: {} MB", info.number("loading_loaded_bytes") >> 20));
-            return Ok(Report { state: CopyState::Preparing, detail, ..report });
+            // A primary loads only for DEBUG RELOAD.
+            let report =
+                if info.is_writable() { self.last.clone() } else { Report { state: CopyState::Preparing, ..report } };
+            return Ok(Report { detail, ..report });
         }
-        let state = match goal {
-            Goal::Lead { epoch, .. } if info.is_writable() => {
-                self.history.record_primary(info, *epoch);
-                CopyState::Writable
+        let is_by_hand = self.instance.has(BY_HAND) || (info.is_writable() && !self.instance.has(PROMOTED));
+        let other = if is_by_hand { Duty::PromotedByHand } else { Duty::Other };
+        let (state, duty) = match goal {
+            Goal::Lead { epoch, .. } if info.is_writable() => (CopyState::Writable, Duty::Primary(*epoch)),
+            _ if info.is_writable() => (CopyState::Writable, other),
+            Goal::Follow { primary, .. } if info.is_receiving() && host_index(info, primary).is_some() => {
+                (CopyState::Streaming, Duty::Replica(primary.generation, &self.evidence.primary.branches))
             }
-            _ if info.is_writable() => CopyState::Writable,
-            Goal::Follow { primary, .. } if is_receiving(info) && host_index(info, primary).is_some() => {
-                self.history.record_replica(info, primary.generation);
-                CopyState::Streaming
-            }
-            Goal::Observe if is_receiving(info) => CopyState::Streaming,
-            _ => CopyState::Standby,
+            Goal::Observe if info.is_receiving() => (CopyState::Streaming, other),
+            _ => (CopyState::Standby, other),
         };
+        if !self.history.knows(info) {
+            self.history.identify(info, storage.fingerprint(info.has_log())?);
+        }
+        self.history.observe(info, duty);
+        (self.launch_error, self.has_log) = (None, Some(info.has_log()));
+        self.was_alone = info.is_writable() && info.replica_offsets().next().is_none();
         let advice = "the server cannot save, and by default refuses writes; see its log, and check its disk";
-        let detail = info.cannot_save().then(|| advice.to_owned());
-        Ok(Report { state, detail, position: Some(self.history.position(info)), ..report })
+        let (lineage, copy) = (self.history.lineage(), Some(self.history.copy(info)));
+        let is_outside = lineage.origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
+        let outside = is_outside.then(|| format!("{} keys from outside the cluster", info.keys()));
+        let detail = info.cannot_save().then(|| advice.to_owned()).or(outside);
+        Ok(Report { state, detail, copy, position: Some(lineage.position()), ancestry: lineage.ancestry(), ..report })
     }
 
-    fn upkeep(&mut self, info: &Info) {
-        if now() >= self.next_upkeep {
-            self.next_upkeep = now() + UPKEEP_INTERVAL;
-            self.instance.server.maintain_log();
-            if let Some(position) = self.last.position.filter(|_| info.number("aof_enabled") == 1) {
-                self.history.save_position(position);
-            }
+    fn upkeep(&mut self, info: &Info, storage: &Storage) {
+        if now() < self.next_upkeep || info.is_loading() {
+            return;
+        }
+        self.next_upkeep = now() + UPKEEP_INTERVAL;
+        self.instance.server.maintain_log();
+        let Ok(files) = storage.fingerprint(info.has_log()) else { return };
+        let are_current = if info.has_log() {
+            // After a full synchronization, the log has the old data until it is rewritten.
+            info.number("aof_rewrite_in_progress") == 0 && info.number("aof_rewrite_scheduled") == 0
+        } else {
+            // An operator may have put a backup in place.
+            let delay = info.number("rdb_last_save_time").checked_sub(files.modified);
+            info.text("rdb_saves") != "0" && delay.is_some_and(|delay| delay <= MAX_SAVE_DELAY)
+        };
+        if are_current {
+            self.history.note_files(files);
         }
     }
 
-    /// Refuses to overwrite data that was on this node before it became a replica for the first time.
-    fn join(&mut self, info: &Info, primary: &Upstream, rebuild: Rebuild) -> Result<(), String> {
-        if !self.history.has_joined() && info.keys() > 0 && self.last.copy.map(Rebuild::Replace) != Some(rebuild) {
-            return Err(format!(
-                "the server has data of its own (keys: {}); to replace it with that of {}, run on {}: hastmonctl replica rebuild {}",
-                info.keys(),
-                primary.member.node,
-                self.setup.node,
-                self.setup.resource
-            ));
-        }
-        self.history.join();
-        Ok(())
-    }
-
-    fn act(&mut self, goal: &Goal, client: &mut Client, info: &Info) -> Result<(), String> {
+    fn act(&mut self, goal: &Goal, keeper: &mut Keeper, client: &mut Client, info: &Info) -> Result<Report, String> {
         match goal {
             Goal::Lead { wait_for: Some(_), .. } if info.is_writable() && self.instance.has(BLOCKED) => {
                 client.resume_writes()?;
+                client.set_ping_period("1")?;
                 self.instance.remove(BLOCKED);
             }
             _ if info.is_writable() => {}
+            Goal::Stop => return self.stop(keeper, client, info),
+            _ if info.is_loading() => {}
             // A link that is up stays, because a primary that is stopping may still send its last writes.
-            Goal::Standby if !info.is_linked() && info.number("master_port") != 0 => {
-                self.unless_promoted(|| client.detach())?;
-            }
-            Goal::Follow { rebuild: Rebuild::Replace(copy), .. } if Some(*copy) == self.last.copy => self.discard()?,
-            Goal::Follow { primary, .. } => self.follow(primary, client, info)?,
+            Goal::Standby if !info.is_linked() => _ = self.detach(client, info)?,
+            Goal::Follow { primary, .. } => return self.follow((goal, primary), keeper, client, info),
             _ => {}
         }
-        Ok(())
+        Ok(self.last.clone())
+    }
+
+    /// Keeps the server's data from changing. Returns whether it may have changed since `info`.
+    fn detach(&self, client: &mut Client, info: &Info) -> Result<bool, String> {
+        if info.is_attached() { self.unless_promoted(|| client.detach()).map(|()| true) } else { Ok(false) }
     }
 
     fn unless_promoted<E: Into<String>>(&self, change: impl FnOnce() -> Result<(), E>) -> Result<(), String> {
         let _lock = self.instance.lock()?;
         if self.instance.has(PROMOTED) { Ok(()) } else { change().map_err(Into::into) }
     }
-
-    /// Kills the server and sets its snapshot aside. The next one has no replication ID, so it copies everything.
-    fn discard(&mut self) -> Result<(), String> {
-        let settings = Settings::read(&self.instance.line.config)?;
-        let (snapshot, account) = (settings.snapshot(), self.instance.line.account(&settings)?);
-        self.unless_promoted(|| {
-            self.instance.server.kill(TIMEOUT)?;
-            // The server's user chooses this path, so only a file of that user may be renamed.
-            if Account::owner_of(&snapshot) != Ok(account) {
-                return Ok(());
-            }
-            std::fs::rename(&snapshot, snapshot.with_extension("replaced"))
-                .map_err(|error| format!("cannot rename {}: {error}", snapshot.display()))
-        })?;
-        self.last.state = CopyState::Preparing;
-        Ok(())
-    }
-
-    fn follow(&mut self, primary: &Upstream, client: &mut Client, info: &Info) -> Result<(), String> {
-        let (node, index) = (&primary.member.node, host_index(info, primary));
-        if index.is_some() && (is_receiving(info) || info.number("master_sync_in_progress") == 1) {
-            self.linked_at = now();
-            let copied = info.number("master_sync_read_bytes") >> 20;
-            if !info.is_linked() {
-                self.last.detail = Some(format!("copying all data from {node}: {copied} MB"));
-            }
-            return Ok(());
-        }
-        self.last.detail = Some(format!("connecting to {node}; if this lasts, see the server's log"));
-        if index.is_some() && now() - self.linked_at < NEXT_HOST_AFTER {
-            return Ok(());
-        }
-        let host = index.and_then(|index| primary.hosts.get(index + 1)).or(primary.hosts.first());
-        let (host, port) = host.zip(primary.port).ok_or_else(|| format!("the address of {node} is unknown"))?;
-        self.linked_at = now();
-        self.unless_promoted(|| client.call(&["REPLICAOF", host, &port.to_string()]).map(drop))
-    }
-}
-
-fn is_receiving(info: &Info) -> bool {
-    info.is_linked() && info.number("master_last_io_seconds_ago") <= MAX_SILENT_SECONDS
-}
-
-/// Which of the primary's addresses the server uses, if any.
-fn host_index(info: &Info, primary: &Upstream) -> Option<usize> {
-    let index = primary.hosts.iter().position(|host| host == info.text("master_host"));
-    index.filter(|_| primary.port.map(u64::from) == Some(info.number("master_port")))
 }

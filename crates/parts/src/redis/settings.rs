@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::process::Account;
+use crate::account::Account;
+use crate::place::Place;
 use crate::program::PATH;
-use crate::unit;
+use crate::{files, unit};
 
 /// The server's user for hastmon's own commands.
 const CONTROL_USER: &str = "hastmon";
@@ -67,16 +68,30 @@ impl RedisLine {
         })
     }
 
+    /// Reads the server's configuration as its user, who can often edit it and include any file.
+    pub(super) fn load(&self) -> Result<(Settings, Account), String> {
+        let (account, read) = (self.account()?, || Settings::read(&self.config));
+        let settings = if rustix::process::geteuid().is_root() { account.act(read) } else { read() };
+        Ok((settings?, account))
+    }
+
     /// The user that runs the server. Root is never the default, because the server's user can often edit its files.
-    pub(super) fn account(&self, settings: &Settings) -> Result<Account, String> {
+    fn account(&self) -> Result<Account, String> {
         if let Some(user) = &self.user {
             return Account::named(user);
         }
-        for path in [&self.config, settings.directory()] {
-            let owner = Account::owner_of(Path::new(path))?;
-            if owner.uid != 0 {
-                return Ok(owner);
-            }
+        let owner = Account::owner_of(Path::new(&self.config)).map_err(|why| format!("cannot read {why}"))?;
+        if owner.uid != 0 {
+            return Ok(owner);
+        }
+        let settings = Settings::read(&self.config)?;
+        let owner = Account::owner_of(Path::new(settings.directory()))?;
+        if owner.uid != 0 {
+            // Whoever sets `dir` chooses the user.
+            let foreign = settings.directory_sources.iter().find(|path| !belongs_to(path, owner.uid));
+            return foreign.map_or(Ok(owner), |path| {
+                Err(format!("{} and the dir that it sets belong to different users: add user=NAME", path.display()))
+            });
         }
         Err(format!("{} belongs to root: give it to the server's user, or add user=NAME", settings.directory()))
     }
@@ -97,11 +112,17 @@ impl RedisLine {
 
 /// The directives of a configuration file and its includes, in order, each with its arguments.
 #[derive(Default)]
-pub(super) struct Settings(Vec<(String, Vec<String>)>);
+pub(super) struct Settings {
+    lines: Vec<(String, Vec<String>)>,
+    /// The files that set `dir`, themselves or through an include.
+    directory_sources: Vec<PathBuf>,
+    /// Whether a user other than root owns one of the files.
+    pub(super) is_user_owned: bool,
+}
 
 impl Settings {
     /// Reads the file, and checks that hastmon can run a server with it.
-    pub(super) fn read(path: &str) -> Result<Self, String> {
+    fn read(path: &str) -> Result<Self, String> {
         let mut settings = Self::default();
         settings.include(Path::new(path), MAX_INCLUDE_DEPTH)?;
         settings.fault().map_or(Ok(settings), |fault| Err(format!("{path}: {fault}")))
@@ -109,7 +130,7 @@ impl Settings {
 
     fn include(&mut self, path: &Path, depth: usize) -> Result<(), String> {
         let depth = depth.checked_sub(1).ok_or_else(|| format!("{} includes itself", path.display()))?;
-        let bytes = fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let bytes = files::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let text = String::from_utf8_lossy(&bytes);
         if text.starts_with('\u{feff}') {
             return Err(format!(
@@ -117,6 +138,7 @@ impl Settings {
                 path.display()
             ));
         }
+        let directory = self.directory().to_owned();
         for line in text.lines().filter(|line| !line.trim_start().starts_with('#')) {
             let mut words = split(line).into_iter();
             let Some(name) = words.next() else { continue };
@@ -126,14 +148,16 @@ impl Settings {
                 let pattern = Path::new(self.directory()).join(words.next().unwrap_or_default());
                 expand(&pattern).iter().try_for_each(|file| self.include(file, depth))?;
             } else {
-                self.0.push((name, words.collect()));
+                self.lines.push((name, words.collect()));
             }
         }
+        self.directory_sources.extend((directory != self.directory()).then(|| path.to_owned()));
+        self.is_user_owned |= !belongs_to(path, 0);
         Ok(())
     }
 
     fn all(&self, name: &'static str) -> impl Iterator<Item = &Vec<String>> {
-        self.0.iter().filter(move |(known, _)| known == name).map(|(_, values)| values)
+        self.lines.iter().filter(move |(known, _)| known == name).map(|(_, values)| values)
     }
 
     /// The value in force, unless it is empty.
@@ -154,8 +178,12 @@ impl Settings {
         self.get(name).map(|file| Path::new(self.directory()).join(file))
     }
 
-    pub(super) fn snapshot(&self) -> PathBuf {
-        self.path("dbfilename").unwrap_or_else(|| Path::new(self.directory()).join("dump.rdb"))
+    pub(super) fn path_or(&self, name: &'static str, default: &str) -> PathBuf {
+        Path::new(self.directory()).join(self.get(name).unwrap_or(default))
+    }
+
+    pub(super) fn saves_at_exit(&self) -> bool {
+        self.is("appendonly", "yes") || self.get("save").is_some() || self.all("save").next().is_none()
     }
 
     pub(super) fn socket(&self) -> String {
@@ -239,6 +267,12 @@ impl Settings {
         }
         text
     }
+}
+
+/// Whether a file and all links to it belong to root or to this user.
+fn belongs_to(path: &Path, uid: u32) -> bool {
+    let owner = Place::find(path).and_then(|place| place.check_authors(uid).and_then(|()| place.owner()));
+    owner.is_ok_and(|owner| [0, uid].contains(&owner))
 }
 
 /// The files of an `include`. Its file name may have one `*`.
@@ -328,9 +362,31 @@ mod tests {
     }
 
     #[test]
+    fn user_cannot_read_files_of_root_or_choose_another_user() {
+        use std::io::Write as _;
+        use std::os::unix::fs::{PermissionsExt as _, chown};
+        if !rustix::process::geteuid().is_root() {
+            return writeln!(std::io::stderr(), "NOT CHECKED: files of other users: this needs root").unwrap();
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let [main, included] = ["main", "included"].map(|name| dir.path().join(name));
+        fs::write(&main, format!("include {}", included.display())).unwrap();
+        fs::write(&included, format!("dir {}", dir.path().display())).unwrap();
+        fs::set_permissions(&included, fs::Permissions::from_mode(0o600)).unwrap();
+        chown(dir.path(), Some(65534), None).unwrap();
+        let line = RedisLine::new(main.display().to_string(), Vec::new()).unwrap();
+        for (owner, expected) in [(0, "Permission denied"), (1, "add user=NAME"), (65534, "nobody")] {
+            chown(&included, Some(owner), None).unwrap();
+            let found = line.load().map_or_else(|why| why, |(_, account)| account.name);
+            assert!(found.contains(expected), "{found}");
+        }
+    }
+
+    #[test]
     fn unusable_configurations_are_explained() {
         for (lines, expected) in [
             ("include main", "includes itself"),
+            ("include /dev/zero", "not a regular file"),
             ("include none", "cannot read"),
             ("cluster-enabled yes", "its own failover"),
             ("dir ./", "full path"),

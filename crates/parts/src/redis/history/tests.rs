@@ -1,0 +1,185 @@
+use std::fs;
+
+use hastmon_replica::Relation;
+use tempfile::{TempDir, tempdir};
+
+use super::*;
+
+const PRIMARY: &str = "role:master\nrepl_backlog_active:1";
+const REPLICA: &str = "master_port:1\nrepl_backlog_active:1";
+const LOG: &str = "aof_enabled:1";
+
+/// A node whose replica helper is replaced after each observation.
+struct Node(TempDir, u64);
+
+impl Node {
+    fn new() -> Self {
+        Self(tempdir().unwrap(), 0)
+    }
+
+    /// The first of two lines with one name counts.
+    fn info(&self, id: u64, offset: u64, more: &str) -> Info {
+        let keys = if more.contains("keys=") { "" } else { "db0:keys=9" };
+        let ids = format!("run_id:{:08x}00000000\nmaster_replid:{id:016x}", self.1);
+        Info(format!("{more}\n{keys}\n{ids}\nmaster_repl_offset:{offset}\nredis_version:7.0.15"))
+    }
+
+    fn with(&self, change: impl FnOnce(&mut History)) -> Lineage {
+        let mut history = History::open(self.0.path());
+        change(&mut history);
+        history.save().unwrap();
+        history.lineage().clone()
+    }
+
+    fn see(&self, id: u64, offset: u64, more: &str, duty: Duty<'_>) -> Lineage {
+        self.with(|history| history.observe(&self.info(id, offset, more), duty))
+    }
+
+    /// Starts a server. The offset is 0 if its files contain no ID.
+    fn start(&mut self, id: u64, offset: u64, more: &str, files: Fingerprint) -> Lineage {
+        self.1 += 1;
+        let more = format!("{more}\nslave_repl_offset:{}", offset.max(1));
+        self.with(|history| history.identify(&self.info(id, offset, &more), files));
+        self.see(id, offset, &more, Duty::Other)
+    }
+
+    /// A replica at offset 500 of ID 2, with 1000 bytes in its files.
+    fn replica() -> (Self, Lineage) {
+        let mut node = Self::new();
+        node.start(1, 0, "db0:keys=0", files(0));
+        node.see(2, 500, REPLICA, Duty::Replica(3, &[]));
+        let lineage = node.with(|history| history.note_files(files(1000)));
+        (node, lineage)
+    }
+}
+
+const fn files(bytes: u64) -> Fingerprint {
+    Fingerprint { content: 77 + bytes, series: 1, bytes, modified: 10 }
+}
+
+fn promoted(from: u64, at: u64, more: &str) -> String {
+    format!("master_replid2:{from:016x}\nsecond_repl_offset:{}\n{more}", at + 1)
+}
+
+fn relation(own: &Lineage, other: &Lineage) -> Relation {
+    own.ancestry().compare(own.offset, &other.ancestry(), other.offset)
+}
+
+const fn at(generation: u64, offset: u64) -> Position {
+    Position { generation, offset }
+}
+
+#[test]
+fn files_of_9fd4a59_keep_their_meaning() {
+    let generations = "- 2\n00000000000000a1ffffffffffffffffffffffff 3\n00000000000000a2ffffffffffffffffffffffff 7\n";
+    for (offset, more, expected) in [
+        (500, "master_replid:00000000000000a1ffffffffffffffffffffffff", at(3, 500)),
+        (900, REPLICA, at(7, 900)),
+        (0, LOG, at(7, 800)),
+        (0, "", at(2, 1)),
+    ] {
+        let mut node = Node::new();
+        let path = node.0.path().join("redis-generations");
+        fs::write(&path, generations).unwrap();
+        fs::write(node.0.path().join("redis-position"), "7 800\n").unwrap();
+        let lineage = node.start(1, offset, more, files(1));
+        assert_eq!((lineage.position(), lineage.origin), (expected, Origin::Cluster));
+        node.see(5, 950, PRIMARY, Duty::Primary(8));
+        assert_eq!(fs::read_to_string(path).unwrap(), format!("{generations}0000000000000005 8\n"));
+    }
+}
+
+#[test]
+fn outside_data_is_comparable_only_with_a_common_id_or_the_same_files() {
+    let load = |id, offset, bytes| Node::new().start(id, offset, "", files(bytes));
+    assert_eq!(relation(&load(1, 50, 1), &load(1, 90, 2)), Relation::Behind);
+    assert_eq!(relation(&load(1, 0, 1), &load(2, 0, 1)), Relation::Same);
+    for (own, other) in [(50, 90), (0, 90), (0, 0)] {
+        assert_eq!(relation(&load(1, own, 1), &load(2, other, 2)), Relation::Diverged(at(0, 0)));
+    }
+}
+
+#[test]
+fn snapshots_from_before_the_first_replica_are_behind() {
+    for has_saved in [false, true] {
+        let mut node = Node::new();
+        let first = node.start(1, 0, "", files(1));
+        let alone = node.see(2, 0, &promoted(1, 0, "role:master"), Duty::Primary(1));
+        assert_eq!(relation(&first, &alone), Relation::Behind);
+        let files = files(1 + u64::from(has_saved));
+        node.with(|history| history.note_files(files));
+        let primary = node.see(3, 700, PRIMARY, Duty::Primary(1));
+        let restarted = node.start(4, 0, "", files);
+        assert_eq!(restarted, if has_saved { alone } else { first });
+        assert_eq!(relation(&restarted, &primary), Relation::Behind);
+    }
+}
+
+#[test]
+fn snapshot_has_the_position_that_it_contains() {
+    for (offset, expected) in [(400, Relation::Behind), (600, Relation::Behind), (601, Relation::Diverged(at(3, 600)))]
+    {
+        let (mut node, _) = Node::replica();
+        // The voters have lost their epoch.
+        let primary = node.see(3, 900, &promoted(2, 600, PRIMARY), Duty::Primary(1));
+        assert_eq!(primary.position(), at(4, 900));
+        assert_eq!(relation(&node.start(2, offset, "", files(5)), &primary), expected);
+    }
+}
+
+#[test]
+fn failed_full_synchronization_leaves_a_new_copy_without_a_position() {
+    for (more, is_lost) in [
+        ("db0:keys=0", true),
+        ("db0:keys=4", true),
+        ("db0:keys=0\nrepl_backlog_active:1", false),
+        ("db0:keys=4\nredis_version:6.2.0", false),
+    ] {
+        let (node, _) = Node::replica();
+        let copy = || History::open(node.0.path()).copy(&node.info(2, 0, ""));
+        let before = copy();
+        for _ in 0..2 {
+            let position = node.see(2, 500, more, Duty::Other).position();
+            assert_eq!((position, copy() != before), (if is_lost { at(0, 0) } else { at(3, 500) }, is_lost), "{more}");
+        }
+        assert_eq!(node.see(2, 800, REPLICA, Duty::Other).position(), at(3, 800));
+    }
+}
+
+#[test]
+fn append_only_file_is_placed_by_its_length() {
+    for (bytes, expected) in
+        [(1000, Relation::Same), (900, Relation::Behind), (1, Relation::Behind), (1100, Relation::Ahead(at(3, 500)))]
+    {
+        let (mut node, before) = Node::replica();
+        let loaded = node.start(7, 0, LOG, files(bytes));
+        assert_eq!((relation(&loaded, &before), loaded.origin), (expected, Origin::Cluster));
+    }
+}
+
+#[test]
+fn offsets_that_start_again_do_not_claim_the_old_data() {
+    let (mut node, before) = Node::replica();
+    node.start(7, 0, LOG, files(900));
+    node.see(8, 0, &promoted(7, 0, "role:master"), Duty::Primary(4));
+    let primary = node.see(9, 14, PRIMARY, Duty::Primary(4));
+    assert_eq!((primary.position(), relation(&before, &primary)), (at(4, 14), Relation::Unknown));
+}
+
+#[test]
+fn writes_without_hastmon_do_not_belong_to_the_cluster() {
+    let backup = Fingerprint { series: 2, modified: 1, ..files(5) };
+    for (offset, more, found, has_exited) in
+        [(900, "", files(5), false), (0, "", files(5), false), (0, LOG, backup, false), (0, LOG, files(1100), true)]
+    {
+        let (mut node, _) = Node::replica();
+        if has_exited {
+            node.with(|history| history.note_exit(files(1000)));
+        }
+        assert_ne!(node.start(7, offset, more, found).origin, Origin::Cluster, "{found:?}");
+    }
+    let (node, _) = Node::replica();
+    for (offset, origin) in [(500, Origin::OutsideStandby), (530, Origin::OutsidePrimary)] {
+        assert_eq!(node.see(3, offset, &promoted(2, 500, PRIMARY), Duty::PromotedByHand).ancestry().origin, origin);
+    }
+}
