@@ -28,6 +28,8 @@ PORT = 7400
 # A peer that is silent for this many seconds is lost. The primary sends something four times as often.
 TIMEOUT = 2
 DATA, COPY, STATE, PASSWORD = (DIRECTORY / name for name in ("data", "copy", "state", "password"))
+# The data before the last rebuild.
+KEPT = DIRECTORY / "kept"
 
 
 def store(path: Path, data: bytes, mode: str = "wb") -> None:
@@ -45,6 +47,8 @@ def set_state(state: str) -> None:
 def reset() -> None:
     """Discards the data. The ID changes first, so that hastmon never takes the remains for the old copy."""
     store(COPY, os.urandom(8).hex().encode())
+    if os.environ.get("HASTMON_KEEP") and DATA.exists():
+        DATA.replace(KEPT)
     store(DATA, b"")
 
 
@@ -177,6 +181,8 @@ def main(event: str, resource: str, *arguments: str) -> int:
         print(f"state={state()}")
         if DATA.exists():
             print(f"copy={COPY.read_text()}\noffset={DATA.stat().st_size}")
+        if KEPT.exists():
+            print(f"kept={KEPT.stat().st_size} {KEPT.absolute()}")
     elif event == "follow":
         follow(list(arguments[1:]))
     elif event == "promote" and not runs("primary"):

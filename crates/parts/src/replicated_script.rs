@@ -2,14 +2,17 @@
 //! `promote` and `demote` (see [`Script`](crate::exec::Script)). `docs/replicating-scripts.md` has the contract.
 
 mod position;
+mod record;
 
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Goal, Rebuild, Replica, Report};
+use hastmon_replica::{Act, Approval, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Replica, Report};
 use rustix::process::kill_process_group;
 
 pub use self::position::parse_position;
+use self::position::{Answer, parse_answer};
+use self::record::Record;
 use crate::process::{Owner, Server};
 use crate::program::{self, now, sleep};
 use crate::replica::ReplicaSetup;
@@ -27,13 +30,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub struct ScriptReplica {
     path: String,
     setup: ReplicaSetup,
+    evidence: Evidence,
+    record: Record,
+    /// The record as it is on disk.
+    saved: Option<Record>,
     /// The running `follow` or `stop`. It has its own session, so a server that it starts outlives the helper.
     job: Server,
     child: Option<Child>,
     /// The goal of the latest `follow` or `stop`.
     applied: Option<Goal>,
+    /// The approval under which that event runs.
+    approval: Option<Approval>,
     /// Why that event failed.
     failure: Option<String>,
+    refused: Option<Refusal>,
     retry_at: Duration,
     /// The goal `Stop` was reached. Whatever starts the copy after that, such as `test-exec`, is left alone.
     has_stopped: bool,
@@ -47,18 +57,42 @@ impl Replica for ScriptReplica {
         }
         self.reap(Duration::ZERO);
         self.job.maintain_log();
-        let mut report = self.position();
-        if self.child.is_none() && !self.has_stopped && self.is_due(goal, report.state) {
-            self.begin(goal, &report);
-            self.reap(QUICK_CALL);
-            report = self.position();
+        let (mut answer, mut is_rebuilt) = self.observe(goal);
+        let (state, verdict) = (answer.report.state, self.record.judge(goal, &answer, &self.evidence));
+        let (approval, refusal) = (verdict.and_then(Result::ok), verdict.and_then(Result::err));
+        if approval.is_some() && self.approval.is_none() {
+            self.retry_at = Duration::ZERO;
         }
+        let is_stop_refused = *goal == Goal::Stop && refusal.is_some();
+        let mut approved = self.approval.filter(|_| is_rebuilt);
+        if self.child.is_none() && !self.has_stopped && !is_stop_refused && self.is_due(goal, state) {
+            self.begin(goal, &answer.report, approval);
+            self.reap(QUICK_CALL);
+            (answer, is_rebuilt) = self.observe(goal);
+            approved = approved.or(approval.filter(|_| is_rebuilt || *goal == Goal::Stop));
+        }
+        let (mut report, unsaved) = (answer.report, self.save_record().err());
+        report.approved = approved.filter(|it| it.ground != Ground::Empty).map(|it| (it.act, it.ground));
+        // A copy that can follow needs no rebuild. The refusal stays while `follow` is repeated.
+        let is_stuck = is_stop_refused || state == CopyState::Diverged || self.failure.is_some();
+        let still_waits = self.refused.is_some() && report.state != CopyState::Streaming;
+        self.refused = refusal.filter(|refusal| refusal.needs_operator() && (is_stuck || still_waits));
         self.has_stopped |= *goal == Goal::Stop && matches!(report.state, CopyState::Down | CopyState::Empty);
         if self.child.is_some() && report.state != CopyState::Writable {
             report.state = CopyState::Preparing;
             report.detail.get_or_insert_with(|| format!("the script's {} event is running", self.event()));
         }
-        Report { detail: self.failure.clone().or(report.detail), ..report }
+        let refusal = self.refused.map(|refusal| refusal.explain(&self.setup.resource, &self.setup.node));
+        let details = refusal.into_iter().chain(self.failure.clone().or(report.detail).or(unsaved));
+        Report {
+            detail: details.reduce(|first, second| format!("{first} ({second})")),
+            refused: self.refused,
+            ..report
+        }
+    }
+
+    fn set_evidence(&mut self, evidence: &Evidence) {
+        self.evidence.clone_from(evidence);
     }
 }
 
@@ -69,6 +103,11 @@ impl ScriptReplica {
         let job = Server::new(Owner { resource: &setup.resource, node: &setup.node, number: 1 }, setup.launcher);
         Self {
             path,
+            evidence: Evidence::default(),
+            record: Record::read(&setup.state_dir),
+            saved: None,
+            approval: None,
+            refused: None,
             setup,
             job,
             child: None,
@@ -91,17 +130,35 @@ impl ScriptReplica {
         all
     }
 
-    fn position(&self) -> Report {
+    /// Runs `position`. Also returns whether the script has begun a rebuild.
+    fn observe(&mut self, goal: &Goal) -> (Answer, bool) {
+        let mut answer = self.position();
+        let has_followed = self.applied.is_some() && matches!(goal, Goal::Standby | Goal::Follow { .. });
+        let is_rebuilt = self.child.is_none() && self.record.observe(goal, &answer.report, has_followed);
+        answer.report.ancestry.origin = self.record.origin(&answer.report);
+        (answer, is_rebuilt)
+    }
+
+    fn save_record(&mut self) -> Result<(), String> {
+        if self.saved != Some(self.record) {
+            self.record.write(&self.setup.state_dir)?;
+            self.saved = Some(self.record);
+        }
+        Ok(())
+    }
+
+    fn position(&self) -> Answer {
         let mut command = Command::new(&self.path);
         command.args(["position", &self.setup.resource]).envs(self.variables("position"));
         let report = match program::run(&mut command, Some(POSITION_TIMEOUT)) {
-            Ok(ran) if ran.succeeded() => parse_position(&ran.output),
+            Ok(ran) if ran.succeeded() => parse_answer(&ran.output),
             Ok(ran) if ran.status.is_none() => Err(format!("timed out after {} s", POSITION_TIMEOUT.as_secs())),
             Ok(ran) => Err(ran.reason()),
             Err(error) => Err(error.to_string()),
         };
         let detail = |why| Some(format!("{} position: {why}", self.path));
-        report.unwrap_or_else(|why| Report { state: CopyState::Failed, detail: detail(why), ..Report::default() })
+        let failed = |why| Report { state: CopyState::Failed, detail: detail(why), ..Report::default() };
+        report.unwrap_or_else(|why| Answer { report: failed(why), ..Answer::default() })
     }
 
     fn is_due(&self, goal: &Goal, state: CopyState) -> bool {
@@ -114,19 +171,25 @@ impl ScriptReplica {
         self.applied.as_ref() != Some(goal) || ((!is_reached || self.failure.is_some()) && now() >= self.retry_at)
     }
 
-    fn begin(&mut self, goal: &Goal, report: &Report) {
-        self.applied = Some(goal.clone());
+    fn begin(&mut self, goal: &Goal, report: &Report, approval: Option<Approval>) {
+        (self.applied, self.approval) = (Some(goal.clone()), approval);
+        if approval.is_some_and(|approval| approval.act == Act::Clone) {
+            self.record.allow_rebuild();
+            // Without the record, only an interrupted rebuild needs an operator. The step reports the error.
+            let _ = self.save_record();
+        }
         let mut variables = self.variables(self.event());
         let mut argv = vec![self.path.clone(), self.event().to_owned(), self.setup.resource.clone()];
         if let Goal::Follow { primary, rebuild } = goal {
             argv.push(primary.member.node.clone());
             argv.extend(primary.hosts.iter().cloned());
             let rebuild = match rebuild {
-                Rebuild::Forbidden => "forbidden",
+                _ if approval.is_none() => "forbidden",
                 Rebuild::Replace(copy) if report.copy == Some(*copy) => "requested",
-                Rebuild::Replace(_) | Rebuild::IfNeeded => "allowed",
+                _ => "allowed",
             };
             variables.push(("HASTMON_REBUILD", rebuild.to_owned()));
+            variables.extend(approval.filter(|approval| approval.keeps).map(|_| ("HASTMON_KEEP", "yes".to_owned())));
             variables.push(("HASTMON_PRIMARY_EPOCH", primary.epoch.to_string()));
             variables.extend(primary.port.map(|port| ("HASTMON_PRIMARY_PORT", port.to_string())));
         }

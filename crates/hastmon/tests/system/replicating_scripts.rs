@@ -71,9 +71,27 @@ fn no_acknowledged_write_is_lost_and_a_diverged_copy_is_rebuilt() {
     lab.start(first);
     assert_eq!(cluster.wait_in_sync(), second);
     assert_ne!(file(cluster, first, "copy"), id);
+    assert!(file(cluster, first, "kept").ends_with("never acknowledged\n"));
     cluster.ctl(second, &["switchover"]);
     writer.wait_writes(first);
     assert_stored(&writer.acknowledged(), &file(cluster, first, "data"));
+}
+
+#[test]
+fn data_from_outside_the_cluster_is_replaced_only_on_request() {
+    let Some(cluster) = &cluster("") else { return };
+    for (node, data) in [("a", "own\n"), ("b", "longer\n")] {
+        let store = cluster.lab.node_dir(node).join("store");
+        fs::create_dir(&store).unwrap();
+        fs::write(store.join("copy"), node).unwrap();
+        fs::write(store.join("data"), data).unwrap();
+    }
+    cluster.lab.start_all();
+    wait_for("a refuses the rebuild", || cluster.copy("a", "a")["detail"].to_string().contains("replica rebuild"));
+    assert_eq!(file(cluster, "a", "data"), "own\n");
+    cluster.ctl("a", &["replica", "rebuild", "--yes"]);
+    assert_eq!(cluster.wait_in_sync(), "b");
+    assert_eq!(["data", "kept"].map(|name| file(cluster, "a", name)), ["longer\n", "own\n"]);
 }
 
 #[test]
