@@ -43,9 +43,8 @@ impl RedisReplica {
         if approval.keeps && may_continue && (info.is_copying() || (self.is_retrying && !info.is_linked())) {
             keeper.set_aside(approval.ground, client, info)?;
         } else if approval.keeps && !may_continue {
-            if (!keeper.is_set_aside && self.detach(client, info)?)
-                || !keeper.set_aside(approval.ground, client, info)?
-            {
+            let may_have_changed = !keeper.is_set_aside && self.detach(client, info)?;
+            if may_have_changed || !keeper.set_aside(approval.ground, client, info)? {
                 return Ok(self.last_with(self.last.state, "setting the old data aside"));
             }
         }
