@@ -1,11 +1,11 @@
 //! A user script as a part. It is called with the event as its first argument, like a resource's only script.
 
-use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::{PARTS_VARIABLE, Part, PartState};
@@ -17,7 +17,7 @@ const MAY_RUN: u32 = 0o111;
 pub type Explain = fn(&str, &io::Error) -> String;
 
 /// A script with the arguments that follow the event.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Script {
     path: String,
     args: Vec<String>,
@@ -26,7 +26,7 @@ pub struct Script {
     start_event: &'static str,
     stop_event: &'static str,
     /// Whether a signal ended the last call, or a program in it.
-    was_killed: Cell<bool>,
+    was_killed: AtomicBool,
 }
 
 impl Script {
@@ -40,7 +40,7 @@ impl Script {
             supports_kill: true,
             start_event: "start",
             stop_event: "stop",
-            was_killed: Cell::new(false),
+            was_killed: AtomicBool::new(false),
         }
     }
 
@@ -62,7 +62,7 @@ impl Script {
     /// Runs the script. It inherits this process's stdout and stderr.
     fn run(&self, event: &str) -> io::Result<ExitStatus> {
         let status = self.command(event).status()?;
-        self.was_killed.set(status.signal().or_else(|| signal_of_child(status)).is_some());
+        self.was_killed.store(status.signal().or_else(|| signal_of_child(status)).is_some(), Ordering::Relaxed);
         Ok(status)
     }
 
@@ -114,7 +114,7 @@ impl Part for Script {
     }
 
     fn stop_was_interrupted(&self) -> bool {
-        self.was_killed.get()
+        self.was_killed.load(Ordering::Relaxed)
     }
 
     fn notify(&self, event: &str) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //! a script. This crate starts, stops and checks them. It knows nothing about leases, roles, other nodes or hastmon's
 //! configuration.
 //!
-//! Calls block. They run one at a time in a separate process, which is killed if it takes too long. So a call may be
+//! Calls block. They run in a separate process, which is killed if it takes too long. So a call may be
 //! interrupted at any point, and the next call must find out the actual state.
 
 use std::time::Duration;
@@ -12,6 +12,7 @@ pub mod address;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
+pub mod ending;
 pub mod exec;
 pub mod files;
 pub mod filesystem;
@@ -62,7 +63,7 @@ impl PartState {
 }
 
 /// One component of a resource. An error is a sentence without a full stop that says what is wrong and what to do.
-pub trait Part {
+pub trait Part: Sync {
     /// Checks whether the part can work on this node. Changes nothing.
     ///
     /// # Errors
@@ -120,10 +121,11 @@ pub trait Part {
     /// If some of it may still be running.
     fn stop(&self, within: Duration) -> Result<(), String>;
 
-    /// Stops the part at once, even if that harms it, because another host may start it when `within` is over.
+    /// Stops the part at once, even if that harms it, because another host may start it when `within` is over. For
+    /// a [server](Self::is_server), this may be called while its `stop` hangs.
     ///
     /// # Errors
-    /// If some of it may still be running.
+    /// If it may still answer, or write to anything that another node uses. The node then keeps the lease.
     fn kill(&self, within: Duration) -> Result<(), String> {
         self.stop(within)
     }
@@ -188,6 +190,11 @@ pub trait Part {
 
     /// Whether stopping the part takes negligible time.
     fn stops_instantly(&self) -> bool {
+        false
+    }
+
+    /// Whether the part consists of processes that can be ended while later parts still run.
+    fn is_server(&self) -> bool {
         false
     }
 

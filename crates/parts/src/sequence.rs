@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
+use crate::PartState;
+use crate::ending::{Ending, end};
 pub use crate::named::Named;
 use crate::named::Preparation;
 use crate::program::now;
-use crate::{Part, PartState};
-
-/// A part's share of the remaining stop time, in per cent. Earlier parts must also be stopped, even if this one fails.
-const STOP_SHARE: u32 = 80;
-/// The most time reserved for earlier parts that stop instantly.
-const INSTANT_STOP_RESERVE: Duration = Duration::from_millis(500);
 
 /// An agent's probe may take the start time divided by this, so that a probe that hangs leaves time for the recovery.
 const PROBE_DIVISOR: u32 = 4;
@@ -41,12 +37,12 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
 }
 
 /// Stops all parts in reverse order. The remaining parts are stopped even after a failure: another node starts them
-/// when the lease is over, and this is their chance of a clean stop.
+/// if the lease is lost, and this is their chance of a clean stop.
 ///
 /// # Errors
 /// One for each part that may still run.
 pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
-    stop_in_reverse(parts, within, |part, within| part.stop(within))
+    end(parts, within, Ending::Planned)
 }
 
 /// Like [`stop`], with a separate time limit for each part.
@@ -57,44 +53,6 @@ pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>
     let stop = |(named, limit): (&Named, &Duration)| named.end(|part| part.stop(*limit)).err();
     let failed: Vec<String> = parts.iter().zip(limits).rev().filter_map(stop).collect();
     if failed.is_empty() { Ok(()) } else { Err(failed) }
-}
-
-/// Kills all parts in reverse order, even if that harms them.
-///
-/// # Errors
-/// One for each part that may still run.
-pub fn kill(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
-    stop_in_reverse(parts, within, |part, within| part.kill(within))
-}
-
-fn stop_in_reverse(
-    parts: &[Named],
-    within: Duration,
-    stop_part: impl Fn(&dyn Part, Duration) -> Result<(), String>,
-) -> Result<(), Vec<String>> {
-    let began = now();
-    let failed: Vec<String> = parts
-        .iter()
-        .enumerate()
-        .rev()
-        .filter_map(|(before, named)| {
-            let left = within.saturating_sub(now() - began);
-            named.end(|part| stop_part(part, share(parts.get(..before).unwrap_or_default(), left))).err()
-        })
-        .collect();
-    if failed.is_empty() { Ok(()) } else { Err(failed) }
-}
-
-/// A part's share of the remaining time, given the parts that are stopped after it.
-fn share(before: &[Named], left: Duration) -> Duration {
-    let usual = left * STOP_SHARE / 100;
-    match before {
-        [] => left,
-        _ if before.iter().all(|named| named.part.stops_instantly()) => {
-            usual.max(left.saturating_sub(INSTANT_STOP_RESERVE))
-        }
-        _ => usual,
-    }
 }
 
 /// The combined state of all parts, and messages about parts that have a problem or differ from the others.
@@ -126,16 +84,17 @@ pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::RefCell;
-    use std::rc::Rc;
+    use crate::Part;
+    use crate::ending::share;
+    use std::sync::{Arc, Mutex};
 
     /// A part that records its starts and stops.
     struct FakePart {
         name: &'static str,
-        runs: RefCell<bool>,
+        runs: Mutex<bool>,
         fails: bool,
         is_base: bool,
-        calls: Rc<RefCell<Vec<String>>>,
+        calls: Arc<Mutex<Vec<String>>>,
     }
 
     impl Part for FakePart {
@@ -143,17 +102,17 @@ mod tests {
             Ok(())
         }
         fn start(&self) -> Result<(), String> {
-            self.calls.borrow_mut().push(format!("start {}", self.name));
-            *self.runs.borrow_mut() = !self.fails;
+            self.calls.lock().unwrap().push(format!("start {}", self.name));
+            *self.runs.lock().unwrap() = !self.fails;
             if self.fails { Err("no".to_string()) } else { Ok(()) }
         }
         fn stop(&self, _: Duration) -> Result<(), String> {
-            self.calls.borrow_mut().push(format!("stop {}", self.name));
-            *self.runs.borrow_mut() = false;
+            self.calls.lock().unwrap().push(format!("stop {}", self.name));
+            *self.runs.lock().unwrap() = false;
             if self.fails { Err("no".to_string()) } else { Ok(()) }
         }
         fn status(&self) -> PartState {
-            if *self.runs.borrow() { PartState::Running } else { PartState::Stopped }
+            if *self.runs.lock().unwrap() { PartState::Running } else { PartState::Stopped }
         }
         fn exit_reason(&self) -> Option<String> {
             self.fails.then(|| "killed".to_string())
@@ -169,17 +128,17 @@ mod tests {
     const WITHIN: Duration = Duration::from_secs(1);
 
     /// Three parts that depend on `disk` being first. The one named by `fails` fails.
-    fn parts(fails: &str) -> (Vec<Named>, Rc<RefCell<Vec<String>>>) {
-        let calls = Rc::<RefCell<Vec<String>>>::default();
+    fn parts(fails: &str) -> (Vec<Named>, Arc<Mutex<Vec<String>>>) {
+        let calls = Arc::<Mutex<Vec<String>>>::default();
         let named = |name: &'static str| Named {
             name: name.to_string(),
             journal: crate::journal::Journal::default(),
             part: Box::new(FakePart {
                 name,
-                runs: RefCell::default(),
+                runs: Mutex::default(),
                 fails: name == fails,
                 is_base: name == "disk",
-                calls: Rc::clone(&calls),
+                calls: Arc::clone(&calls),
             }),
         };
         (["disk", "address", "unit"].map(named).into(), calls)
@@ -190,9 +149,9 @@ mod tests {
         let (parts, calls) = parts("");
         start(&parts, WITHIN).unwrap();
         assert_eq!(status(&parts), (PartState::Running, Vec::new()));
-        calls.borrow_mut().clear();
+        calls.lock().unwrap().clear();
         stop(&parts, WITHIN).unwrap();
-        assert_eq!(*calls.borrow(), ["stop unit", "stop address", "stop disk"]);
+        assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "stop disk"]);
         assert_eq!(status(&parts), (PartState::Stopped, Vec::new()));
     }
 
@@ -215,25 +174,25 @@ mod tests {
     fn start_aborts_at_a_failed_part_but_stop_continues() {
         let (parts, calls) = parts("address");
         assert_eq!(start(&parts, WITHIN), Err("address: no".to_string()));
-        assert!(!calls.borrow().contains(&"start unit".to_string()));
+        assert!(!calls.lock().unwrap().contains(&"start unit".to_string()));
         assert_eq!(stop(&parts, WITHIN), Err(vec!["address: no".to_string()]));
-        assert_eq!(calls.borrow().last().unwrap(), "stop disk");
+        assert_eq!(calls.lock().unwrap().last().unwrap(), "stop disk");
     }
 
     #[test]
     fn only_dependents_of_a_lost_part_are_restarted() {
         let (parts, calls) = parts("");
         start(&parts, WITHIN).unwrap();
-        calls.borrow_mut().clear();
+        calls.lock().unwrap().clear();
         start(&parts, WITHIN).unwrap();
-        assert_eq!(*calls.borrow(), ["start disk", "start address", "start unit"]);
+        assert_eq!(*calls.lock().unwrap(), ["start disk", "start address", "start unit"]);
         parts[1].part.stop(WITHIN).unwrap();
         let (state, messages) = status(&parts);
         assert!(matches!(state, PartState::Unclear(_)));
         assert_eq!(messages, ["disk: runs", "address: does not run", "unit: runs"]);
         parts[0].part.stop(WITHIN).unwrap();
-        calls.borrow_mut().clear();
+        calls.lock().unwrap().clear();
         start(&parts, WITHIN).unwrap();
-        assert_eq!(*calls.borrow(), ["stop unit", "stop address", "start disk", "start address", "start unit"]);
+        assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "start disk", "start address", "start unit"]);
     }
 }

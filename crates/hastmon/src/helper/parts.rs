@@ -15,6 +15,7 @@ use std::time::Duration;
 use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
+use hastmon_parts::ending::{Ending, end};
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
@@ -339,7 +340,7 @@ fn act(
     } else if event == Hook::Stop.name() {
         stopping::stop(parts, within, options).err().unwrap_or_default()
     } else if event == Hook::Kill.name() {
-        sequence::kill(parts, within).err().unwrap_or_default()
+        end(parts, within, Ending::Kill).err().unwrap_or_default()
     } else if event == Hook::Status.name() {
         let (state, lines) = sequence::status(parts);
         lines.iter().for_each(print);

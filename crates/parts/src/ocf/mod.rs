@@ -3,11 +3,12 @@
 //! An agent's output is used for the error message when it fails. On success it is discarded, because agents log every
 //! call.
 
-use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::program::{PATH, RunOutput, last_lines, now, run};
@@ -60,7 +61,7 @@ mod code {
 }
 
 /// An agent with its parameters.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Ocf {
     provider: String,
     name: String,
@@ -68,15 +69,15 @@ pub struct Ocf {
     instance: String,
     pace: Option<Pace>,
     /// The agent's metadata, cached because some agents take a second to print it.
-    metadata: OnceCell<Result<Metadata, String>>,
+    metadata: OnceLock<Result<Metadata, String>>,
     /// The exit code and the error of `validate-all`, once it was run. `None` inside: it passed.
-    validation: OnceCell<Option<(Option<i32>, String)>>,
+    validation: OnceLock<Option<(Option<i32>, String)>>,
     /// A stop may put a clean shutdown before its deadline, because a retry can follow.
     is_stop_planned: bool,
     /// See [`Part::refusal`].
-    refusal: RefCell<Option<String>>,
+    refusal: Mutex<Option<String>>,
     /// See [`Part::stop_was_interrupted`].
-    stop_was_interrupted: Cell<bool>,
+    stop_was_interrupted: AtomicBool,
 }
 
 impl Ocf {
@@ -115,11 +116,11 @@ impl Ocf {
             parameters,
             instance: instance(resource, number),
             pace: None,
-            metadata: OnceCell::new(),
-            validation: OnceCell::new(),
+            metadata: OnceLock::new(),
+            validation: OnceLock::new(),
             is_stop_planned: false,
-            refusal: RefCell::default(),
-            stop_was_interrupted: Cell::new(false),
+            refusal: Mutex::default(),
+            stop_was_interrupted: AtomicBool::new(false),
         })
     }
 
@@ -314,11 +315,11 @@ impl Part for Ocf {
     }
 
     fn refusal(&self) -> Option<String> {
-        self.refusal.borrow().clone()
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn stop_was_interrupted(&self) -> bool {
-        self.stop_was_interrupted.get()
+        self.stop_was_interrupted.load(Ordering::Relaxed)
     }
 
     /// Long enough that the agent's own share is what it advises.
@@ -347,8 +348,9 @@ impl Part for Ocf {
         let result = self.change_state("stop", &[("OCF_RESKEY_CRM_meta_timeout", &timeout)], Some(left))?;
         let is_refused =
             matches!(exit_code(&result), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
-        self.stop_was_interrupted.set(exit_code(&result).is_none());
-        self.refusal.replace(is_refused.then(|| self.failure("stop", &result)));
+        self.stop_was_interrupted.store(exit_code(&result).is_none(), Ordering::Relaxed);
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) =
+            is_refused.then(|| self.failure("stop", &result));
         match exit_code(&result) {
             Some(code::SUCCESS | code::NOT_RUNNING) => Ok(()),
             // Its files may be on a disk that another node has now.

@@ -18,6 +18,7 @@ use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 use self::cluster::Cluster;
 use self::driver::Driver;
 use self::instance::Instance;
+use self::writer::Writer;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
@@ -51,6 +52,7 @@ mod torn_record;
 mod unchanged;
 mod upkeep;
 mod wal;
+mod writer;
 
 /// A PostgreSQL server as a part. The part is running while the server is writable.
 #[derive(Clone, Debug)]
@@ -113,19 +115,38 @@ impl Part for Postgresql {
     }
 
     fn start(&self) -> Result<(), String> {
+        if let Some(writer) = self.act(|instance| Ok(Writer::find(instance)))? {
+            writer.note(&self.directory);
+        }
         self.act(hooks::promote)
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn stop(&self, within: Duration) -> Result<(), String> {
-        if self.is_absent() { Ok(()) } else { self.act(|instance| hooks::stop(instance, within)) }
+        let has_ended = Writer::is_noted_and(&self.directory, Writer::has_ended);
+        if has_ended || self.is_absent() { Ok(()) } else { self.act(|instance| hooks::stop(instance, within)) }
     }
 
     fn kill(&self, within: Duration) -> Result<(), String> {
-        if self.is_absent() { Ok(()) } else { self.act(|instance| hooks::kill(instance, within)) }
+        let has_ended = Writer::is_noted_and(&self.directory, |writer| writer.kill(within));
+        if has_ended || self.is_absent() { Ok(()) } else { self.act(|instance| hooks::kill(instance, within)) }
     }
 
     fn status(&self) -> PartState {
-        if self.is_absent() { PartState::Stopped } else { self.act(hooks::status).unwrap_or_else(PartState::Unclear) }
+        if Writer::is_noted_and(&self.directory, Writer::is_stuck) || self.is_absent() {
+            return PartState::Stopped;
+        }
+        let found = self.act(|instance| Ok((Writer::find(instance), hooks::status(instance))));
+        let (server, state) = found.unwrap_or_else(|why| (None, Err(why)));
+        match server {
+            Some(_) if state == Ok(PartState::Stopped) => Writer::forget(&self.directory),
+            Some(writer) => writer.note(&self.directory),
+            None => {}
+        }
+        state.unwrap_or_else(PartState::Unclear)
     }
 }
 

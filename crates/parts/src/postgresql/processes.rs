@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
 
 use super::control::Control;
 use super::files;
@@ -35,7 +36,7 @@ pub(super) struct Postmaster {
 impl Postmaster {
     /// The running postmaster.
     pub(super) fn find(instance: &Instance) -> Option<Self> {
-        Self::recorded(instance).filter(|postmaster| is_of_server(instance, postmaster.pid))
+        Self::recorded(instance).filter(|postmaster| Server::of(instance).has(postmaster.pid))
     }
 
     fn recorded(instance: &Instance) -> Option<Self> {
@@ -58,9 +59,7 @@ impl Postmaster {
 
     /// Kills the postmaster and the children that the kernel lists for it.
     pub(super) fn kill(&self) {
-        let children = files::text(&proc_file(self.pid, &format!("task/{}/children", self.pid)));
-        signal(&[self.pid], Signal::KILL);
-        signal(&children.split_whitespace().filter_map(parse_pid).collect::<Vec<_>>(), Signal::KILL);
+        kill_with_children(self.pid);
     }
 
     /// Requests a fast shutdown.
@@ -83,7 +82,7 @@ pub(super) fn may_write(instance: &Instance) -> bool {
 
 /// All processes of the server.
 pub(super) fn of_server(instance: &Instance) -> Result<Vec<Pid>, String> {
-    matching(|pid| is_of_server(instance, pid))
+    Server::of(instance).processes()
 }
 
 /// All processes of the server, unless it is a standby.
@@ -135,11 +134,41 @@ fn matching(wanted: impl Fn(Pid) -> bool) -> Result<Vec<Pid>, String> {
     Ok(all.flatten().filter_map(|entry| parse_pid(entry.file_name().to_str()?)).filter(|pid| wanted(*pid)).collect())
 }
 
-fn is_of_server(instance: &Instance, pid: Pid) -> bool {
-    fs::metadata(proc_file(pid, "")).is_ok_and(|process| process.uid() == instance.account.uid)
-        && (links_to(pid, "fd/0", &instance.server_input())
-            || (links_to(pid, "cwd", &instance.data) && is_postgres(pid)))
-        && is_on_this_host(pid)
+/// The marks by which a server's processes are recognized without reading its disk.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Server {
+    pub(super) uid: u32,
+    data: PathBuf,
+    input: PathBuf,
+}
+
+impl Server {
+    pub(super) fn of(instance: &Instance) -> Self {
+        Self { uid: instance.account.uid, data: instance.data.clone(), input: instance.server_input() }
+    }
+
+    pub(super) fn has(&self, pid: Pid) -> bool {
+        fs::metadata(proc_file(pid, "")).is_ok_and(|process| process.uid() == self.uid)
+            && (links_to(pid, "fd/0", &self.input) || (links_to(pid, "cwd", &self.data) && is_postgres(pid)))
+            && is_on_this_host(pid)
+    }
+
+    pub(super) fn processes(&self) -> Result<Vec<Pid>, String> {
+        matching(|pid| self.has(pid))
+    }
+}
+
+pub(super) fn kill_with_children(pid: Pid) {
+    let children = files::text(&proc_file(pid, &format!("task/{pid}/children")));
+    signal(&[pid], Signal::KILL);
+    signal(&children.split_whitespace().filter_map(parse_pid).collect::<Vec<_>>(), Signal::KILL);
+}
+
+/// Whether a process has exited or has a pending SIGKILL. It then never leaves the kernel again.
+pub(super) fn is_killed(pid: Pid) -> bool {
+    let status = files::text(&proc_file(pid, "status"));
+    let pending = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
+    pending.is_some_and(|mask| mask & (1 << (Signal::KILL.as_raw() - 1)) != 0) || !proc_file(pid, "").exists()
 }
 
 /// A process in a container may have the same paths and user. A sandboxed unit differs only in its mounts.

@@ -255,6 +255,10 @@ impl Part for Process {
         Err(why)
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn stop(&self, within: Duration) -> Result<(), String> {
         let began = now();
         let Some(record) = self.record_file.find()? else { return Ok(()) };

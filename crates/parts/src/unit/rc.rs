@@ -62,6 +62,10 @@ impl Part for RcService {
         }
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn stop(&self, within: Duration) -> Result<(), String> {
         let [graceful, end, last_check] = stop_deadlines(within);
         if self.status() == PartState::Stopped {

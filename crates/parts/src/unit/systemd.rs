@@ -179,6 +179,10 @@ impl Part for Systemd {
         }
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn stop(&self, within: Duration) -> Result<(), String> {
         let [graceful, end, last_check] = stop_deadlines(within);
         let guard = self.guard()?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
+use hastmon_parts::ending::{Ending, end};
 use hastmon_parts::exec::Script;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Ocf;
@@ -141,7 +142,7 @@ fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
     assert_eq!(sequence::status(&parts).0, PartState::Stopped);
     assert_eq!(sequence::stop(&parts, STOP_TIMEOUT), Ok(()), "there was nothing to stop");
     sequence::start(&parts, STOP_TIMEOUT).unwrap();
-    assert!(sequence::kill(&parts, STOP_TIMEOUT).is_err(), "it does not know kill");
+    assert!(end(&parts, STOP_TIMEOUT, Ending::Kill).is_err(), "it does not know kill");
     assert!(matches!(sequence::status(&parts).0, PartState::Unclear(_)));
     stack.set("script.stop", "");
     assert_eq!((sequence::stop(&parts, STOP_TIMEOUT), sequence::status(&parts).0), (Ok(()), PartState::Stopped));

@@ -4,6 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use hastmon_core::config::StopDefaults;
+use hastmon_parts::ending::{Ending, end};
 use hastmon_parts::sequence::{self, Named};
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
@@ -36,7 +37,11 @@ impl StopOptions {
 
 /// Stops all parts, which share `within`. If agents set their own limits, each other part gets `within` for itself.
 pub(super) fn stop(parts: &[Named], within: Duration, options: StopOptions) -> Result<(), Vec<String>> {
-    let Some(least) = options.defaults.least_for_agent else { return sequence::stop(parts, within) };
+    let Some(least) = options.defaults.least_for_agent else {
+        // A stop without options is a test run, or comes from a worker of an earlier release.
+        let is_urgent = !options.is_planned && std::env::var_os(VARIABLE).is_some();
+        return end(parts, within, if is_urgent { Ending::Urgent } else { Ending::Planned });
+    };
     let limit = |named: &Named| named.part.advised_stop().map_or(within, |advised| advised.max(least));
     let limits: Vec<Duration> = parts.iter().map(limit).collect();
     abort_after(limits.iter().fold(REPORT_TIME, |sum, limit| sum.saturating_add(*limit)));
