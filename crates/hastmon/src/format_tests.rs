@@ -1,4 +1,4 @@
-//! Checks that the formats of the last release are still read and still written. The samples are in `tests/golden`.
+//! Checks that the formats of the releases are still read and still written. The samples are in `tests/golden`.
 //!
 //! Many formats are derived from Rust names, so a rename can break them without any compiler error. Additions pass
 //! these tests.

@@ -10,6 +10,8 @@ use hastmon_core::worker::leftover::Leftover;
 use serde_json::Value;
 
 use super::assert_rewritten;
+use crate::config_file::install::Installation;
+use crate::config_file::snapshot::Snapshot;
 use crate::worker::offline_events;
 
 /// The time of day for the samples of pauses: after their start and before their end.
@@ -26,6 +28,13 @@ fn rewrite_offline_events(old: &str) -> Option<String> {
     Some(new.replace(&time(&new)?, &time(old)?))
 }
 
+/// Splits a saved configuration into its files, as a rollback does, and saves those again.
+fn rewrite_snapshot(old: &str) -> Option<String> {
+    let directory = tempfile::tempdir().unwrap();
+    let (_, files) = Installation::new(&directory.path().join("hastmon.conf"), &Snapshot::from_text(old)).ok()?;
+    (files.sources().count() > 1).then(|| Snapshot::of(&files).text().to_owned())
+}
+
 #[test]
 fn released_files_are_read_and_written() {
     assert_rewritten("files.txt", |name, old| {
@@ -37,6 +46,7 @@ fn released_files_are_read_and_written() {
             "roles" => SavedRoles::from_text(old).and_then(|roles| roles.to_text()),
             "names" => DnsCache::from_text(old).map(|names| names.to_text()),
             "offline_events" => rewrite_offline_events(old),
+            "config_previous" => rewrite_snapshot(old),
             _ => None,
         };
         new.map(Value::from).ok_or_else(|| "refused".to_owned())

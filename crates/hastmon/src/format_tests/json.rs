@@ -1,14 +1,18 @@
-//! JSON between the daemon, its workers and its helper processes, and in the history. The samples have every variant
-//! and every field.
+//! JSON between the daemon, its workers and its helper processes, in calls between nodes, and in the history. The
+//! samples have every variant and every field.
 
-use hastmon_core::config::{Config, Part};
+use hastmon_core::config::{Config, FenceAgent, Part};
 use hastmon_core::event::Event;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::assert_rewritten;
-use crate::helper::{fork_server, status_runner, watchdog_feeder};
+use crate::cluster::apply;
+use crate::cluster::call::CallError;
+use crate::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
+use crate::cluster::view::ClusterView;
+use crate::helper::{fork_server, replica, status_runner, watchdog_feeder};
 use crate::{history, ipc};
 
 fn read<T: DeserializeOwned>(old: &Value) -> Result<T, String> {
@@ -48,6 +52,19 @@ fn released_json_is_read_and_written() {
         "watchdog_setup" => rewrite::<watchdog_feeder::FeederSetup>(old),
         "watchdog_armed" => rewrite::<watchdog_feeder::Armed>(old),
         "to_watchdog_feeder" => rewrite::<watchdog_feeder::FeederMessage>(old),
+        "replica_setup" => rewrite::<replica::HelperSetup>(old),
+        "replica_goal" => rewrite::<hastmon_replica::Goal>(old),
+        "replica_report" => rewrite::<hastmon_replica::Report>(old),
+        "to_probes" => rewrite::<hastmon_probes::Request>(old),
+        "from_probes" => rewrite::<hastmon_probes::Report>(old),
+        "fence_agent" => rewrite::<FenceAgent>(old),
+        "apply_step" => rewrite::<apply::Step>(old),
+        "apply_report" => rewrite::<apply::Report>(old),
+        "call_error" => rewrite::<CallError>(old),
+        "history_query" => rewrite::<HistoryQuery>(old),
+        "history_excerpt" => rewrite::<Excerpt>(old),
+        "merged_history" => rewrite::<MergedHistory>(old),
+        "cluster_view" => rewrite::<ClusterView>(old),
         _ => Err("unknown kind of sample".to_owned()),
     });
 }

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{assert_rewritten, samples};
+use crate::cluster::{apply, call};
 use crate::ctl::view;
 
 fn typed<T: DeserializeOwned>(value: &Value) -> T {
@@ -84,6 +85,8 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
         "explain_reply" => ExplainReply::decode(old)?.encode(),
         "role_reply" => RoleReply::decode(old)?.encode(),
         "status_reply" => StatusReply::decode(old)?.encode(),
+        "apply_request" => apply::request(call::json_of(old)?, apply::files(old).as_ref()),
+        "call_error" => call::CallError::decode(old).ok_or("refused")?.encode(),
         _ => return Err("unknown kind of sample".into()),
     })
 }

@@ -9,16 +9,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// The commit of the last release.
-const RELEASE: &str = "53ab386";
+/// The commits of the pinned releases, oldest first. Each directory has only the lines that its release has added.
+const RELEASES: [&str; 2] = ["53ab386", "9fd4a59"];
 
-/// The lines of a golden file, without comments.
+/// The lines of a golden file in all releases, without comments.
 pub(crate) fn lines(file: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(RELEASE).join(file);
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let lines: Vec<String> = text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
-    assert!(!lines.is_empty(), "{} is empty", path.display());
-    lines
+    let read = |release| {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release).join(file);
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        assert!(text.ends_with('\n'), "{} is empty or incomplete", path.display());
+        text
+    };
+    RELEASES.map(read).concat().lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// Writes the lines that the current build produces, if that was requested.
