@@ -24,13 +24,13 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// The pages that need systemd and a real power loss. packaging/tutorial and packaging/migration run their commands.
+/// The pages that need systemd and a real power loss. tests/tutorial and tests/migration run their commands.
 const TUTORIAL_PAGES: [&str; 4] =
     ["docs/tutorial.md", "docs/migrating.md", "docs/shared-witness.md", "docs/postgresql.md"];
 
 /// The prefixes of commands that are not run here, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 1] =
-    [("hastmonctl upgrade", "it takes systemd: packaging/check runs it on hosts that have it")];
+    [("hastmonctl upgrade", "it takes systemd: tests/packages runs it on hosts that have it")];
 
 /// Read-only commands, which are repeated until their output matches the page.
 const READ_ONLY_COMMANDS: [&str; 5] =

@@ -9,7 +9,7 @@
 #   - A read-only command is repeated until its output matches, for as long as a reader would wait.
 # The lines `(pull the plug of a)` and `(switch a on again)` power the host off and on.
 export HASTMON_HOSTS=${HASTMON_HOSTS:-/tmp/hastmon-hosts}
-hosts=packaging/hosts
+hosts=tests/hosts
 nodes='a b w'
 backups=/var/lib/pgbackrest
 declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3)
