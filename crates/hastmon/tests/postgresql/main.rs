@@ -20,6 +20,7 @@ mod support {
     pub(crate) mod command;
     pub(crate) mod hosts;
     pub(crate) mod process;
+    pub(crate) mod released;
     pub(crate) mod time;
 }
 mod clients;
@@ -29,6 +30,7 @@ mod haproxy;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;
+mod released;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

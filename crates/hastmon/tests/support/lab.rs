@@ -115,6 +115,8 @@ pub(crate) struct Lab {
     daemons: RefCell<BTreeMap<String, Child>>,
     /// The nodes whose daemons are started with the lease.
     with_lease: RefCell<BTreeSet<String>>,
+    /// The program of the next daemon.
+    program: RefCell<PathBuf>,
     allow_overlap: Cell<bool>,
 }
 
@@ -124,8 +126,16 @@ impl Lab {
         let dir = tempfile::Builder::new().prefix("hm").tempdir_in("/tmp").unwrap();
         let with_lease = if plan.lease { plan.nodes.iter().cloned().collect() } else { BTreeSet::new() };
         let with_lease = RefCell::new(with_lease);
-        let lab =
-            Lab { dir, plan, network, net, daemons: RefCell::default(), with_lease, allow_overlap: Cell::new(false) };
+        let lab = Lab {
+            dir,
+            plan,
+            network,
+            net,
+            daemons: RefCell::default(),
+            with_lease,
+            program: hastmon().into(),
+            allow_overlap: Cell::new(false),
+        };
         fs::write(lab.dir().join("events"), "").unwrap();
         for node in &lab.plan.nodes {
             let dir = lab.node_dir(node);
@@ -265,12 +275,12 @@ impl Lab {
                 command
                     .args(["--mount", "sh", "-c", &format!("{MOUNT_NAME_FILES}; exec \"$@\"")])
                     .arg(self.dir())
-                    .arg(hastmon())
+                    .arg(&*self.program.borrow())
                     .args(["-n", node]);
                 command
             }
             LabNetwork::Loopback(_) => {
-                let mut command = Command::new(hastmon());
+                let mut command = Command::new(&*self.program.borrow());
                 command.args(["-n", node]);
                 command
             }
@@ -280,7 +290,7 @@ impl Lab {
                 let names = if self.plan.private_dns { MOUNT_NAME_FILES } else { ":" };
                 let script = format!("{names}; hostname \"$1\" && shift && exec \"$@\"");
                 command.args(["--uts", "sh", "-c", &script]).arg(self.dir());
-                command.arg(format!("{node}.lab.example")).arg(hastmon());
+                command.arg(format!("{node}.lab.example")).arg(&*self.program.borrow());
                 command
             }
         };
@@ -325,6 +335,13 @@ impl Lab {
         });
     }
 
+    /// Like `start`, but with another program, such as that of a release.
+    pub(crate) fn start_program(&self, node: &str, program: &Path) {
+        let usual = self.program.replace(program.to_owned());
+        self.start(node);
+        self.program.replace(usual);
+    }
+
     /// Sets whether a node's daemon uses the lease or protocol 0 from its next start.
     pub(crate) fn set_lease(&self, node: &str, lease: bool) {
         let mut with_lease = self.with_lease.borrow_mut();
@@ -334,6 +351,14 @@ impl Lab {
     /// Starts all daemons.
     pub(crate) fn start_all(&self) {
         self.nodes().for_each(|node| self.start(node));
+    }
+
+    /// Starts all daemons of a cluster that elects its primary. The other candidates start after `primary` has won.
+    pub(crate) fn start_with_primary(&self, primary: &str) {
+        let (first, rest): (Vec<_>, Vec<_>) = self.nodes().partition(|node| *node == primary || is_witness(node));
+        first.iter().for_each(|node| self.start(node));
+        self.wait_runs(primary);
+        rest.iter().for_each(|node| self.start(node));
     }
 
     /// Whether the node's daemon is running.
@@ -532,6 +557,11 @@ impl Lab {
         let new = path.with_extension("new");
         fs::write(&new, format!("{shell}\n")).unwrap();
         fs::rename(new, path).unwrap();
+    }
+
+    /// Makes a node's hook wait until `clear_before` is called.
+    pub(crate) fn block_hook(&self, node: &str, event: &str) {
+        self.before_hook(node, event, "while [ -e \"$dir/before/$event\" ]; do sleep 0.05; done");
     }
 
     /// Configures a fence script with this shell text on all nodes, and adds `lines` to the resource. Call this before

@@ -9,6 +9,7 @@
 //! - `terminal`, `picture`: a pseudo-terminal that a test can read and type on, and its rendering as SVG
 //! - `web`: nginx on separate hosts, with a floating address and a client
 //! - `replicated`, `redis`: a replicated resource with a writing client; real Redis servers for it
+//! - `released`: the programs of earlier releases, and the orders that an upgrade must keep
 //! - `process`, `time`: `/proc`, the clock and waiting
 //!
 //! These modules use none of the daemon's code, so that a bug there is not repeated here.
@@ -23,6 +24,7 @@ pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod recorded;
 pub(crate) mod redis;
+pub(crate) mod released;
 pub(crate) mod replicated;
 pub(crate) mod status;
 pub(crate) mod terminal;

@@ -16,6 +16,8 @@ mod command_line;
 #[cfg(test)]
 mod container;
 #[cfg(test)]
+mod defaults;
+#[cfg(test)]
 mod docs;
 #[cfg(test)]
 mod drill;
@@ -70,6 +72,8 @@ mod programs;
 mod realtime;
 #[cfg(test)]
 mod redis;
+#[cfg(test)]
+mod released;
 #[cfg(test)]
 mod reload;
 #[cfg(test)]

@@ -6,10 +6,10 @@ use hastmon_core::pause::PauseRecord;
 use hastmon_core::restriction::{Restriction, Scope};
 use serde_json::Value;
 
-use super::released::program_of;
 use crate::support::lab::{self, Lab};
 use crate::support::plan::Plan;
 use crate::support::redis;
+use crate::support::released::program_of;
 use crate::support::replicated::{Writer, assert_stored};
 use crate::support::terminal::Terminal;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};

@@ -1,4 +1,4 @@
-//! Upgrades from the last release, 53ab386, whose workers can be adopted, and clusters that mix it with the current
+//! Upgrades from the release 53ab386, whose workers can be adopted, and clusters that mix it with the current
 //! build.
 
 use std::fs;
@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 
-use super::released::program_of;
 use super::{plan, wait_field};
 use crate::support::hosts;
 use crate::support::lab::Lab;
 use crate::support::process;
+use crate::support::released::program_of;
 use crate::support::time::{assert_stays, wait_for, wait_some};
 
 const RELEASE: &str = "53ab386";

@@ -7,18 +7,10 @@ use std::process::Command;
 use super::{plan, wait_field};
 use crate::support::command::run;
 use crate::support::lab::Lab;
+use crate::support::released::program_of;
 use crate::support::time::{assert_stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
-
-/// The path of a program of the release with this commit.
-pub(super) fn program_of(release: &str, program: &str) -> PathBuf {
-    let directory =
-        std::env::var("HASTMON_TEST_RELEASED").expect("HASTMON_TEST_RELEASED: the output of tests/released");
-    let path = PathBuf::from(directory).join(release).join(program);
-    assert!(path.exists(), "{} is not there", path.display());
-    path
-}
 
 fn released(program: &str) -> PathBuf {
     program_of("4d2dd63", program)
@@ -27,8 +19,7 @@ fn released(program: &str) -> PathBuf {
 /// Starts a node's daemon from the last release or from the current build.
 fn start(lab: &Lab, node: &str, is_old: bool) {
     if is_old {
-        let program = released("hastmon");
-        lab.start_under(node, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
+        lab.start_program(node, &released("hastmon"));
     } else {
         lab.start(node);
     }
