@@ -1,7 +1,6 @@
 //! Tests of `hastmonctl drill`, and of the switchover to the requesting node that it uses to bring the resource back.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -9,7 +8,7 @@ use serde_json::Value;
 use crate::support::command::{Output, run};
 use crate::support::lab::{Lab, hastmonctl};
 use crate::support::plan::Plan;
-use crate::support::time::{now_ns, pause, wait_for};
+use crate::support::time::{now_ns, wait_for};
 
 const REFUSED: i32 = 1;
 const USAGE: i32 = 64;
@@ -163,15 +162,15 @@ fn switchover_to_a_node_whose_starts_failed_earlier_works_at_once() {
 #[test]
 fn interrupted_drill_first_brings_the_resource_back() {
     let lab = plan().set("lease", "10").set("stop_timeout", "10").loopback();
-    lab.before_hook("a", "stop", "sleep 2");
+    lab.block_hook("a", "stop");
     let lab = running(lab);
-    // After another heartbeat, b is known to be ready.
-    pause(Duration::from_secs(2));
+    wait_for("a knows that b is ready", || lab.ctl("a", &["status", "--probe"]).code == 0);
     let mut drill = Command::new(hastmonctl());
     drill.args(["drill", "--node", "a", "-y", "-n", "5", "-c"]).arg(lab.config()).arg("res");
     let drill = drill.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     lab.wait_call("a", "stop res", 1);
     kill_process(Pid::from_raw(i32::try_from(drill.id()).unwrap()).unwrap(), Signal::INT).unwrap();
+    lab.clear_before("a", "stop");
     let output = drill.wait_with_output().unwrap();
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(REFUSED), "{stdout}{stderr}");

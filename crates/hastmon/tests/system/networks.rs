@@ -42,8 +42,7 @@ fn cluster(heartbeat: &str) -> Option<Lab> {
     let lab = Plan::new(&NODES).lease().hosts()?;
     lab.hosts().add_network(SECOND);
     lab.write_config(&config(&lab, heartbeat, true));
-    lab.start_all();
-    lab.wait_runs("a");
+    lab.start_with_primary("a");
     wait_healthy(&lab);
     Some(lab)
 }
@@ -130,8 +129,7 @@ fn second_network_is_added_and_removed_by_reloads_without_interruption() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
     lab.hosts().add_network(SECOND);
     lab.write_config(&config(&lab, "1s", false));
-    lab.start_all();
-    lab.wait_runs("a");
+    lab.start_with_primary("a");
     wait_healthy(&lab);
     for both in [true, false] {
         lab.write_config(&config(&lab, "1s", both));
@@ -175,8 +173,7 @@ fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
         |text: String, node| text.replace(&format!(" {node} {} ", lab.ip(node)), &format!(" {node} {node}.test "));
     lab.write_config(&NODES.into_iter().fold(config(&lab, "1", true), by_name));
     lab.write_names(&NODES.map(|node| format!("{} {node}.test\n", lab.ip(node))).concat(), "");
-    lab.start_all();
-    lab.wait_runs("a");
+    lab.start_with_primary("a");
     wait_healthy(&lab);
     assert_eq!(
         crate::support::command::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code,
@@ -191,8 +188,7 @@ fn failover_works_on_a_network_that_drops_large_packets() {
     let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
     lab.hosts().drop_larger_than(1280);
     lab.write_config(&config(&lab, "1s", false));
-    lab.start_all();
-    lab.wait_runs("a");
+    lab.start_with_primary("a");
     wait_healthy(&lab);
     lab.hosts().isolate("a");
     lab.wait_runs("b");

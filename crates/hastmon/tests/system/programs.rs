@@ -372,7 +372,7 @@ fn killed_program_is_restarted_at_once_regardless_of_the_heartbeat() {
             signal(before, Signal::KILL);
             while cluster.runs(node).is_none_or(|now| now == before) {
                 assert!(now_ns() - killed < 60_000_000_000, "it does not run again");
-                std::thread::yield_now();
+                pause(Duration::from_millis(5));
             }
             now_ns() - killed
         })

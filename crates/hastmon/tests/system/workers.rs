@@ -192,7 +192,7 @@ fn nothing_is_left_after_a_daemon_is_killed() {
 /// when they continue. The kernel sends SIGHUP and SIGCONT to suspended processes whose parent dies.
 fn kill_while_workers_suspended(lab: &Lab, node: &str, meanwhile: impl FnOnce()) {
     let workers = lab.started(node);
-    workers.iter().for_each(|worker| process::signal(*worker, Signal::STOP));
+    workers.iter().for_each(|worker| process::freeze(*worker));
     meanwhile();
     pause(Duration::from_millis(1200));
     lab.kill(node);

@@ -47,8 +47,9 @@ fn check_failed_fencing(shell: &str, lines: &str, expected: &str) {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.set_fence_script(shell, lines);
     lab.run_standard();
-    lab.power_off("a");
+    // Take the time first, because the renewals end before all processes are dead.
     let dead = now_ns();
+    lab.power_off("a");
     wait_line(&lab, "b", &["[ERROR]", "the fence script did not turn a off", expected]);
     let up = lab.wait_after(dead, "b", "up res");
     // The last renewal was at most one heartbeat before the power loss.

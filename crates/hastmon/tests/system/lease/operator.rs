@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{cluster, epoch, plan, wait_field, wait_line};
 use crate::support::command::Output;
 use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{assert_stays, now_ns, pause, wait_for};
+use crate::support::time::{assert_stays, now_ns, wait_for};
 
 fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     lab.ctl(node, &[&["switchover"], arguments].concat())
@@ -24,10 +24,11 @@ fn node_cut_off_from_the_primary_reports_where_the_resource_may_run() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
     lab.hosts().cut("a", "b");
-    // By then the vote of b has expired, while that of w is still being renewed.
-    pause(Duration::from_secs(10));
-    let status = lab.ctl("b", &["status", "--json"]).stdout;
-    assert!(status.contains("may run on a, which last held the lease and is now silent"), "{status}");
+    // The vote of w is still being renewed.
+    wait_for("the vote of b has expired", || !lab.res("b").field("lease").contains("held by node a"));
+    wait_for("b says where it may run", || {
+        lab.ctl("b", &["status", "--json"]).stdout.contains("may run on a, which last held the lease and is now silent")
+    });
     assert_eq!((lab.running("a"), lab.running("b")), (1, 0));
 }
 
@@ -100,16 +101,15 @@ fn resource_returns_when_its_start_on_the_target_fails() {
 #[test]
 fn second_switchover_is_refused_while_one_is_running() {
     let lab = plan(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "10").loopback();
-    lab.before_hook("a", "stop", "sleep 3");
+    lab.block_hook("a", "stop");
     lab.run_standard();
-    lab.wait_status("b", "secondary", "stopped");
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    pause(Duration::from_secs(2));
+    wait_for("a knows that b is ready", || lab.ctl("a", &["status", "--probe"]).code == 0);
     let mut first = Command::new(hastmonctl());
     first.args(["switchover", "-n", "a", "-c"]).arg(lab.config()).args(["res", "b"]);
     let mut first = first.stdout(Stdio::null()).spawn().unwrap();
     lab.wait_call("a", "stop res", 1);
     assert_refused(&lab, "a", &["res"], "another switchover is under way");
+    lab.clear_before("a", "stop");
     assert!(first.wait().unwrap().success());
     lab.wait_status("b", "primary", "run");
 }
