@@ -69,7 +69,9 @@ mod run {
     fn arguments() -> Option<Arguments> {
         let args: Vec<String> = std::env::args().skip(1).collect();
         if args.iter().any(|arg| arg == "--list") {
-            println!("endurance: test");
+            if !args.iter().any(|arg| arg == "--ignored") {
+                println!("endurance: test");
+            }
             return None;
         }
         let is_filter = |arg: &&String| !arg.starts_with('-');
@@ -82,6 +84,7 @@ mod run {
         };
         let span = value("--minutes").map_or(DEFAULT_DURATION, |minutes| Duration::from_secs_f64(minutes * 60.0));
         let seed = args.iter().position(|arg| arg == "--seed").and_then(|at| args.get(at + 1));
+        let seed = seed.cloned().or_else(|| std::env::var("HASTMON_TEST_SEED").ok());
         let seed = seed.map_or_else(|| now_ns() % 1_000_000, |seed| seed.parse().expect("--seed needs a whole number"));
         Some(Arguments { span, seed })
     }

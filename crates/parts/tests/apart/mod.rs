@@ -29,7 +29,7 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
     for line in text.lines().filter(|line| line.contains("NOT CHECKED")) {
         writeln!(std::io::stderr(), "{line}").unwrap();
     }
-    // The prefix keeps tests/run from counting the inner result lines.
+    // The prefix sets the inner result lines apart.
     text.lines().for_each(|line| println!("| {line}"));
     assert!(output.status.success(), "{test} has failed in its namespaces");
     assert!(text.contains("1 passed"), "{test} was not found by its name");

@@ -157,13 +157,13 @@ fn all_cuts_of_five() -> Vec<Cut> {
     (1..1 << pairs.len()).map(cut).collect()
 }
 
-/// A sample of at most `most` cuts that differs from run to run, or all cuts if the environment variable asks for that.
+/// A sample of at most `most` cuts that depends on `HASTMON_TEST_SEED`, or all cuts if the environment variable asks for that.
 fn sample(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
     if std::env::var_os(ALL_CUTS_VAR).is_some_and(|value| value == "1") || cuts.len() <= most {
         return cuts;
     }
     let step = cuts.len().div_ceil(most);
-    let first = usize::try_from(std::process::id()).unwrap() % step;
+    let first = std::env::var("HASTMON_TEST_SEED").map_or(0, |seed| seed.parse::<usize>().unwrap()) % step;
     println!("every {step}th of {} cuts, from number {first} on; {ALL_CUTS_VAR}=1 takes all", cuts.len());
     cuts.into_iter().skip(first).step_by(step).collect()
 }

@@ -101,13 +101,6 @@ fn apply(lab: &Lab, node: &str, wanted: &str) -> String {
     output
 }
 
-/// Whether the test can act as another user.
-fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    assert!(is_root || std::env::var_os("HASTMON_SKIP_NETNS").is_some(), "run as root, or set HASTMON_SKIP_NETNS=1");
-    is_root
-}
-
 #[test]
 fn included_resource_is_added_everywhere_and_a_rollback_removes_it() {
     let lab = cluster();
@@ -226,7 +219,7 @@ fn node_is_added_and_removed_without_an_interruption() {
 
 #[test]
 fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
-    if !is_root() {
+    if crate::support::hosts::are_skipped() {
         return;
     }
     let lab = prepare();
@@ -259,7 +252,7 @@ fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
 
 #[test]
 fn control_group_may_read_and_change_nothing() {
-    if !is_root() {
+    if crate::support::hosts::are_skipped() {
         return;
     }
     let lab = cluster();
