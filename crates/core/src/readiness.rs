@@ -116,6 +116,8 @@ pub struct Readiness {
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,
+    /// The node ran the resource as primary, must stop it, and has not confirmed that yet.
+    pub is_unstopped: bool,
     /// The probes that run on the node.
     pub probes: Vec<ProbeReport>,
     /// A check has failed on the node recently.

@@ -29,6 +29,7 @@ use crate::worker::protocol::{Permit, WorkerCommand, WorkerEvent, WorkerReport};
 
 pub(crate) mod action;
 mod addresses;
+pub(crate) mod failed_stop;
 mod handover;
 mod hooks;
 pub(crate) mod setup;
@@ -91,6 +92,7 @@ pub struct RoleMachine {
     request_handover_until: Option<Instant>,
     /// Until this time, the shutdown waits for connections that are still being established.
     await_connects_until: Option<Instant>,
+    stop_retry: failed_stop::StopRetry,
 }
 
 #[derive(Debug)]
@@ -172,6 +174,8 @@ impl RoleMachine {
             await_pins_until: None,
             // A witness stops nothing, so it would wait forever for the stop.
             must_stop: role != Role::Witness && lease.as_ref().is_some_and(|lease_setup| lease_setup.must_stop),
+            is_unstopped: state.is_some_and(|state| state != State::Stopped),
+            is_restarting: false,
             is_handing_over: false,
             next_session: 1,
             complaints: Complaints::default(),
@@ -204,6 +208,7 @@ impl RoleMachine {
             pending_handover: None,
             request_handover_until: None,
             await_connects_until: None,
+            stop_retry: failed_stop::StopRetry::default(),
         })
     }
 
@@ -318,7 +323,18 @@ impl RoleMachine {
                     _ => None,
                 };
                 let exit_at = ending.hooks_deadline.filter(|_| !self.base.worker.is_critical());
-                [touch, exit_at, self.base.await_pins_until, self.await_connects_until].into_iter().flatten().min()
+                let expiry = self.stop_retry.deadline().and(self.base.worker.permit_expiry());
+                [
+                    touch,
+                    exit_at,
+                    self.stop_retry.deadline(),
+                    expiry,
+                    self.base.await_pins_until,
+                    self.await_connects_until,
+                ]
+                .into_iter()
+                .flatten()
+                .min()
             }
             (None, RoleState::Witness { .. } | RoleState::Init) => None,
             (None, RoleState::Primary(primary)) => Some(primary.next_deadline(&self.base)),
@@ -335,7 +351,10 @@ impl RoleMachine {
     /// Whether heartbeats continue. The lease is renewed until the resource has stopped, so that no other node starts
     /// it in the meantime.
     fn sends_heartbeats(&self) -> bool {
-        self.base.await_pins_until.is_some() || self.base.shutdown.is_none() || self.base.worker.is_stopping()
+        self.base.await_pins_until.is_some()
+            || self.base.shutdown.is_none()
+            || self.base.worker.is_stopping()
+            || self.keeps_lease()
     }
 
     /// Why the machine has ended. `None` until the worker has been ordered to exit.

@@ -413,6 +413,7 @@ impl Worker {
 
     fn on_self_fence_exit(&mut self, exit: Exit, output: Vec<String>) {
         self.is_fencing = false;
+        self.report.events.extend((exit == Exit::Code(0)).then_some(WorkerEvent::Fenced));
         let node = self.setup.node.clone();
         self.event(match exit {
             Exit::Code(0) => Event::Fenced { node },

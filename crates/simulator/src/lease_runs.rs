@@ -314,6 +314,9 @@ pub(crate) fn run_one(
         true => verify_probes(&mut world, &mut generator).err(),
         false => Some(format!("since {:.6}: no node runs the resource without interruption", since.as_secs_f64())),
     };
+    if mode == FaultMode::Covered {
+        crate::failed_stop_runs::inject(&mut world, &generator.voters, beat);
+    }
     let outcome = RunOutcome {
         is_stuck: failure.is_some(),
         violations: world.kernel.violations().into_iter().chain(failure).collect(),

@@ -22,6 +22,7 @@
 mod cluster;
 mod daemon_process;
 mod event_queue;
+mod failed_stop_runs;
 mod fair_runs;
 #[cfg(any(test, feature = "mutations"))]
 mod in_sync_scenarios;
@@ -49,6 +50,8 @@ mod worker_process;
 mod worker_startup;
 mod world;
 
+#[cfg(test)]
+mod failed_stop_tests;
 #[cfg(test)]
 mod failover_tests;
 #[cfg(test)]

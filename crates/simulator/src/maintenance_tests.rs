@@ -321,7 +321,9 @@ fn node_in_role_init_reports_a_failed_stop() {
     apply_in_order(&mut world, [Fault::SetRole(A, Role::Init)]);
     for _ in 0..20 {
         world.run_for(BEAT * 7 / 10);
-        assert_eq!(problems(&mut world, A), "stop has failed, it may still run here\n");
+        assert!(
+            problems(&mut world, A).starts_with("stop has failed, it may still run here\nthis node keeps the lease")
+        );
     }
     set_stop(&mut world, A, Behaviour::Works);
     world.run_for(BEAT * 10);

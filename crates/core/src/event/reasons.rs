@@ -145,10 +145,7 @@ pub enum GiveUpReason {
         to: String,
     },
     /// An operator requested a switchover, but the handover did not happen because `stop` failed.
-    #[error(
-        "stop has failed during the switchover to {to}: the resource may still run here, and {to} starts it when \
-         the votes for this node expire"
-    )]
+    #[error("stop has failed during the switchover to {to}: the resource may still run here")]
     NotStopped {
         /// The target of the switchover.
         to: String,

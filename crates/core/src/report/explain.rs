@@ -111,12 +111,13 @@ pub(crate) fn explain(
         primary: nodes_with(Role::Primary).next(),
     };
     let mut why = match supervisor.role() {
+        _ if supervisor.keeps_lease() => explainer.why_lease_is_kept(),
         _ if supervisor.is_left_running() => explainer.why_left_running(),
         Role::Init => explainer.why_init(),
         Role::Primary => explainer.why_primary(),
         Role::Secondary | Role::Witness => explainer.why_elsewhere(),
     };
-    if supervisor.is_left_running() && supervisor.is_leaving() {
+    if supervisor.keeps_lease() || (supervisor.is_left_running() && supervisor.is_leaving()) {
         return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
     }
     let (name, restrictions) = (explainer.name(), &explainer.detail.restrictions);

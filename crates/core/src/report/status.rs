@@ -317,6 +317,10 @@ fn collect_problems(
         kind: TroubleKind::StopFailed,
         text,
     }));
+    if supervisor.keeps_lease() {
+        let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
+        problems.push(StatusProblem::new(true, text.to_string()));
+    }
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, format!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused.into_iter().chain(problems).chain(stopped).collect();

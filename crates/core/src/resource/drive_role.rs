@@ -25,6 +25,9 @@ impl Supervisor {
     pub(super) fn start_role_machine(&mut self, cx: &mut Context<'_>, id: WorkerId, setup: RoleSetup) {
         let worker_setup = setup.adopted.is_none().then(|| setup.worker_setup());
         let machine = self.current.machine.insert(RoleMachine::new(cx.now, setup));
+        // The other roles begin only after the stop, and would never confirm one.
+        machine.base.is_unstopped |=
+            self.exits.is_unstopped && matches!(machine.role(), Role::Primary | Role::Secondary);
         machine.base.has_passed_test =
             core::mem::take(&mut self.carryover.has_passed_test) && self.role == Role::Primary;
         cx.out.push(match worker_setup {
@@ -110,10 +113,11 @@ impl Supervisor {
         self.leave_steady(cx, None);
         self.check_network(cx);
         let (host, awaits_checks) = (self.host_facts(cx.now), self.start_awaits_checks());
+        let is_restarting = self.role == Role::Primary && !self.leaving && !self.is_settled();
         let check_history = self.check_history();
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
-        machine.base.check_history = check_history;
+        (machine.base.check_history, machine.base.is_restarting) = (check_history, is_restarting);
         let actions = machine.finish_step();
         self.after_role_step(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));
@@ -121,6 +125,10 @@ impl Supervisor {
         let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);
         self.exits.must_stop = state == State::Failed || (self.exits.must_stop && state != State::Stopped && !holds);
         self.exits.spawn_error = None;
+        if self.keeps_lease() {
+            self.postpone_exit(cx.now);
+            self.on_handover_blocked(cx);
+        }
         self.check_election_won(cx);
         self.update_missing_nodes(cx.now);
         self.record_pause(cx);

@@ -21,10 +21,15 @@ use crate::wire::peer::{Hello, PeerMessage};
 impl Supervisor {
     /// Checks whether `node` may open a session for this resource.
     pub(crate) fn may_open_session(&self, node: &str) -> Result<(), String> {
-        if self.leaving {
+        if self.refuses_sessions() {
             return Err(self.why_leaving().to_string());
         }
         self.inbound.may_connect(&self.settings, node)
+    }
+
+    /// A resource that is leaving takes no new sessions, unless the peers must learn that it could not be stopped.
+    fn refuses_sessions(&self) -> bool {
+        self.leaving && !(self.owes_stop() && self.may_still_run())
     }
 
     /// The status that this node reports to its peers.
@@ -121,7 +126,7 @@ impl Supervisor {
         hello: Hello,
         version: &str,
     ) -> Result<(), String> {
-        if self.leaving {
+        if self.refuses_sessions() {
             return Err(self.why_leaving().to_string());
         }
         self.inbound.on_hello(cx, conn, &self.settings, address, hello, version)

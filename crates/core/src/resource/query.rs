@@ -39,7 +39,19 @@ impl Supervisor {
 
     /// Whether a `stop` has failed here, and the resource has not been seen stopped since.
     pub(crate) fn may_still_run(&self) -> bool {
-        self.is_left_running() || self.state() == Some(State::Failed)
+        self.is_left_running() || self.state() == Some(State::Failed) || self.keeps_lease()
+    }
+
+    /// Whether this node renews the lease only because its `stop` has failed.
+    pub(crate) fn keeps_lease(&self) -> bool {
+        self.current.machine().is_some_and(RoleMachine::keeps_lease)
+    }
+
+    /// Whether this node ran the resource as primary, may no longer run it, and has not confirmed its stop.
+    pub(crate) fn owes_stop(&self) -> bool {
+        let Some(machine) = &self.current.machine else { return self.exits.is_unstopped };
+        let has_lease = machine.quorum().is_some_and(|quorum| quorum.lease_end().is_some());
+        machine.is_unstopped() && !(machine.is_active_primary() && has_lease)
     }
 
     /// The end of the lease that this node holds by votes.
@@ -62,7 +74,8 @@ impl Supervisor {
 
     /// The failed hook runs of the current role machine that are still relevant.
     pub(super) fn current_failures(&self) -> impl Iterator<Item = &Failure> {
-        self.role_machine().into_iter().flat_map(RoleMachine::failures)
+        let machine = self.current.machine().filter(|machine| self.role != Role::Init || machine.keeps_lease());
+        machine.into_iter().flat_map(RoleMachine::failures)
     }
 
     /// Like `current_failures`, preceded by the failures that made the previous role machine give up.

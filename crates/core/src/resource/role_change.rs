@@ -54,6 +54,7 @@ impl Supervisor {
 
     /// Stops a resource that an earlier worker left running, unless the worker for `role` will detect it by itself.
     fn stop_leftover(&mut self, cx: &mut Context<'_>, left: StartedBy, role: Role) {
+        self.exits.is_unstopped = true;
         let runs_status = matches!(role, Role::Primary | Role::Secondary);
         if runs_status && left.exec == self.settings.exec {
             return;

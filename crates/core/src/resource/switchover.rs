@@ -120,6 +120,14 @@ impl Supervisor {
         }
     }
 
+    /// Reports to the operator that `stop` has failed. The handover itself continues when a later `stop` succeeds.
+    pub(super) fn on_handover_blocked(&mut self, cx: &mut Context<'_>) {
+        if let Some(mut switchover) = self.switchover.take() {
+            let stop = self.current_failures().find(|failure| failure.hook.is_stop());
+            cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), stop));
+        }
+    }
+
     /// Fails a requested handover if the primary's worker has exited without completing it. Nothing else would complete
     /// it.
     pub(super) fn check_aborted_handover(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {

@@ -81,6 +81,7 @@ impl RoleShared {
             WorkerEvent::Stopping => self.set_state(State::Stopping),
             WorkerEvent::Closed => self.set_state(State::Stopped),
             WorkerEvent::Failed => self.set_state(State::Failed),
+            WorkerEvent::Fenced => self.is_unstopped = false,
             WorkerEvent::Monitoring(enough_for) => {
                 self.monitor.begin(now, enough_for);
                 self.awaits_monitor = false;
@@ -93,6 +94,7 @@ impl RoleShared {
         if finished.hook == Hook::Start || finished.hook.is_stop() {
             self.monitor.end();
         }
+        self.is_unstopped |= finished.hook == Hook::Start && !finished.outcome.failed_to_spawn();
         let warnings = self.failures.warnings().to_vec();
         self.failures.record(&finished, &self.resource.exec, &output);
         let is_status = finished.hook == Hook::Status;

@@ -230,11 +230,13 @@ impl Primary {
         if is_permitted || base.state == State::Stopped {
             base.must_stop = false;
         }
+        // Other nodes wait for this one, even if only some of the resource is left.
+        let is_left = base.is_unstopped && base.has_status() && !base.is_busy() && !base.is_paused();
         let is_early = self.unleased_stop_at.is_some_and(|last| now.since(last) < base.heartbeat());
         if is_permitted
             || is_early
             || is_disabled(Rule::KeepUntil)
-            || !self.believed_running
+            || !(self.believed_running || is_left)
             || base.has_hook(Hook::Stop)
         {
             return;
@@ -291,6 +293,7 @@ impl Primary {
         self.believed_running = answer == State::Run;
         if answer == State::Run {
             (base.attempts, self.retry_at, self.may_run_partly) = (0, None, false);
+            base.is_unstopped |= base.worker.permit().is_some();
             self.confirm_start(base);
             base.start_monitor(true);
         } else if !just_started {
@@ -503,9 +506,12 @@ impl Primary {
 
     /// The reason to delay the start if a peer reports that the resource may run there. The lease is held here, so that
     /// peer must stop it within a bounded time. A peer that reports "stopping" for longer has another problem, and no
-    /// longer delays the start. Only a primary that runs the resource is waited for indefinitely, because an operator
-    /// has forced it.
+    /// longer delays the start. Only two peers are waited for indefinitely: a former primary that has not stopped the
+    /// resource, and a primary that runs it because an operator has forced it.
     fn why_wait_for_peer(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> Option<String> {
+        if let Some(node) = quorum.unstopped_peer().filter(|_| !quorum.is_forced()) {
+            return Some(format!("{node} has not stopped it yet"));
+        }
         let (remote, role, state) = quorum.running_peer()?;
         // The peer notices at its next heartbeat, and then runs a clean `stop` for the resource that has no lease.
         let grace = base.peer_stop_timeout(base.heartbeat() + base.resource.stop_timeout);

@@ -128,6 +128,7 @@ impl Secondary {
     /// `stop` is believed. If it reports that the resource runs, the stop has failed.
     fn after_stop(&mut self, base: &mut RoleShared, stop_succeeded: bool, found: State) {
         let may_run = !stop_succeeded || found == State::Run;
+        base.is_unstopped &= may_run;
         if may_run && base.state != State::Failed {
             base.event(Event::MayStillRun);
         }

@@ -69,6 +69,10 @@ pub(crate) struct RoleShared {
     pub(super) await_pins_until: Option<Instant>,
     /// A `stop` has failed or was never carried out, so the resource must be stopped even if it is paused.
     pub(crate) must_stop: bool,
+    /// This node has started or run the resource as primary, and no stop has been confirmed since.
+    pub(crate) is_unstopped: bool,
+    /// The next role machine is a primary too, and takes over the lease. Set by the supervisor at each step.
+    pub(crate) is_restarting: bool,
     /// A handover is being prepared. The resource is not started in the meantime.
     pub(crate) is_handing_over: bool,
     pub(super) next_session: u64,
@@ -154,6 +158,7 @@ impl RoleShared {
     }
 
     pub(crate) fn set_state(&mut self, new: State) {
+        self.is_unstopped &= new != State::Stopped;
         if self.state != new {
             let old = core::mem::replace(&mut self.state, new);
             self.event(Event::StateChanged { old, new });

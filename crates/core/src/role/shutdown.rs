@@ -156,7 +156,11 @@ impl RoleMachine {
 
     /// Performs the remaining steps of the shutdown once the resource has stopped.
     pub(super) fn continue_shutdown(&mut self, now: Instant) {
-        if !self.base.worker.has_begun() || self.awaits_pins(now) || self.awaits_connections(now) {
+        if !self.base.worker.has_begun()
+            || self.awaits_pins(now)
+            || self.retry_stop(now)
+            || self.awaits_connections(now)
+        {
             return;
         }
         let Some(shutdown) = &mut self.base.shutdown else { return };

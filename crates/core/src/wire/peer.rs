@@ -421,8 +421,10 @@ impl HeartbeatReply {
 fn with_readiness(list: List, reasons: &Readiness) -> List {
     let vote = reasons.vote.as_ref().map(|why| sentences::encode(NO_VOTE, why));
     let takeover = reasons.takeover.as_ref().map(|why| sentences::encode(NO_TAKEOVER, why));
-    let list =
-        list.with_flag("reaches_network", reasons.reaches_network).with_flag("check_failed", reasons.check_failed);
+    let list = list
+        .with_flag("reaches_network", reasons.reaches_network)
+        .with_flag("check_failed", reasons.check_failed)
+        .with_flag("unstopped", reasons.is_unstopped);
     let list = (0..)
         .zip(&reasons.probes)
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
@@ -448,6 +450,7 @@ fn decode_readiness(list: &List) -> Readiness {
         vote: list.str("no_vote").map(|text| cleaned(sentences::decode(NO_VOTE, text))),
         takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
         needs_primary: list.flag("needs_primary"),
+        is_unstopped: list.flag("unstopped"),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
         recorded_restrictions: list.u64("recorded"),

@@ -179,6 +179,8 @@ pub enum WorkerEvent {
     Closed,
     /// Stopping has failed: the resource may still be running when another node starts it.
     Failed,
+    /// After a failed stop, the fence script has cut this host off from everything that the resource writes to.
+    Fenced,
     /// The resource is being monitored, so `status` need not run for this long. Zero means that it can never be
     /// monitored; less than a heartbeat means not yet.
     #[serde(rename = "Watched")]

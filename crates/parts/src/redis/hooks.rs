@@ -184,6 +184,11 @@ impl Part for Redis {
         Ok(())
     }
 
+    /// On other systems, acting as the server's user would also affect the threads that stop other parts.
+    fn is_server(&self) -> bool {
+        cfg!(target_os = "linux")
+    }
+
     fn stop(&self, within: Duration) -> Result<(), String> {
         self.end_writes(within, MAX_DRAIN.min(within / 2))
     }

@@ -197,7 +197,7 @@ pub(crate) enum FaultMode {
     Covered,
     /// The covered faults, and those of a replicated database.
     Replicated,
-    /// Also faults outside that guarantee: a node suspended for longer than the lease, a failing `stop`, a host that
-    /// cannot start processes, daemon and worker killed together, and an operator's `--force`.
+    /// Also faults outside that guarantee: a node suspended for longer than the lease, a failing `stop` on a node that may
+    /// lose contact, a host that cannot start processes, daemon and worker killed together, and an operator's `--force`.
     Beyond,
 }

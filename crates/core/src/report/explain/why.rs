@@ -101,6 +101,18 @@ impl Explainer<'_> {
         lines
     }
 
+    pub(super) fn why_lease_is_kept(&self) -> Vec<String> {
+        let (name, me) = (self.name(), self.me());
+        Vec::from([
+            format!("{name} must stop on {me}, but stop has failed: it MAY STILL RUN there."),
+            format!("{me} keeps the lease, so that no other node starts {name}, and tries again every few seconds."),
+            format!(
+                "Remove the cause or stop {name} by hand; {me} then releases the lease. If you cannot, power {me} off."
+            ),
+            format!("Do not kill hastmon on {me}: another node would start {name} while it may still run there."),
+        ])
+    }
+
     pub(super) fn why_left_running(&self) -> Vec<String> {
         let (name, me) = (self.name(), self.me());
         let here = format!(

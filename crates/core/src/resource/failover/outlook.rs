@@ -85,6 +85,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
+        is_unstopped: supervisor.owes_stop(),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
         replica: supervisor.replica_status(now),
@@ -138,7 +139,7 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
         return Some(TakeoverOutlook::Cannot(
-            format!("stop has failed on {node}, which keeps the votes until the resource is stopped there").into(),
+            format!("stop has failed on {node}, which blocks a takeover until the resource is stopped there or {node} is off").into(),
         ));
     }
     if !supervisor.takes_over_automatically() {
@@ -164,11 +165,11 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     ))
 }
 
-/// The holder, if its `stop` has failed and the vote is pinned to it. A holder that is heard is not fenced, and
-/// releases nothing while the resource may run.
+/// The holder or former primary whose `stop` has failed. A node that is heard is not fenced, and releases nothing while
+/// the resource may run.
 fn holder_with_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str> {
-    let holder = supervisor.inbound().bound(now).filter(|bound| bound.pinned)?.holder;
-    matches!(supervisor.inbound().state_on(holder), Some((_, State::Failed))).then_some(holder)
+    let Some(bound) = supervisor.inbound().bound(now) else { return supervisor.quorum()?.unstopped_peer() };
+    matches!(supervisor.inbound().state_on(bound.holder), Some((_, State::Failed))).then_some(bound.holder)
 }
 
 fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {

@@ -133,7 +133,8 @@ impl Supervisor {
         let has_alternative = || {
             let is_held =
                 self.inbound.bound(now).is_some_and(|bound| bound.holder != self.inbound.me() && !bound.pinned);
-            is_held || self.quorum().is_some_and(Quorum::has_alternative)
+            // After a failed stop, the standbys are ineligible only because they wait for this node.
+            is_held || self.keeps_lease() || self.quorum().is_some_and(Quorum::has_alternative)
         };
         match eligibility.veto(has_alternative) {
             Some(why) => Some(alloc::format!("this node is not eligible: {why}")),

@@ -119,13 +119,7 @@ impl Switchover {
         self.has_run |= there.is_some_and(|state| state != State::Stopped);
         match there {
             Some(State::Stopped) if self.has_run => self.note_stopped_on(now, &from),
-            Some(State::Failed) => {
-                return Some(self.reply(Err(format!(
-                    "stop has failed on {from}: it may still run there, and this node starts it when the votes for \
-                     {from} expire; stop it by hand on {from} now, unless status there says that it is primary \
-                     again"
-                ))));
-            }
+            Some(State::Failed) => return Some(self.reply(Err(stop_failed(&from, "")))),
             _ => {}
         }
         if role == Role::Primary {
@@ -159,13 +153,10 @@ impl Switchover {
     }
 
     /// The reply after `stop` failed on this node, which is not the target's fault. `last_step_at` is the last failure.
-    pub(crate) fn not_stopped(&mut self, now: Instant, here: &str, to: &str, last: Option<&Failure>) -> Action {
+    pub(crate) fn not_stopped(&mut self, now: Instant, here: &str, last: Option<&Failure>) -> Action {
         self.add_step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
-        self.reply(Err(format!(
-            "stop has failed on {here}{last}: it may still run there, and {to} starts it when the votes for {here} \
-             expire; stop it by hand on {here} now, unless status there says that it is primary again"
-        )))
+        self.reply(Err(stop_failed(here, &last)))
     }
 
     /// The reply for a refused switchover.
@@ -228,6 +219,13 @@ impl Switchover {
         let steps = core::mem::take(&mut self.steps);
         Action::Reply { conn: self.conn, message: SwitchoverReply { outcome, steps }.encode(), keep: false }
     }
+}
+
+fn stop_failed(node: &str, detail: &str) -> String {
+    format!(
+        "stop has failed on {node}{detail}: it may still run there. {node} keeps trying; to move the resource, remove \
+         the cause there or power {node} off"
+    )
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use crate::hooks::started_by::StartedBy;
 use crate::io::ids::WorkerId;
 use crate::lease::FOREVER;
 use crate::resource::{Context, Supervisor, WorkerProcess};
+use crate::role::RoleMachine;
+use crate::role::failed_stop::stop_retry_delay;
 use crate::time::Duration;
 use crate::types::{Role, State};
 use crate::worker::exit::{ExitReason, WorkerExit};
@@ -23,9 +25,6 @@ const RESTARTS_PER_HEARTBEAT: u32 = 4;
 /// The limit of the growing delay for workers that keep dying immediately. What they lack (memory, descriptors) is
 /// usually missing for a while, and each exit is logged.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
-/// The limit of the growing delay between attempts of a failing `stop`. It is short because the resource may be running
-/// on two nodes meanwhile.
-const MAX_STOP_RETRY_DELAY: Duration = Duration::from_secs(8);
 /// The exit code with which a worker asks to be restarted (`EX_TEMPFAIL` in sysexits).
 const TEMPORARY_FAILURE: i32 = 75;
 
@@ -49,6 +48,8 @@ pub(in crate::resource) struct WorkerExits {
     /// stop it or had no pinned votes. Stays set until the resource is known to be stopped, or this node holds the
     /// lease as primary.
     pub(in crate::resource) must_stop: bool,
+    /// The last role machine's [`is_unstopped`](RoleMachine::is_unstopped), for the next one.
+    pub(in crate::resource) is_unstopped: bool,
     /// The resource is leaving this node but could not be stopped.
     pub(in crate::resource) is_abandoned: bool,
 }
@@ -64,6 +65,7 @@ impl Supervisor {
         let exit =
             self.current.machine().and_then(|machine| machine.exit_reason().cloned()).map_or(exit, WorkerExit::Orderly);
         self.on_primary_gone(cx.now, None);
+        self.exits.is_unstopped = self.current.machine.as_deref().is_some_and(RoleMachine::is_unstopped);
         self.record_leftover(&exit);
         self.check_aborted_handover(cx, &exit);
         if self.active_worker().is_some() && !matches!(exit, WorkerExit::NotStarted(_)) {
@@ -88,7 +90,8 @@ impl Supervisor {
             if matches!(exit, WorkerExit::Orderly(_)) {
                 // The worker itself reported that the resource may still be running.
                 (self.exits.give_up_failures, self.exits.cleanup_workers) = (failures, 0);
-                self.worker = WorkerProcess::RestartAt(cx.now + self.stop_retry_delay());
+                let delay = stop_retry_delay(self.settings.heartbeat_interval, self.exits.failed_stops);
+                self.worker = WorkerProcess::RestartAt(cx.now + delay);
             } else {
                 self.restart_worker(cx, "died before its resource was stopped".to_string());
             }
@@ -130,7 +133,7 @@ impl Supervisor {
             WorkerExit::Orderly(ExitReason::HandedOver(to)) if may_run => {
                 let stop = failures.iter().find(|failure| failure.hook.is_stop());
                 if let Some(mut switchover) = self.switchover.take() {
-                    cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), &to, stop));
+                    cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), stop));
                 }
                 // The votes are still bound to this node, so it would win them first. Hold off if the script could not
                 // even be started.
@@ -181,14 +184,6 @@ impl Supervisor {
         }
     }
 
-    /// The delay before the next `stop` attempt. It grows because each attempt logs ten lines, and a script may be
-    /// broken for hours.
-    fn stop_retry_delay(&self) -> Duration {
-        let first = self.settings.heartbeat_interval.max(RESTART_DELAY);
-        let doubled = 2_u32.saturating_pow(self.exits.failed_stops.saturating_sub(1));
-        first.saturating_mul(doubled).min(MAX_STOP_RETRY_DELAY.max(first))
-    }
-
     fn on_gave_up(&mut self, cx: &mut Context<'_>, why: GiveUpReason) {
         if matches!(why, GiveUpReason::StartsFailed(_) | GiveUpReason::EndsOften { .. } | GiveUpReason::ScriptFails(_))
         {
@@ -214,8 +209,13 @@ impl Supervisor {
             .iter()
             .flat_map(|machine| machine.failures())
             .any(|failure| failure.outcome.failed_to_spawn());
-        let has_no_successor =
-            if self.leaving { !self.daemon_stopping && !script_is_gone } else { self.role_runs_nothing() };
+        // Peers wait for the stop only while this node answers them.
+        let is_awaited = self.exits.is_unstopped && !self.is_legacy() && self.inbound.has_peers();
+        let has_no_successor = if self.leaving {
+            is_awaited || (!self.daemon_stopping && !script_is_gone)
+        } else {
+            self.role_runs_nothing()
+        };
         let was_responsible = match self.script_role {
             Role::Primary => true,
             Role::Secondary => !is_stopped,
@@ -224,6 +224,7 @@ impl Supervisor {
         match exit {
             WorkerExit::Orderly(ExitReason::FoundLeftover(runs)) => {
                 (self.exits.left_running, self.exits.must_stop) = (Some(runs.clone()), true);
+                self.exits.is_unstopped = true;
             }
             WorkerExit::Orderly(_) => {
                 self.update_old_program();

@@ -64,6 +64,11 @@ impl Supervisor {
         self.current.is_started = true;
         self.detector.listen(now);
         self.current.excused_until = now;
+        self.postpone_exit(now);
+    }
+
+    /// Counts the time that the worker has to exit from `now`.
+    pub(in crate::resource) fn postpone_exit(&mut self, now: Instant) {
         let deadline = self.exit_deadline(now);
         if let WorkerProcess::Exiting { kill_at: Some(kill_at), .. } = &mut self.worker {
             *kill_at = deadline;

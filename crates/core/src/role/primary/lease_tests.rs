@@ -167,9 +167,9 @@ fn primary_gives_up_after_a_bounded_time_if_its_script_cannot_be_started() {
     assert!(cluster.events().contains(&Event::LeftAlone), "for a moment that is no news of the resource");
     assert!(!cluster.events().iter().any(|event| matches!(event, Event::GivingUp(_))));
     without_script(&mut cluster, s(20));
-    assert!(
-        matches!(cluster.bench.exit_reason, Some(ExitReason::GaveUp(GiveUpReason::ScriptFails(span))) if span >= s(10))
-    );
+    let gives_up = |event: &Event| matches!(event, Event::GivingUp(GiveUpReason::ScriptFails(span)) if *span >= s(10));
+    assert!(cluster.events().iter().any(gives_up));
+    assert_eq!(cluster.bench.exit_reason, None, "the lease is kept until the host is off");
     assert_eq!(cluster.count(|action| matches!(action, Action::Reboot)), 1, "it could not be stopped, either");
 }
 

@@ -60,6 +60,11 @@ impl Quorum {
         }
         let Some(others) = self.lease.claim.voters().quorum().checked_sub(2) else { return Some(now) };
         let span = base.heartbeat() * FRESH_BEATS;
+        let is_unstopped = |peer: &QuorumPeer| peer.fresh(now, span).is_some_and(|reply| reply.readiness.is_unstopped);
+        if !self.may_run && self.peers.iter().any(is_unstopped) {
+            // The lease would be of no use: the start has to wait for that peer.
+            return None;
+        }
         let free = self.voting().filter_map(|peer| peer.free_at(now, span, self.lease.claim.me()));
         // With two nodes, the assumed vote of a peer that is certainly off counts as free.
         let mut free: Vec<Instant> = free.chain(self.lease.claim.assumed_peer().map(|_| now)).collect();

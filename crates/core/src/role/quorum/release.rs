@@ -25,6 +25,9 @@ impl Quorum {
             // that relies on them uses up an epoch, and the holder waits a whole lease after its restart because of
             // that gap. So only new replies count.
             self.peers.iter_mut().for_each(|peer| peer.may_leave = true);
+            // A release follows the stop, and may be newer than the holder's last reply.
+            let holder = self.peers.iter_mut().filter(|peer| peer.node.as_ref() == Some(&lease.node));
+            holder.flat_map(|peer| &mut peer.reply).for_each(|reply| reply.readiness.is_unstopped = false);
             self.last_release = Some(RelayedRelease { lease, sent_to: BTreeSet::new() });
             if !self.has_staying_quorum() {
                 // The replies show who still votes.

@@ -31,6 +31,9 @@ impl Quorum {
         if !self.can_win() {
             return format!("waiting for votes: {in_reach} of {of} nodes in reach, needs {needed}");
         }
+        if let Some(node) = self.unstopped_peer() {
+            return format!("{node} has not stopped it yet");
+        }
         let refusals = self.refusal_lines(now);
         let bound = self.peers.iter().find_map(|peer| {
             let reply = peer.reply.as_ref()?;
@@ -53,6 +56,11 @@ impl Quorum {
         });
         // Prefer a primary that certainly runs the resource: that is the one to wait for.
         may_run.max_by_key(|(_, role, state)| (*role, *state) == (Role::Primary, State::Run))
+    }
+
+    /// A reachable former primary that has not stopped the resource.
+    pub(crate) fn unstopped_peer(&self) -> Option<&str> {
+        self.replies().find(|(_, reply)| reply.readiness.is_unstopped).map(|(node, _)| node)
     }
 
     fn peer_named(&self, node: &str) -> Option<&QuorumPeer> {

@@ -281,8 +281,24 @@ fn failed_stop_keeps_the_votes_bound_and_applies_on_stop_failure() {
             cluster.give(Input::FenceExited(Exit::Code(1), Vec::new()));
             cluster.wait(s(10));
         }
-        assert!(cluster.bench.exit_reason.is_some());
+        assert_eq!(cluster.bench.exit_reason, None, "the lease is kept");
+        cluster.bench.script.as_mut().unwrap().stop_works = true;
+        cluster.wait(s(10));
+        assert!(cluster.bench.exit_reason.is_some() && cluster.count(is_release) > 0);
     }
+}
+
+#[test]
+fn node_that_has_fenced_itself_does_not_keep_the_lease() {
+    let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "on_stop_failure fence fence /off");
+    cluster.wait(ms(500));
+    cluster.bench.script.as_mut().unwrap().stop_works = false;
+    cluster.bench.end();
+    cluster.settle();
+    cluster.wait(s(10));
+    cluster.give(Input::FenceExited(Exit::Code(0), Vec::new()));
+    cluster.wait(s(10));
+    assert!(cluster.bench.exit_reason.is_some());
 }
 
 #[test]

@@ -86,8 +86,29 @@ fn failed_local_stop_is_not_blamed_on_the_target() {
     wait_for("explain ends with what the script said", || {
         explain_text(&lab, "a").ends_with("It printed: - | target is busy")
     });
+    assert!(explain_text(&lab, "a").contains("a keeps the lease, so that no other node starts res"));
     lab.clear_before("a", "stop");
-    wait_for("it runs somewhere", || lab.running("a") + lab.running("b") == 1);
+    lab.wait_status("b", "primary", "run");
+}
+
+#[test]
+fn shutdown_and_removal_wait_for_a_failed_stop() {
+    for is_removal in [false, true] {
+        let lab = plan(&["a", "b", "w"]).resources(["res", "other"].map(str::to_owned)).loopback();
+        lab.run_standard();
+        lab.before_hook("a", "stop", "log refused; exit 1");
+        if is_removal {
+            let config = lab.standard_config();
+            let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
+            lab.write_config(&(config[..head].to_owned() + &config[tail..]));
+        }
+        lab.signal("a", if is_removal { Signal::HUP } else { Signal::TERM });
+        wait_for("the lease is kept", || explain_text(&lab, "a").contains("a keeps the lease"));
+        lab.wait_call("a", "refused", 7);
+        assert_eq!(lab.count("b", "start res"), 0);
+        lab.clear_before("a", "stop");
+        lab.wait_call("b", "start res", 1);
+    }
 }
 
 #[test]

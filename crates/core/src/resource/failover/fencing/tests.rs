@@ -192,10 +192,10 @@ fn two_nodes_own_vote_is_freed_when_a_failed_stop_later_succeeds() {
     assert!(bench.within(s(5), DaemonBench::runs));
     bench.fails(Hook::Stop);
     bench.set_role(Role::Secondary);
-    bench.worker_ends_soon();
+    bench.wait(s(4));
     assert!(bench.detail().bound.is_some());
     bench.host.answers.clear();
-    bench.wait(s(1));
+    bench.worker_ends_soon();
     assert_eq!(bench.detail().bound, None);
 }
 

@@ -1,5 +1,4 @@
 use super::*;
-use crate::event::Event;
 use crate::hooks::{Exit, Hook};
 use crate::node::Input;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
@@ -158,7 +157,7 @@ fn failed_stop_is_not_blamed_on_the_target() {
     bench.release_hooks();
     bench.answers(Hook::Stop, Exit::Code(1), &["target is busy"]);
     let conn = ask(&mut bench, Some("b"));
-    bench.worker_ends_soon();
+    bench.wait(s(4));
     let reply = reply(&bench, conn).unwrap();
     let why = reply.outcome.unwrap_err();
     assert!(
@@ -166,12 +165,11 @@ fn failed_stop_is_not_blamed_on_the_target() {
         "{why}"
     );
     assert_eq!(reply.steps.last().unwrap().0, "stop has failed here");
-    let logged = bench.events();
-    let changed = logged.iter().find(|event| matches!(event, Event::RoleChanged { new: Role::Secondary, .. })).unwrap();
-    assert!(
-        changed.to_string().contains("stop has failed during the switchover to b")
-            && !changed.to_string().contains(" handed over to b:")
-    );
+    bench.wait(s(60));
+    assert_eq!((bench.role(), bench.successor()), (Role::Primary, None));
+    bench.host.answers.clear();
+    bench.wait(s(8));
+    handed_over(&mut bench);
 }
 
 #[test]
@@ -181,7 +179,10 @@ fn node_whose_stop_could_not_be_started_does_not_take_the_resource_back() {
         bench.release_hooks();
         bench.answers(Hook::Stop, exit, &[]);
         ask(&mut bench, Some("b"));
+        // The role ends only with the lease.
+        bench.on("b c", |other| other.is_mute = true);
         bench.worker_ends_soon();
+        bench.on("b c", |other| other.is_mute = false);
         let b = bench.peer("b", Role::Secondary, 100, State::Stopped);
         for seq in 2..8 {
             bench.beat(b, seq, State::Stopped, None);
