@@ -4,12 +4,15 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use rustix::fs::OFlags;
+
 use super::cluster::ROLE;
-use super::connection::Connection;
+use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
-use super::files;
 use super::instance::{Instance, OLDEST_MAJOR, output};
 use super::processes::{Phase, Postmaster};
+use super::subscriptions::Subscription;
+use super::{files, unlogged};
 
 /// The programs that are needed beside `postgres`.
 const TOOLS: [&str; 4] = ["psql", "pg_basebackup", "pg_rewind", "pg_controldata"];
@@ -55,7 +58,7 @@ pub(super) fn startable(instance: &Instance) -> Result<(), String> {
     if signal.exists() {
         return Err(format!("{} exists: finish the restore while this node has the role init", signal.display()));
     }
-    fs::File::open(&config)
+    crate::files::open(&config, OFlags::RDONLY)
         .map(drop)
         .map_err(|error| files::cannot("read", &config)(error) + "; create it, or set config=FILE")
 }
@@ -113,6 +116,13 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     for owner in unsafe_overrides(instance).unwrap_or_default() {
         found.push(format!("a failover can lose commits of {owner}, which lowers synchronous_commit"));
     }
+    if unlogged::may_have_rows(instance) {
+        found.push(
+            "unlogged tables are emptied by every restart, switchover and failover, and hastmon takes such a \
+             database over only after hastmonctl replica confirm: to keep their rows, use ALTER TABLE ... SET LOGGED"
+                .to_owned(),
+        );
+    }
     found.extend(is("full_page_writes", &["off"]).map(|_| "with full_page_writes = off, each rewind fails".to_owned()));
     // PostgreSQL's default is localhost too, but hastmon replaces that.
     let is_set =
@@ -139,6 +149,12 @@ pub(super) fn changes(instance: &Instance) -> Vec<String> {
             ),
         ]);
     }
+    for subscription in ask(instance, Subscription::find).unwrap_or_default() {
+        changes.push(format!(
+            "{}, if replication is synchronous; otherwise a failover can lose its rows",
+            subscription.change()
+        ));
+    }
     changes.extend(automatic_start(instance).map(|path| format!("set {} to manual", path.display())));
     if Postmaster::find(instance).is_some_and(|postmaster| postmaster.is_foreign) {
         changes.push("RESTART the running server, which is then read-only until hastmon runs on all nodes".to_owned());
@@ -163,11 +179,15 @@ fn version(instance: &Instance) -> Option<(u32, u32)> {
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
-/// Asks the server, if it runs. Fails if hastmon cannot log in.
 fn unsafe_overrides(instance: &Instance) -> Result<Vec<String>, String> {
+    ask(instance, |connection| Ok(connection.query(UNSAFE_OVERRIDES)?.concat()))
+}
+
+/// Asks the server, if it runs. Fails if hastmon cannot log in.
+fn ask<T>(instance: &Instance, query: fn(&mut Connection) -> Result<Vec<T>, QueryError>) -> Result<Vec<T>, String> {
     let Some(postmaster) = Postmaster::find(instance).filter(|found| found.phase == Phase::Ready) else {
         return Ok(Vec::new());
     };
     let mut connection = Connection::open(instance, &postmaster)?.with_timeout(super::session::HANG_TIMEOUT);
-    Ok(connection.query(UNSAFE_OVERRIDES)?.concat())
+    Ok(query(&mut connection)?)
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use hastmon_replica::{Position, Relation, Upstream};
 
+use super::archive::restore;
 use super::cluster::{conninfo, slot_name};
 use super::instance::{Instance, output};
 use super::local_wal::LocalWal;
@@ -94,7 +95,20 @@ impl RemoteLog<'_> {
             _ => SharedWal::Different,
         };
         let awaits_other_timeline = self.awaits_other_timeline(end.position)?;
-        Ok(need::judge(&Logs { end, primary: &self.history, shared, wal, awaits_other_timeline }))
+        let (relation, need) = need::judge(&Logs { end, primary: &self.history, shared, wal, awaits_other_timeline });
+        let lacks_only_wal = relation.is_contained() && wal == SharedWal::RemovedOnPrimary && !awaits_other_timeline;
+        if let Some(last) = self.history.spans().last().filter(|_| lacks_only_wal)
+            && restore::admit_timelines(self.instance, last.timeline, |file| self.remote_text(file))?
+        {
+            return Err("looking in the archive for WAL that the primary no longer has".to_owned());
+        }
+        Ok((relation, need))
+    }
+
+    /// A history file of the primary; empty if it has none of this name.
+    fn remote_text(&self, file: &str) -> Result<String, String> {
+        let sql = format!("SELECT encode(pg_read_binary_file('pg_wal/{file}', 0, 500000, true), 'escape')");
+        ask(self.instance, self.primary, &sql)
     }
 
     fn torn_record(&self, local: Position) -> Option<TornRecord> {

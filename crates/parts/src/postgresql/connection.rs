@@ -73,6 +73,8 @@ pub(super) struct Connection {
     stream: UnixStream,
     input: BytesMut,
     user: String,
+    /// The database in the line that is advised for `pg_hba.conf`.
+    hba_database: &'static str,
     /// The server has not finished the login or the last query.
     is_busy: bool,
     timeout: Duration,
@@ -91,11 +93,25 @@ impl Connection {
         Self::open_with(instance, postmaster, Some(("replication", "database")))
     }
 
+    /// Like [`open`](Self::open), for another database. The server uses the last value of a repeated parameter.
+    pub(super) fn open_database(instance: &Instance, postmaster: &Postmaster, name: &str) -> Result<Self, QueryError> {
+        let connection = Self::open_with(instance, postmaster, Some(("database", name)))?;
+        Ok(Self { hba_database: "all", ..connection })
+    }
+
     fn open_with(instance: &Instance, postmaster: &Postmaster, more: Option<(&str, &str)>) -> Result<Self, QueryError> {
         let (mut stream, mut message, user) = (dial(postmaster)?, BytesMut::new(), instance.account.name.clone());
         frontend::startup_message([("user", user.as_str())].into_iter().chain(SESSION).chain(more), &mut message)?;
         stream.write_all(&message)?;
-        Ok(Self { stream, input: BytesMut::new(), user, is_busy: true, timeout: QUERY_TIMEOUT, backend: 0 })
+        Ok(Self {
+            stream,
+            input: BytesMut::new(),
+            user,
+            hba_database: "postgres",
+            is_busy: true,
+            timeout: QUERY_TIMEOUT,
+            backend: 0,
+        })
     }
 
     /// Sets the time limit of each query.
@@ -147,7 +163,7 @@ impl Connection {
                     | Message::AuthenticationMd5Password(_)
                     | Message::AuthenticationCleartextPassword,
                 ) => {
-                    let line = format!("local postgres {} peer", self.user);
+                    let line = format!("local {} {} peer", self.hba_database, self.user);
                     return Err(format!("the server asks for a password: put `{line}` first in pg_hba.conf").into());
                 }
                 Some(_) => {}

@@ -55,6 +55,11 @@ impl Control {
         Some(Self { database: long(0)?, state: short(16)?, checkpoint })
     }
 
+    /// The timeline of the last checkpoint.
+    pub(super) const fn timeline(self) -> u64 {
+        self.checkpoint.generation
+    }
+
     pub(super) const fn is_in_production(self) -> bool {
         self.state == IN_PRODUCTION
     }

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use hastmon_replica::{Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Position, Rebuild, Report};
+use hastmon_replica::{
+    Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild, Report,
+};
 
+use super::archive::backlog::{self, Archiver};
 use super::cluster::Cluster;
 use super::decide::{Observed, Server, Step, decide, may_act};
 use super::directory::{Data, Directory};
@@ -11,14 +14,14 @@ use super::follow::Follower;
 use super::instance::Instance;
 use super::launch::{self, Launcher};
 use super::local_wal::LocalWal;
-use super::need::Method;
+use super::need::{CONFLICT, Method};
 use super::origin::LastRole;
 use super::processes::{self, Postmaster};
 use super::rebuild::{self, Mark, Rebuilder};
 use super::running::Running;
 use super::settings::{self, Replication, Source};
 use super::unchanged::Unchanged;
-use super::{check, control, files, mounts};
+use super::{check, control, files, mounts, unlogged};
 use crate::kept::KeptData;
 
 /// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
@@ -34,6 +37,9 @@ pub(super) struct Driver {
     running: Option<Running>,
     recovery: Unchanged<Option<String>>,
     kept: KeptData,
+    archiver: Archiver,
+    /// The end of the data whose unlogged tables may be emptied. It spares a repeated start a second confirmation.
+    approved_start: Option<Position>,
     /// The data that this step has found.
     data: Option<Data>,
     last: Report,
@@ -50,6 +56,8 @@ impl Driver {
             follower: None,
             running: None,
             recovery: Unchanged::default(),
+            archiver: Archiver::default(),
+            approved_start: None,
             data: None,
             last: Report::default(),
         }
@@ -97,7 +105,11 @@ impl Driver {
         seen.has_data = self.data.is_some();
         self.observe_primary(goal, &directory, &mut seen)?;
         let (step, refused) = decide(goal, &seen, evidence);
-        let mut report = self.act(step, goal, postmaster.as_ref()).unwrap_or_else(failed);
+        let mut report = self.act(step, goal, evidence, postmaster.as_ref()).unwrap_or_else(failed);
+        if self.data.is_some() && !matches!(goal, Goal::Observe | Goal::Stop) {
+            self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
+            report.detail = report.detail.or_else(|| self.archiver.problem());
+        }
         if let Some(refusal) = refused {
             report.detail.take_if(|_| refusal.needs_operator());
             report.detail.get_or_insert_with(|| refusal.explain(&self.cluster.resource, &self.cluster.node));
@@ -138,20 +150,26 @@ impl Driver {
         Ok(())
     }
 
-    fn act(&mut self, step: Step, goal: &Goal, postmaster: Option<&Postmaster>) -> Result<Report, String> {
+    fn act(
+        &mut self,
+        step: Step,
+        goal: &Goal,
+        evidence: &Evidence,
+        postmaster: Option<&Postmaster>,
+    ) -> Result<Report, String> {
         let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
         match (step, self.data, postmaster) {
             (Step::RunPrimary, _, Some(postmaster)) => self.run_primary(goal, postmaster),
             (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
             (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(data, postmaster),
-            (Step::Start, Some(data), _) => self.start(data),
+            (Step::Start, Some(data), _) => self.start(data, evidence),
             (Step::Rebuild(approval), ..) => self.rebuild(approval),
             (Step::Stop, ..) => {
                 if *goal == Goal::Stop {
                     self.rebuilder.forget_failures();
                 }
                 let is_down = self.launcher.stop(&self.instance)? && postmaster.is_none();
-                if is_down { self.act(Step::ReportDown, goal, None) } else { waiting("shutting down") }
+                if is_down { self.act(Step::ReportDown, goal, evidence, None) } else { waiting("shutting down") }
             }
             (Step::StopForeign, ..) => self.launcher.stop(&self.instance).and_then(|_| on_foreign(goal)),
             (Step::Reject, ..) => {
@@ -160,6 +178,13 @@ impl Driver {
             (Step::AwaitPlan, ..) => waiting(&self.rebuild_reason()),
             (Step::AwaitStart, ..) => waiting("starting"),
             (Step::AwaitShutdown, ..) => waiting("shutting down"),
+            (Step::ReportForeign, ..) if may_act(goal) && unlogged::delay_takeover(&self.instance) => {
+                match unlogged::authorize_start(true, evidence) {
+                    // Beside a primary of the cluster, the server must stop in any case.
+                    Err(refusal) if *goal == Goal::Standby => Ok(unlogged::refused(refusal, &self.cluster, true)),
+                    _ => unlogged::take_over(&self.instance).and_then(|()| on_foreign(goal)),
+                }
+            }
             (Step::ReportForeign, ..) => on_foreign(goal),
             (_, Some(data), _) => Ok(self.on_down(data)),
             (_, None, _) => self.on_empty(goal),
@@ -169,6 +194,7 @@ impl Driver {
     /// Completes a report with the identity and history of the data, and with the kept data.
     fn describe_data(&mut self, mut report: Report) -> Report {
         report.kept = self.kept.maintain();
+        report.kept.extend(self.archiver.kept(&self.instance));
         let Some(data) = self.data else { return report };
         (report.copy, report.database) = (data.copy, Some(data.control.database.to_string()));
         let Some(position) = report.position else { return report };
@@ -196,6 +222,16 @@ impl Driver {
         if self.launcher.stop(&self.instance)?
             && let Some(Follower { primary, plan: Some(plan), .. }) = self.follower.take()
         {
+            if let Some(data) = self.data {
+                let is_own = data.role.origin() == Origin::Cluster
+                    && plan.comparison.need != Some(CONFLICT)
+                    && data.control.database.to_string() == plan.comparison.database;
+                if is_own || plan.comparison.relation.is_contained() {
+                    backlog::record(&self.instance, data.control, true)?;
+                } else {
+                    backlog::abandon(&self.instance)?;
+                }
+            }
             self.rebuilder.start(&self.instance, (&self.cluster.node, &primary), plan, approval)?;
             (self.data, report.approved) = (None, Some((approval.act, approval.ground)));
         }
@@ -217,9 +253,16 @@ impl Driver {
         Report { state: CopyState::Down, position: data.control.final_position(), ..Report::default() }
     }
 
-    fn start(&mut self, mut data: Data) -> Result<Report, String> {
+    fn start(&mut self, mut data: Data, evidence: &Evidence) -> Result<Report, String> {
         let (down, instance) = (self.on_down(data), &self.instance);
         check::startable(instance)?;
+        // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
+        let is_takeover = data.role == LastRole::OutsidePrimary && self.approved_start != down.position;
+        let loses_rows = is_takeover && unlogged::survive_restart(instance, data.control);
+        let approval = match unlogged::authorize_start(loses_rows, evidence) {
+            Ok(approval) => approval,
+            Err(refusal) => return Ok(unlogged::refused(refusal, &self.cluster, false)),
+        };
         let failure = self.launcher.failure(instance);
         if let Some(follower) = self.follower.as_mut().filter(|_| failure.is_some()) {
             // Most causes, such as a wrong setting, are no reason to touch the data.
@@ -236,11 +279,15 @@ impl Driver {
             (data.copy, data.role) = (control::copy_id(instance, &self.cluster.node, true)?, LastRole::OutsideStandby);
             (self.data, self.follower) = (Some(data), None);
         }
+        backlog::record(instance, data.control, false)?;
         mounts::remember(instance)?;
         data.copy.map_or(Ok(()), |copy| data.role.record(instance, copy))?;
         let source = self.follower.as_ref().map_or_else(Source::default, |follower| follower.source(instance));
-        self.launcher.start(instance, source)?;
-        failure.map_or(Ok(Report { position: down.position, ..report(CopyState::Preparing, "starting") }), Err)
+        self.launcher.start(instance, source, approval)?;
+        self.approved_start = down.position;
+        let approved = (approval.ground != Ground::Empty).then_some((approval.act, approval.ground));
+        let starting = Report { position: down.position, ..report(CopyState::Preparing, "starting") };
+        Ok(Report { approved, ..failure.map_or(starting, failed) })
     }
 
     fn run_primary(&mut self, goal: &Goal, postmaster: &Postmaster) -> Result<Report, String> {

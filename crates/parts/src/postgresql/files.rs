@@ -18,6 +18,11 @@ pub(super) fn cannot(verb: &str, path: &Path) -> impl Fn(io::Error) -> String + 
     move |error| format!("{what}: {error}")
 }
 
+/// The last component of a path; empty if it is not text.
+pub(super) fn name(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
 /// The text of a file; empty if it cannot be read.
 pub(super) fn text(path: &Path) -> String {
     files::read_text(path).unwrap_or_default()

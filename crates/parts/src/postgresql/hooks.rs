@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::archive::backlog;
+use super::archive::restore::Reservations;
 use super::connection::{Connection, QueryError};
 use super::control::Control;
-use super::files;
 use super::instance::Instance;
 use super::processes::{self, Phase, Postmaster};
 use super::rebuild::Mark;
 use super::session::HANG_TIMEOUT;
 use super::settings::BLOCKED;
+use super::{files, unlogged};
 use crate::PartState;
 use crate::program::{now, sleep};
 
@@ -46,12 +48,21 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     }
     Mark::prove(instance)?;
     files::open(&instance.promoted_mark())?;
+    // A fault of the archive must not prevent a failover.
+    let mut reservations = Reservations::default();
+    if is_standby == "t" {
+        warn("cannot look for used timeline numbers with restore_command", reservations.make(instance));
+        warn("WAL may be archived twice", backlog::hand_back(instance));
+    }
     connection.query("SELECT pg_promote(false) WHERE pg_is_in_recovery()")?;
     let mut readers_until = now() + READER_GRACE;
     // The hook's timeout limits this loop.
     loop {
         match connection.row("SELECT pg_is_in_recovery()") {
-            Ok([is_standby]) if is_standby == "f" => return files::create(&instance.standby_signal()),
+            Ok([is_standby]) if is_standby == "f" => {
+                warn("cannot store the archive's history files", reservations.settle());
+                return files::create(&instance.standby_signal());
+            }
             Ok(_) if now() > readers_until => {
                 // A failure shows in the next query.
                 let _ = connection.query(END_READERS);
@@ -66,9 +77,18 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     }
 }
 
+fn warn(what: &str, result: Result<(), String>) {
+    if let Err(why) = result {
+        eprintln!("{what}: {why}");
+    }
+}
+
 /// Shuts a writable server down, and kills it if that takes too long.
 pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> {
     let began = now();
+    if unlogged::delay_takeover(instance) {
+        return Ok(());
+    }
     if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
         let hangs = matches!(checkpoint(instance, &postmaster, within / 4), Err(QueryError::Timeout));
         postmaster.shut_down();
@@ -87,23 +107,34 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
     }
     kill(instance, within.saturating_sub(now() - began))?;
     // `kill` leaves this to the next start, because the disk may be slow.
-    if Control::read(instance).is_some() && !instance.rebuilding_mark().exists() {
+    // Before a takeover, the signal would make even a start by hand empty the unlogged tables.
+    if !instance.standby_signal().exists()
+        && !instance.rebuilding_mark().exists()
+        && Control::read(instance).is_some_and(|control| !unlogged::survive_restart(instance, control))
+    {
         let _ = files::create(&instance.standby_signal());
     }
     Ok(())
 }
 
-/// Writes the changed buffers while clients can still work, which shortens the shutdown. Fails if the login does.
+/// Archives WAL and writes buffers while clients can still work, to shorten the shutdown. Fails if the login does.
 fn checkpoint(instance: &Instance, postmaster: &Postmaster, within: Duration) -> Result<(), QueryError> {
+    let until = now() + within;
     let mut connection = Connection::open(instance, postmaster)?.with_timeout(within);
     connection.finish(LOGIN_TIMEOUT.min(within))?;
-    let _ = connection.query("CHECKPOINT");
+    if connection.row("SHOW archive_mode").is_ok_and(|mode| mode != ["off"]) {
+        backlog::await_archiver(instance, within / 2);
+    }
+    let _ = connection.with_timeout(until.saturating_sub(now())).query("CHECKPOINT");
     Ok(())
 }
 
 /// Kills every process of a writable server. That loses no committed data.
 pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> {
     let until = now() + within;
+    if unlogged::delay_takeover(instance) {
+        return Ok(());
+    }
     // On a busy host, the search for all processes could use up the time.
     if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
         postmaster.kill();
@@ -127,7 +158,7 @@ pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> 
 /// The state, from files and processes only. The replica detects a server that hangs.
 pub(super) fn status(instance: &Instance) -> Result<PartState, String> {
     let postmaster = Postmaster::find(instance);
-    if !processes::may_write(instance) {
+    if !processes::may_write(instance) || unlogged::delay_takeover(instance) {
         return Ok(PartState::Stopped);
     }
     match postmaster.map(|postmaster| postmaster.phase) {

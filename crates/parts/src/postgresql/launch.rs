@@ -4,8 +4,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Child;
 use std::time::Duration;
 
+use hastmon_replica::Approval;
 use rustix::process::Signal;
 
+use super::archive::restore;
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
@@ -61,8 +63,9 @@ impl Launcher {
         self.attempts < QUICK_ATTEMPTS || now() > self.started_at + RETRY_DELAY
     }
 
-    /// Starts the server. No process of it may be left.
-    pub(super) fn start(&mut self, instance: &Instance, source: Source) -> Result<(), String> {
+    /// Starts the server, which empties its unlogged tables. No process of it may be left.
+    pub(super) fn start(&mut self, instance: &Instance, source: Source, _: Approval) -> Result<(), String> {
+        let restore_command = restore::prepare(instance)?;
         files::create(&instance.standby_signal())?;
         files::remove(&instance.promoted_mark())?;
         processes::remove_stale_locks(instance)?;
@@ -70,6 +73,7 @@ impl Launcher {
         let mut command = instance.tool("postgres")?;
         instance.locate(&mut command, &settings::write_main(instance)?);
         command.args(settings::FORCED).args(instance.option("port").map(|port| format!("--port={port}")));
+        command.arg(format!("--restore_command={restore_command}"));
         match instance.major() {
             // Debian's directory for statistics exists only after a start by pg_ctlcluster.
             Some(14) => command.args(["--promote_trigger_file=", "--stats_temp_directory=pg_stat_tmp"]),

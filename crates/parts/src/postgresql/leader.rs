@@ -10,6 +10,7 @@ use super::commit_wait::CommitWait;
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
+use super::subscriptions::Subscriptions;
 use super::unchanged::Unchanged;
 use super::wal::{PAGE_BYTES, parse_lsn, timeline_of};
 
@@ -41,6 +42,7 @@ pub(super) struct Leader {
     next_floor: Option<u64>,
     checkpoint: Option<Connection>,
     has_checkpoint: bool,
+    subscriptions: Subscriptions,
 }
 
 impl Leader {
@@ -51,6 +53,7 @@ impl Leader {
         connection: &mut Connection,
         wait_for: Option<&[Member]>,
     ) -> Result<Report, QueryError> {
+        let was_settled = wait_for.is_some_and(|wanted| self.commit_wait.proven(wanted).is_some());
         let mut detail = match wait_for.map(|wanted| self.commit_wait.step(server, connection, wanted)) {
             Some(Err(QueryError::Failed(why))) => Some(format!("cannot set synchronous_standby_names: {why}")),
             _ => None,
@@ -79,6 +82,11 @@ impl Leader {
         let on_disk = |member: &Member| followers.iter().find(|(copy, _)| *copy == member.copy).map(|found| found.1);
         let reached = wait_for.and_then(|all| all.iter().try_fold(offset, |least, one| Some(least.min(on_disk(one)?))));
         let floor = reached.and_then(|reached| self.raise_floor(inserted, reached));
+        // Clients are waiting for the first settled report, so it does without this.
+        if was_settled && is_settled && wait_for.is_some_and(|members| !members.is_empty()) {
+            self.subscriptions.step(server, connection);
+            detail = detail.or_else(|| self.subscriptions.problem.clone());
+        }
         Ok(Report {
             state: CopyState::Writable,
             detail,

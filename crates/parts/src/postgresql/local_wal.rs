@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use hastmon_replica::{Ancestry, Branch, MAX_BRANCHES, Position};
 use rustix::fs::OFlags;
 
-use super::files;
+use super::files::{self, name};
 use super::instance::Instance;
 use super::wal::{History, PAGE_ADDRESS_AT, PAGE_BYTES, Span, segment_start, timeline_of};
 
@@ -95,10 +95,6 @@ fn first_header(span: Span) -> Option<(u64, u64)> {
 /// Nodes compare these values, so the function must stay the same in all releases.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
-fn name(path: &Path) -> &str {
-    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 fn read_at(path: &Path, at: u64, length: u64) -> Result<Option<Vec<u8>>, String> {

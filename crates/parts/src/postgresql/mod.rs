@@ -8,6 +8,7 @@
 //! - `leader`, `commit_wait`: synchronous replication on the primary
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
+//! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `connection`, `session`: queries
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use self::writer::Writer;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
+mod archive;
 mod check;
 mod cluster;
 mod commit_wait;
@@ -47,9 +49,11 @@ mod running;
 mod session;
 mod settings;
 mod standby;
+mod subscriptions;
 mod task;
 mod torn_record;
 mod unchanged;
+mod unlogged;
 mod upkeep;
 mod wal;
 mod writer;
@@ -110,7 +114,7 @@ impl Part for Postgresql {
             return Ok(());
         }
         self.act(|instance| {
-            check::automatic_start(instance).map_or(Ok(()), |path| files::replace(&path, MANUAL).map(drop))
+            check::automatic_start(instance).map_or(Ok(()), |path| files::replace_with_backup(&path, MANUAL).map(drop))
         })
     }
 

@@ -1,7 +1,6 @@
 //! The server's configuration. hastmon's main file sets defaults, includes the administrator's postgresql.conf, and
 //! then includes the replication settings, which change at run time.
 
-use std::fs;
 use std::path::PathBuf;
 
 use super::cluster::ROLE;
@@ -88,13 +87,13 @@ impl<'a> Replication<'a> {
 /// Removes the managed settings from the file of ALTER SYSTEM, which takes precedence over all others.
 fn remove_overrides(instance: &Instance) -> Result<bool, String> {
     let path = instance.data.join("postgresql.auto.conf");
-    let Ok(old) = fs::read(&path) else { return Ok(false) };
+    let Ok(Some(old)) = files::read(&path) else { return Ok(false) };
     let is_managed = |line: &[u8]| {
         let name = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next().unwrap_or_default();
         MANAGED.iter().any(|managed| name.eq_ignore_ascii_case(managed.as_bytes()))
     };
     let kept = old.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_managed(line)).collect::<Vec<_>>().concat();
-    if kept == old { Ok(false) } else { files::replace(&path, kept) }
+    if kept == old { Ok(false) } else { files::replace_with_backup(&path, kept) }
 }
 
 /// Writes the main configuration file and returns its path.

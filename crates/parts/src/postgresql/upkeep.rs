@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use std::time::Duration;
 use hastmon_replica::CopyId;
 use postgres_protocol::escape::escape_literal;
 use postgres_protocol::password::scram_sha_256;
+use rustix::fs::OFlags;
 
+use super::archive::restore;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::Connection;
 use super::files;
@@ -32,11 +35,18 @@ const HBA_MARK: &str = "# managed by hastmon";
 const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), \
      pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean)";
 
+/// The state of the server's configuration after a round.
+enum Finding {
+    InEffect,
+    IgnoresReloads(String),
+    NeedsRestart,
+}
+
 /// Runs the rounds of upkeep for one server in one role.
 #[derive(Default)]
 pub(super) struct Upkeep {
     is_promoted: bool,
-    task: Option<Task<Option<String>>>,
+    task: Option<Task<Finding>>,
     due: Duration,
     has_succeeded: bool,
     /// Why the last round failed.
@@ -53,9 +63,17 @@ impl Upkeep {
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
             self.has_succeeded |= result.is_ok();
-            self.ignores_reloads = matches!(result, Ok(Some(_)));
-            (self.task, self.problem) = (None, result.unwrap_or_else(Some));
-            self.due = now() + if self.problem.is_none() { INTERVAL } else { RETRY_DELAY };
+            self.ignores_reloads = matches!(result, Ok(Finding::IgnoresReloads(_)));
+            let delay = if result.is_err() || self.ignores_reloads { RETRY_DELAY } else { INTERVAL };
+            (self.task, self.due) = (None, now() + delay);
+            self.problem = match result {
+                Ok(Finding::InEffect) => None,
+                Ok(Finding::NeedsRestart) => Some(format!(
+                    "restore_command needs a restart: run on {}: hastmonctl replica restart {}",
+                    cluster.node, cluster.resource
+                )),
+                Ok(Finding::IgnoresReloads(why)) | Err(why) => Some(why),
+            };
         }
         if self.task.is_some() || now() < self.due {
             return;
@@ -74,7 +92,11 @@ impl Upkeep {
             if admit_peers(&instance, &cluster, Path::new(&hba_file))? || is_first {
                 postmaster.reload();
             }
-            slots.and_then(|()| why_reloads_fail(&mut connection))
+            Ok(match slots.and_then(|()| why_reloads_fail(&mut connection))? {
+                Some(why) => Finding::IgnoresReloads(why),
+                None if restore::refresh(&instance, &mut connection)? && !is_promoted => Finding::NeedsRestart,
+                None => Finding::InEffect,
+            })
         }));
     }
 }
@@ -91,11 +113,12 @@ fn why_reloads_fail(connection: &mut Connection) -> Result<Option<String>, Strin
 }
 
 /// Keeps one slot for each other node. On a standby they keep the WAL since its last restartpoint, which the others
-/// need if it is promoted.
+/// need if it is promoted. Dropping or advancing one needs no approval: it frees only WAL whose changes this copy has,
+/// and the gate decides about a node that then needs a clone.
 fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> Result<(), String> {
     let names: Vec<_> = cluster.peers.iter().map(|(node, _)| slot_name(node, copy)).collect();
     let wanted = format!("'{{{}}}'::name[]", names.join(","));
-    let unused = format!("starts_with(slot_name, '{SLOT_PREFIX}') AND slot_type = 'physical' AND NOT active");
+    let unused = format!("slot_name ~ '^{SLOT_PREFIX}.+_[0-9a-f]{{16}}$' AND slot_type = 'physical' AND NOT active");
     connection.query(&format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {unused}
             AND (slot_name <> ALL ({wanted}) OR restart_lsn IS NULL OR wal_status = 'lost'
@@ -133,7 +156,7 @@ fn admit_peers(instance: &Instance, cluster: &Cluster, path: &Path) -> Result<bo
         format!("{kind} replication,postgres {ROLE} {address}/{bits} scram-sha-256 {HBA_MARK}\n").into_bytes()
     };
     let mut wanted: BTreeSet<_> = resolved.into_iter().flatten().flatten().map(|found| line(found.ip())).collect();
-    let old = fs::read(path).map_err(files::cannot("read", path))?;
+    let old = crate::files::read(path).map_err(files::cannot("read", path))?;
     let (ours, theirs): (Vec<_>, Vec<_>) =
         old.split_inclusive(|byte| *byte == b'\n').partition(|line| line.trim_ascii().ends_with(HBA_MARK.as_bytes()));
     // An outage of the name service must not lock a node out.
@@ -141,13 +164,15 @@ fn admit_peers(instance: &Instance, cluster: &Cluster, path: &Path) -> Result<bo
         wanted.extend(ours.iter().map(|line| [line.trim_ascii(), b"\n"].concat()));
     }
     let new = wanted.iter().map(Vec::as_slice).chain(theirs).collect::<Vec<_>>().concat();
-    if new == old { Ok(false) } else { files::replace(path, new) }
+    if new == old { Ok(false) } else { files::replace_with_backup(path, new) }
 }
 
 /// The server keeps the file open, so it is copied and truncated. A full disk may prevent the copy.
 fn rotate_log(path: &Path) {
     if fs::metadata(path).is_ok_and(|file| file.len() > MAX_LOG_BYTES) {
-        let _ = fs::copy(path, path.with_extension("log.1"));
-        let _ = fs::write(path, "");
+        let Ok(mut log) = files::open(path) else { return };
+        let old = crate::files::open(&path.with_extension("log.1"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+        let _ = old.and_then(|mut old| io::copy(&mut log, &mut old));
+        let _ = log.set_len(0);
     }
 }

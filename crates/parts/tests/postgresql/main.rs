@@ -3,7 +3,9 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
+mod archive;
 mod node;
+mod takeover;
 
 use std::process::Child;
 
@@ -177,9 +179,8 @@ fn diverged_copy_that_cannot_start_is_rewound_across_a_restart_of_the_helper() {
     a.part.kill(LIMIT).unwrap();
     b.lead_alone();
     b.sql("INSERT INTO t VALUES (3)");
-    // The server refuses to start once the archive shows it a timeline that forks before its checkpoint.
-    a.shell(&format!("mkdir archive; cp \"{}\"/pg_wal/*.history archive", b.data.display()));
-    a.configure("restore_command = 'cp ../archive/%f %p'");
+    // The server refuses to start once it knows a timeline that forks before its checkpoint.
+    a.shell(&format!("cp \"{}\"/pg_wal/*.history \"$PGDATA/pg_wal\"", b.data.display()));
     a.reach(Goal::Standby, CopyState::Failed);
     a.follow_until(&mut b, Rebuild::IfNeeded, |a| a.report.copy.is_none());
     a.restart_helper();

@@ -11,7 +11,9 @@ use std::time::Duration;
 use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::replica::ReplicaSetup;
-use hastmon_replica::{CopyState, Coverage, Evidence, Goal, Member, Position, Rebuild, Replica as _, Report, Upstream};
+use hastmon_replica::{
+    Act, CopyState, Coverage, Evidence, Goal, Member, Position, Rebuild, Replica as _, Report, Upstream,
+};
 use nix::unistd::{User, geteuid};
 use tempfile::TempDir;
 
@@ -26,6 +28,7 @@ pub(crate) struct Node {
     replica: Option<PostgresqlReplica>,
     pub(crate) goal: Goal,
     pub(crate) report: Report,
+    pub(crate) confirmed: Option<Act>,
 }
 
 fn bin() -> PathBuf {
@@ -60,7 +63,17 @@ impl Node {
         let data = home.path().join("it's data");
         let options = [("port".to_owned(), port.to_string()), ("bin".to_owned(), bin().display().to_string())];
         let part = Postgresql::new(data.to_str().unwrap(), &options);
-        Self { name, home, port, data, part, replica: None, goal: Goal::Standby, report: Report::default() }
+        Self {
+            name,
+            home,
+            port,
+            data,
+            part,
+            replica: None,
+            goal: Goal::Standby,
+            report: Report::default(),
+            confirmed: None,
+        }
     }
 
     pub(crate) fn with_database(name: &'static str) -> Self {
@@ -135,7 +148,7 @@ impl Node {
             PostgresqlReplica::new(self.part.clone(), setup)
         });
         let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
-        replica.set_evidence(&Evidence { coverage, ..Evidence::default() });
+        replica.set_evidence(&Evidence { coverage, confirmed: self.confirmed, ..Evidence::default() });
         let report = replica.step(&self.goal);
         if (report.state, &report.detail) != (self.report.state, &self.report.detail) {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);

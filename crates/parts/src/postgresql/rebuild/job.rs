@@ -16,6 +16,7 @@ use super::steps::{self, Change, Cleanup, Stage};
 use super::tree::{self, Cancel};
 use crate::kept::Worth;
 use crate::names::file_name;
+use crate::postgresql::archive::backlog;
 use crate::postgresql::control::{self, Control};
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
@@ -62,6 +63,12 @@ pub(super) fn pending_cleanup(instance: &Instance, mark: &Mark) -> Vec<Cleanup> 
 impl Job {
     /// Makes the changes of `order`, if there is one, and cleans up. Errors go to the log.
     pub(super) fn run(mut self, order: Option<&Order>) {
+        // A broken archive must not leave the cluster without a standby. The backlog goes on reporting the gap.
+        if order.is_some()
+            && let Err(why) = backlog::rescue(&self.instance, || self.cancel.check())
+        {
+            self.note(&format!("cannot keep all WAL that is not archived yet: {why}"));
+        }
         if let Some(order) = order
             && let Err(why) = steps::changes(self.mark.method).iter().try_for_each(|step| self.change(*step, order))
         {

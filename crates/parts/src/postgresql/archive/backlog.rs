@@ -1,0 +1,282 @@
+//! Archives the WAL that a former primary has left unarchived. As a standby it would delete those files, and the new
+//! primary archives only its own.
+//!
+//! The backlog is a directory with the layout of `pg_wal`: `archive_status/NAME.ready` for each file, and a copy of the
+//! file if there is room. A hard link would not do, because the server overwrites old segments.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hastmon_replica::Kept;
+use rustix::fs::{FlockOperation, OFlags, flock};
+
+use super::shell;
+use crate::files::sync_directory;
+use crate::kept::{KeptData, Worth, size_of};
+use crate::postgresql::control::Control;
+use crate::postgresql::files::{self, cannot};
+use crate::postgresql::instance::Instance;
+use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::task::Task;
+use crate::postgresql::unchanged::Unchanged;
+use crate::postgresql::wal::{segment_start, timeline_of};
+use crate::program::{now, sleep};
+
+const STATUS: &str = "archive_status";
+/// A link to the backlog, so that `%p` needs no quotes. `pg_rewind` ignores names with this prefix.
+const LINK: &str = "pg_wal/pgsql_tmp.hastmon";
+/// The time limit of one call of `archive_command`. It is enough for a segment at 1 Mbit/s.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+/// A round begins no further call after this time, because the goal may have changed.
+const ROUND_TIME: Duration = Duration::from_secs(2);
+/// The delay after a round that failed.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// A stop waits this long at most for the server's archiver, and for each of its files.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+const CATCH_UP_STALL: Duration = Duration::from_secs(4);
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
+/// The server's WAL directory and the backlog.
+fn directories(instance: &Instance) -> (PathBuf, PathBuf) {
+    (instance.data.join("pg_wal"), instance.side.join("unarchived"))
+}
+
+fn mark(directory: &Path, name: &str) -> PathBuf {
+    directory.join(STATUS).join(format!("{name}.ready"))
+}
+
+/// The files that wait for the archive, oldest first. The names become part of a shell command.
+fn waiting(directory: &Path) -> Result<Vec<String>, String> {
+    let marks = files::list(&directory.join(STATUS))?;
+    let names = marks.iter().filter_map(|path| files::name(path).strip_suffix(".ready"));
+    let is_plain = |name: &str| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '.');
+    let mut names: Vec<_> =
+        names.filter(|name| timeline_of(name).is_some() && is_plain(name)).map(String::from).collect();
+    names.sort();
+    Ok(names)
+}
+
+/// Gives the archiver of a primary time to catch up while clients still work. The host may be turned off next.
+pub(in crate::postgresql) fn await_archiver(instance: &Instance, within: Duration) {
+    let (wal, until) = (directories(instance).0, now() + within.min(CATCH_UP_TIMEOUT));
+    let (mut left, mut progress) = (waiting(&wal).unwrap_or_default(), Unchanged::default());
+    // The shutdown has time for one file.
+    while left.len() > 1 && now() < until && progress.age(left.len()) < CATCH_UP_STALL {
+        sleep(CATCH_UP_POLL);
+        left.retain(|name| mark(&wal, name).exists());
+    }
+}
+
+/// Adds the files that a stopped server will not archive after its start as a standby, or after a rebuild.
+pub(in crate::postgresql) fn record(instance: &Instance, control: Control, is_rebuild: bool) -> Result<(), String> {
+    // On other copies, the marks may have come from the primary with a rewind or a backup.
+    let was_primary = control.was_writable() && !instance.data.join("backup_label").exists();
+    if !was_primary && !is_rebuild {
+        return Ok(());
+    }
+    let (wal, backlog) = directories(instance);
+    let mut names = waiting(&wal)?;
+    if was_primary && !control.is_clean() {
+        names.extend(finished_segments(instance)?);
+    }
+    names.retain(|name| wal.join(name).exists() && !mark(&wal, name).with_extension("done").exists());
+    if names.is_empty() {
+        return Ok(());
+    }
+    match instance.configured("archive_mode").as_deref() {
+        Ok("on") if was_primary => {}
+        Ok("always") | Err(_) if is_rebuild => {}
+        Ok(_) => return Ok(()),
+        Err(why) => return Err(why.clone()),
+    }
+    let status = backlog.join(STATUS);
+    fs::create_dir_all(&status).map_err(cannot("create", &status))?;
+    for name in &names {
+        files::open(&mark(&wal, name)).and_then(|_| files::open(&mark(&backlog, name)))?;
+    }
+    status.ancestors().take(3).try_for_each(sync_directory).map_err(cannot("sync", &status))
+}
+
+/// The segments of the newest timeline, except the last. The server does not sync their marks, so a crash can lose them.
+fn finished_segments(instance: &Instance) -> Result<Vec<String>, String> {
+    let paths = LocalWal::find(instance).files_since(0)?;
+    let mut names: Vec<_> =
+        paths.iter().map(|path| files::name(path)).filter(|name| segment_start(name, 1).is_some()).collect();
+    names.sort_unstable();
+    let timeline = names.pop().and_then(timeline_of);
+    Ok(names.into_iter().filter(|name| timeline_of(name) == timeline).map(String::from).collect())
+}
+
+/// Leaves the files that the server still has to its own archiver, which starts with the promotion.
+pub(in crate::postgresql) fn hand_back(instance: &Instance) -> Result<(), String> {
+    let (wal, backlog) = directories(instance);
+    let is_known = |name: &&String| mark(&wal, name).exists() && wal.join(name).exists();
+    waiting(&backlog)?.iter().filter(is_known).try_for_each(|name| files::remove(&mark(&backlog, name)))
+}
+
+/// Turns the backlog into kept data. WAL of a foreign history could replace the cluster's own files in the archive.
+pub(in crate::postgresql) fn abandon(instance: &Instance) -> Result<(), String> {
+    let backlog = directories(instance).1;
+    if !backlog.exists() {
+        return Ok(());
+    }
+    let entry = instance.kept().create(Worth::MaybeUnique, "unarchived WAL of a replaced copy", 0)?;
+    fs::rename(&backlog, entry).map_err(cannot("move", &backlog))
+}
+
+/// Copies the files out of the reach of a rebuild, and archives those for which there is no room. Blocks.
+pub(in crate::postgresql) fn rescue(
+    instance: &Instance,
+    goes_on: impl Fn() -> Result<(), String>,
+) -> Result<(), String> {
+    for name in copy_all(instance)? {
+        goes_on()?;
+        archive(instance, &archive_script(instance)?, &name)?;
+    }
+    Ok(())
+}
+
+/// Copies the files into the backlog. Returns those that are still only in `pg_wal`.
+fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
+    let (wal, backlog) = directories(instance);
+    let mut names = waiting(&backlog)?;
+    if names.is_empty() {
+        return Ok(names);
+    }
+    // A rebuild may begin during a round.
+    let lock = files::open(&backlog.with_extension("lock"))?;
+    flock(&lock, FlockOperation::LockExclusive).map_err(|error| cannot("lock", &backlog)(error.into()))?;
+    let (partial, disk) = (backlog.with_extension("partial"), KeptData::new(backlog.join(STATUS)));
+    let copy = |from: &Path, to: &Path| {
+        let mut file = crate::files::open(&partial, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?;
+        io::copy(&mut crate::files::open(from, OFlags::RDONLY)?, &mut file)?;
+        File::sync_all(&file)?;
+        // The server renames a segment before it overwrites it.
+        fs::metadata(from)?;
+        fs::rename(&partial, to).and_then(|()| sync_directory(&backlog))
+    };
+    names.retain(|name| {
+        let (from, to) = (wal.join(name), backlog.join(name));
+        let is_needed = !to.exists() && from.exists() && mark(&backlog, name).exists();
+        is_needed && (!disk.has_room(size_of(&from)) || copy(&from, &to).is_err())
+    });
+    files::remove(&partial).map(|()| names)
+}
+
+fn archive_script(instance: &Instance) -> Result<String, String> {
+    // PostgreSQL 14 has no archive_library.
+    let has_library = instance.configured("archive_library").is_ok_and(|library| !library.is_empty());
+    let command = instance.configured("archive_command")?;
+    if has_library || command.is_empty() || instance.configured("archive_mode")? == "off" {
+        return Err("no archive_command is in use, so copy them to the archive yourself".to_owned());
+    }
+    Ok(shell::script(&command))
+}
+
+fn archive(instance: &Instance, script: &str, name: &str) -> Result<(), String> {
+    let ((wal, backlog), link) = (directories(instance), instance.data.join(LINK));
+    let (has_copy, has_original, own_mark) = (backlog.join(name).exists(), wal.join(name).exists(), mark(&wal, name));
+    files::remove(&link)?;
+    // Some commands expect the usual place.
+    let directory = if has_original && (own_mark.exists() || !has_copy) {
+        "pg_wal"
+    } else if has_copy {
+        symlink(&backlog, &link).map(|()| LINK).map_err(cannot("create", &link))?
+    } else {
+        return Err(format!("{name} is lost, so take a new base backup"));
+    };
+    let call = shell::call(instance, script, &[name, &format!("{directory}/{name}"), "%r"], COMMAND_TIMEOUT);
+    files::remove(&link)?;
+    let call = call.map_err(|why| format!("archive_command failed for {name}: {why}"))?;
+    if !call.succeeded() {
+        // The output may contain secrets, so it goes where the server would write it.
+        let line = format!("hastmon: archive_command failed for {name}: {}\n", call.reason());
+        let _ = files::open(&instance.log_file()).map(|mut log| io::Write::write_all(&mut log, line.as_bytes()));
+        return Err(format!("archive_command failed for {name}: see {}", instance.log_file().display()));
+    }
+    // A rebuild or a restartpoint may have removed the mark.
+    let _ = fs::rename(&own_mark, own_mark.with_extension("done"));
+    files::remove(&mark(&backlog, name))
+}
+
+/// Removes the copies that no longer wait, and an empty backlog.
+fn tidy(backlog: &Path) -> Result<(), String> {
+    let is_done = |path: &PathBuf| path.is_file() && !mark(backlog, files::name(path)).exists();
+    files::list(backlog)?.into_iter().filter(is_done).try_for_each(|path| files::remove(&path))?;
+    // Both fail while files are waiting.
+    let _ = fs::remove_dir(backlog.join(STATUS));
+    let _ = fs::remove_dir(backlog);
+    Ok(())
+}
+
+/// The state of the backlog after a round of work.
+#[derive(Clone, Default)]
+struct Progress {
+    files: usize,
+    bytes: u64,
+    /// The next round begins after this file, so that one file that always fails does not hold up the others.
+    last_tried: String,
+    failure: Option<String>,
+}
+
+impl Progress {
+    fn round(mut self, instance: &Instance, may_archive: bool) -> Result<Self, String> {
+        let backlog = directories(instance).1;
+        copy_all(instance)?;
+        self.failure = if may_archive { self.archive_some(instance, &backlog).err() } else { None };
+        tidy(&backlog)?;
+        Ok(Self { files: waiting(&backlog)?.len(), bytes: size_of(&backlog), ..self })
+    }
+
+    fn archive_some(&mut self, instance: &Instance, backlog: &Path) -> Result<(), String> {
+        let (script, until) = (archive_script(instance)?, now() + ROUND_TIME);
+        let (tried, next): (Vec<_>, Vec<_>) = waiting(backlog)?.into_iter().partition(|name| *name <= self.last_tried);
+        for name in next.into_iter().chain(tried).take_while(|name| now() < until && mark(backlog, name).exists()) {
+            self.last_tried = name;
+            archive(instance, &script, &self.last_tried)?;
+        }
+        Ok(())
+    }
+}
+
+/// Works through the backlog in the background.
+#[derive(Default)]
+pub(in crate::postgresql) struct Archiver {
+    task: Option<Task<Progress>>,
+    due: Duration,
+    progress: Progress,
+}
+
+impl Archiver {
+    /// Only copies the files unless `may_archive`, which means that the copy is known to have the cluster's history.
+    pub(in crate::postgresql) fn step(&mut self, instance: &Instance, may_archive: bool) {
+        if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
+            self.progress = result.unwrap_or_else(|why| Progress { failure: Some(why), ..self.progress.clone() });
+            let delay = if self.progress.failure.is_some() { RETRY_DELAY } else { Duration::ZERO };
+            (self.task, self.due) = (None, now() + delay);
+        }
+        if !directories(instance).1.exists() {
+            (self.progress, self.due) = Default::default();
+        } else if self.task.is_none() && now() >= self.due {
+            let (instance, progress) = (instance.clone(), self.progress.clone());
+            self.task = Some(Task::start(move || progress.round(&instance, may_archive)));
+        }
+    }
+
+    pub(in crate::postgresql) fn problem(&self) -> Option<String> {
+        let Progress { files, failure, .. } = &self.progress;
+        failure.as_ref().map(|why| format!("the archive lacks {files} of this node's WAL files: {why}"))
+    }
+
+    pub(in crate::postgresql) fn kept(&self, instance: &Instance) -> Option<Kept> {
+        let backlog = directories(instance).1;
+        backlog.exists().then(|| Kept {
+            path: backlog.display().to_string(),
+            bytes: if self.progress.files > 0 { self.progress.bytes } else { size_of(&backlog) },
+            what: "WAL that is not archived yet".to_owned(),
+        })
+    }
+}

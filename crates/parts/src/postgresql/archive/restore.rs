@@ -1,0 +1,139 @@
+//! Wraps `restore_command` in `restore.sh`. On its own, a standby follows the newest timeline in the archive, even that
+//! of a restore test, and a call that hangs blocks its promotion.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::shell;
+use crate::postgresql::connection::Connection;
+use crate::postgresql::control::Control;
+use crate::postgresql::files;
+use crate::postgresql::instance::Instance;
+use crate::postgresql::local_wal::LocalWal;
+use crate::program::now;
+
+/// A history file without ancestors. A promotion skips its number, and no running standby follows it.
+const RESERVED: &str = "# hastmon has found this timeline in the archive.\n";
+/// How long a promotion searches the archive for timelines. Clients are waiting.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Receives a history file. The server uses names of its own meanwhile.
+const FETCHED: &str = "pg_wal/RECOVERYHISTORY.hastmon";
+/// The value of `%r` that allows nothing to be removed from the archive.
+const NO_RESTARTPOINT: &str = "000000000000000000000000";
+/// A standby notices a new history file within this time, even if it retries slowly.
+const NOTICE_TIME: Duration = Duration::from_secs(5);
+
+/// Holds the administrator's command as a script, if there is one.
+fn command_file(instance: &Instance) -> PathBuf {
+    instance.side.join("restore.command")
+}
+
+fn history_file(instance: &Instance, timeline: u64) -> PathBuf {
+    instance.data.join(format!("pg_wal/{timeline:08X}.history"))
+}
+
+fn newest_timeline(instance: &Instance) -> u64 {
+    LocalWal::find(instance).newest_timeline().max(Control::read(instance).map(Control::timeline)).unwrap_or(1)
+}
+
+fn store(instance: &Instance, command: &str) -> Result<(), String> {
+    let path = command_file(instance);
+    if command.is_empty() {
+        files::remove(&path)
+    } else {
+        files::replace_unsynced(&path, &shell::script(command)).map(drop)
+    }
+}
+
+/// The start of the wrapped `restore_command`.
+fn wrapper(instance: &Instance) -> String {
+    format!("/bin/sh {}", shell::quote(&instance.side.join("restore.sh").to_string_lossy()).replace('%', "%%"))
+}
+
+/// Prepares a start of the server, and returns its `restore_command`.
+pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, String> {
+    // Commits may be waiting for a former primary. `refresh` has seen its settings, which saves running a program.
+    if instance.promoted_mark().exists() && !command_file(instance).exists() {
+        return Ok(String::new());
+    }
+    // The server does not start with the reservations of an interrupted promotion.
+    let newest_first = (1..=newest_timeline(instance)).rev().map(|timeline| history_file(instance, timeline));
+    newest_first.take_while(|path| files::text(path) == RESERVED).try_for_each(|path| files::remove(&path))?;
+    // The start itself reports an invalid configuration.
+    let command = instance.configured("restore_command").unwrap_or_default();
+    store(instance, &command)?;
+    if command.is_empty() {
+        return Ok(command);
+    }
+    files::replace_unsynced(&instance.side.join("restore.sh"), include_str!("restore.sh"))?;
+    let bin = shell::quote(&instance.bin(instance.major())?.to_string_lossy()).replace('%', "%%");
+    Ok(format!("{} {bin} {} %f %p %r", wrapper(instance), newest_timeline(instance)))
+}
+
+/// Takes over a changed `restore_command`. Returns whether the server needs a restart to use the wrapper.
+pub(in crate::postgresql) fn refresh(instance: &Instance, connection: &mut Connection) -> Result<bool, String> {
+    let [live, configured] = connection.row(
+        "SELECT current_setting('restore_command'),
+            (SELECT setting FROM pg_file_settings WHERE lower(name) = 'restore_command' ORDER BY seqno DESC LIMIT 1)",
+    )?;
+    store(instance, &configured)?;
+    Ok(!configured.is_empty() && !live.starts_with(&wrapper(instance)))
+}
+
+/// Lets a standby that the primary contains follow the primary's timelines through the archive. `fetch` reads a history
+/// file on the primary. Returns whether the standby still needs time to try that.
+pub(in crate::postgresql) fn admit_timelines(
+    instance: &Instance,
+    last: u64,
+    fetch: impl Fn(&str) -> Result<String, String>,
+) -> Result<bool, String> {
+    if !command_file(instance).exists() {
+        return Ok(false);
+    }
+    let paths = (newest_timeline(instance) + 1..=last).map(|timeline| history_file(instance, timeline));
+    let texts: Vec<_> =
+        paths.map(|path| fetch(files::name(&path)).map(|text| (path, text))).collect::<Result<_, _>>()?;
+    if texts.iter().any(|(_, text)| text.is_empty()) {
+        return Ok(false);
+    }
+    // The server searches upwards, so it sees all of them at once.
+    for (path, text) in texts.into_iter().rev() {
+        files::replace(&path, text + "\n")?;
+    }
+    let written = fs::metadata(history_file(instance, last)).and_then(|file| file.modified());
+    Ok(written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < NOTICE_TIME)))
+}
+
+/// The archive's history files for the timeline numbers that a promotion skips.
+#[derive(Default)]
+pub(in crate::postgresql) struct Reservations(Vec<(PathBuf, Vec<u8>)>);
+
+impl Reservations {
+    /// Makes the next promotion choose a number that the archive does not have yet.
+    pub(in crate::postgresql) fn make(&mut self, instance: &Instance) -> Result<(), String> {
+        let script = files::text(&command_file(instance));
+        if script.is_empty() {
+            return Ok(());
+        }
+        let (until, fetched) = (now() + SEARCH_TIMEOUT, instance.data.join(FETCHED));
+        while now() < until {
+            let path = history_file(instance, newest_timeline(instance) + 1);
+            files::remove(&fetched)?;
+            let call = shell::call(instance, &script, &[files::name(&path), FETCHED, NO_RESTARTPOINT], SEARCH_TIMEOUT)?;
+            // A pipeline can succeed without a file, and leave an empty one.
+            let Some(history) = files::read(&fetched)?.filter(|text| call.succeeded() && !text.is_empty()) else {
+                return files::remove(&fetched);
+            };
+            files::replace(&path, RESERVED)?;
+            self.0.push((path, history));
+        }
+        Err(format!("the search did not finish within {SEARCH_TIMEOUT:?}"))
+    }
+
+    /// Puts the real files in place, which are harmless below the new timeline. Standbys fetch every number from the
+    /// primary, and archive it again with `archive_mode = always`.
+    pub(in crate::postgresql) fn settle(&self) -> Result<(), String> {
+        self.0.iter().try_for_each(|(path, history)| files::replace(path, history).map(drop))
+    }
+}

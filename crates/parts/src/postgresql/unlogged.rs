@@ -1,0 +1,108 @@
+//! Protects the unlogged tables of a database that hastmon takes over. They survive a clean restart, but hastmon starts
+//! every server as a standby, which empties them.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use hastmon_replica::{Act, Approval, CopyState, Evidence, Facts, Refusal, Report, authorize};
+
+use super::cluster::Cluster;
+use super::control::Control;
+use super::files;
+use super::instance::Instance;
+use super::processes::{Phase, Postmaster};
+
+/// Whether an unlogged table has pages, or that cannot be ruled out. The files cover all databases, without a login.
+pub(super) fn may_have_rows(instance: &Instance) -> bool {
+    has_rows(&instance.data, instance.major().unwrap_or_default()) != Ok(false)
+}
+
+fn has_rows(data: &Path, major: u32) -> Result<bool, String> {
+    let mut databases = files::list(&data.join("base"))?;
+    for tablespace in files::list(&data.join("pg_tblspc"))? {
+        for version in files::list(&tablespace)? {
+            if files::name(&version).starts_with(&format!("PG_{major}_")) {
+                databases.extend(files::list(&version)?);
+            }
+        }
+    }
+    let size = |path: &Path| match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+        found => found.map(|file| file.len()).map_err(files::cannot("read", path)),
+    };
+    for database in databases.iter().filter(|path| files::name(path).parse::<u32>().is_ok()) {
+        for file in files::list(database)? {
+            // Only unlogged relations have an init fork. That of a table is empty, unlike that of an index.
+            if let Some(table) = files::name(&file).strip_suffix("_init")
+                && size(&file)? == 0
+                && size(&database.join(table))? > 0
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a stopped server has rows that a start as a primary would keep. After a crash they are lost in any case.
+pub(super) fn survive_restart(instance: &Instance, control: Control) -> bool {
+    control.final_position().is_some() && may_have_rows(instance)
+}
+
+/// Whether a running server is not part of the resource yet, so that the hooks leave it alone. Stopping it would begin
+/// an outage that only an operator could end. This is never the case once hastmon has run a server in this directory.
+pub(super) fn delay_takeover(instance: &Instance) -> bool {
+    matches!(instance.server_input().try_exists(), Ok(false))
+        && Postmaster::find(instance).is_some_and(|found| found.is_foreign && found.phase == Phase::Ready)
+        && Control::read(instance).is_some_and(Control::is_in_production)
+        && may_have_rows(instance)
+}
+
+/// Ends [`delay_takeover`] for good. The worker then shuts the server down, which still keeps the rows.
+pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
+    files::create(&instance.server_input())
+}
+
+/// Asks the gate whether the server may be started as a standby.
+pub(super) fn authorize_start(loses_rows: bool, evidence: &Evidence) -> Result<Approval, Refusal> {
+    authorize(Act::DropUnreplicated, &Facts { is_empty: !loses_rows, ..Facts::default() }, evidence)
+}
+
+/// The report has no position, so that the first start waits for this copy.
+pub(super) fn refused(refusal: Refusal, cluster: &Cluster, is_running: bool) -> Report {
+    let (state, first) =
+        if is_running { ("running outside hastmon", "") } else { ("stopped", "start it by hand and ") };
+    let detail = format!(
+        "the server is left {state}, because it has unlogged tables: {}. To keep them, {first}use ALTER TABLE ... SET \
+         LOGGED",
+        refusal.explain(&cluster.resource, &cluster.node)
+    );
+    Report { state: CopyState::Failed, detail: Some(detail), refused: Some(refusal), ..Report::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pages_of_unlogged_tables_of_this_version_count() {
+        for (directory, init, main, expected) in [
+            ("base/5", Some(""), "page", true),
+            ("pg_tblspc/9/PG_15_1/5", Some(""), "page", true),
+            ("pg_tblspc/9/PG_14_1/5", Some(""), "page", false),
+            ("base/5", Some(""), "", false),
+            ("base/5", Some("index"), "index", false),
+            ("base/5", None, "page", false),
+        ] {
+            let data = tempfile::tempdir().unwrap();
+            let database = data.path().join(directory);
+            fs::create_dir_all(&database).unwrap();
+            fs::write(database.join("7"), main).unwrap();
+            if let Some(init) = init {
+                fs::write(database.join("7_init"), init).unwrap();
+            }
+            assert_eq!(has_rows(data.path(), 15), Ok(expected), "{directory} {init:?} {main}");
+        }
+    }
+}
