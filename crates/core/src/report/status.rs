@@ -397,6 +397,8 @@ fn location_problems(
     match location {
         _ if witness_sees_primary(supervisor) => {}
         Location::Running(_) => {}
+        // The primary's own report of the failed stop says more.
+        Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
         Location::NotRunning(node, state) => add(true, format!("primary {node}, state {state}")),
         Location::LeftPaused(node) => add(false, format!("may still run on {node}, where hastmon is off")),
         Location::MayRun(node) => add(true, format!("may run on {node}, which last held the lease and is now silent")),

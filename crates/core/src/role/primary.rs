@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::complaints::Complaints;
-use crate::config::{Address, Resource};
+use crate::config::{Address, Resource, StopFailure};
 use crate::eligibility::is_eligible_peer;
 use crate::event::{Event, GiveUpReason};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome};
@@ -221,7 +221,9 @@ impl Primary {
         let (since, _) =
             self.spawn_failures.filter(|(_, last)| self.standby_since.is_some_and(|standby| standby <= *last))?;
         let silence = now.since(since);
-        (self.legacy.is_none() && !base.is_paused() && silence >= grace).then_some(silence)
+        // `stop` cannot be started either, so the lease would stay here unless this host is turned off.
+        let can_leave = !base.is_unstopped || base.resource.on_stop_failure != StopFailure::Log;
+        (can_leave && self.legacy.is_none() && !base.is_paused() && silence >= grace).then_some(silence)
     }
 
     /// Stops a resource that runs here without the lease, whoever started it, because it may be running elsewhere too.

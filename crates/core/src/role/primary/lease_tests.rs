@@ -175,7 +175,7 @@ fn primary_gives_up_after_a_bounded_time_if_its_script_cannot_be_started() {
 
 #[test]
 fn primary_with_a_missing_script_does_not_give_up_without_a_standby() {
-    let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
+    let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "on_stop_failure reboot");
     cluster.wait(s(2));
     for peer in ["b", "c"] {
         cluster.peer(peer).readiness.takeover = Some("its starts have failed".into());
@@ -194,8 +194,16 @@ fn primary_with_a_missing_script_does_not_give_up_without_a_standby() {
 }
 
 #[test]
-fn briefly_missing_script_has_no_effect() {
+fn primary_with_a_missing_script_leaves_the_resource_alone_by_default() {
     let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "");
+    cluster.wait(s(2));
+    without_script(&mut cluster, s(60));
+    assert!(!cluster.events().iter().any(|event| matches!(event, Event::GivingUp(_))));
+}
+
+#[test]
+fn briefly_missing_script_has_no_effect() {
+    let mut cluster = Cluster::new(Role::Primary, &["b", "c"], "", "on_stop_failure reboot");
     cluster.wait(s(2));
     for _ in 0..5 {
         without_script(&mut cluster, s(8));

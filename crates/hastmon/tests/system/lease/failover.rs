@@ -70,6 +70,8 @@ fn primary_whose_script_is_gone_hands_over_even_after_a_daemon_restart() {
 
 fn check_lost_script(then: impl FnOnce(&Lab)) {
     let lab = plan(&["a", "b", "w"]).set("attempts", "5").loopback();
+    // Without this, the primary keeps the lease: only the script could confirm the stop.
+    lab.set_fence_script("[ $3 = $node ]", "\ton_stop_failure fence\n");
     lab.run_standard();
     let service = lab.services("a")[0].1;
     // The service is killed without the script, so the event log does not record its end.
