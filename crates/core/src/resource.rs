@@ -56,7 +56,7 @@ use lease_slot::LeaseSlot;
 pub(crate) use operation::{Progress, RECONNECT_TIME};
 use pause::PauseState;
 use replication::Replicas;
-use switchover::progress::Switchover;
+use switchover::state::Switchover;
 use worker::current::CurrentWorker;
 use worker::exit::WorkerExits;
 pub use worker::spawn::MAX_CLEANUP_WORKERS;
@@ -107,13 +107,7 @@ pub struct Supervisor {
     /// The copies of the data, if the resource is replicated.
     replicas: Option<Box<Replicas>>,
 
-    switchover: Option<Switchover>,
-    /// This node handed the resource over, and no node has been heard to run it since. Taking it back is part of the
-    /// switchover, regardless of `auto_takeover`.
-    handed_over: bool,
-    /// A peer requested the resource over this connection, and the worker was asked to hand it over. Other requests are
-    /// refused until the given time.
-    requested_by: Option<(ConnId, Instant)>,
+    switchover: Switchover,
     pause_state: PauseState,
     /// The nodes that this primary cannot reach, for the alert about long absences.
     missing_alert: NodeMissingAlert,
@@ -168,9 +162,7 @@ impl Supervisor {
             complaints: Complaints::default(),
             health: Health::default(),
             replicas: None,
-            switchover: None,
-            handed_over: false,
-            requested_by: None,
+            switchover: Switchover::default(),
             pause_state: PauseState::default(),
             missing_alert: NodeMissingAlert::default(),
             down_alert: NotRunningAlert::default(),
@@ -265,7 +257,7 @@ impl Supervisor {
         };
         let primary = self.primary.and_then(|conn| self.inbound.silent_at(&self.settings, conn));
         let peers = self.inbound.next_deadline(&self.settings);
-        let switchover = self.switchover.as_ref().map(Switchover::deadline);
+        let switchover = self.switchover.deadline();
         let handshake = self.legacy.as_deref().and_then(LegacyState::deadline);
         let of_worker = [
             worker,

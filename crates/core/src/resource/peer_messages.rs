@@ -192,10 +192,10 @@ impl Supervisor {
                     self.hold_off_until = None;
                 }
                 self.check_primary(cx);
-                if let Some(switchover) = self.switchover.as_mut().filter(|_| to_us) {
-                    switchover.on_released_to_us(cx.now);
+                if to_us {
+                    self.switchover.on_released_to_us(cx.now);
                 }
-                if to_us || self.switchover.is_some() {
+                if to_us || self.switchover.has_operator() {
                     self.on_freed(cx, FreedBy::Release, true);
                 } else if self.role == Role::Primary {
                     self.on_freed(cx, FreedBy::Release, false);
@@ -222,7 +222,9 @@ impl Supervisor {
             self.detector.on_primary_heard(cx.now);
             self.failback.on_holder_heard(node);
         }
-        self.handed_over &= state != State::Run;
+        if state == State::Run {
+            self.switchover.forget_handover();
+        }
         match self.role {
             _ if self.active_worker().is_none() => {}
             Role::Secondary if self.primary != Some(conn) && holds => self.follow_primary(cx, conn),

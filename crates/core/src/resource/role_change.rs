@@ -148,7 +148,7 @@ impl Supervisor {
         };
         self.hold_off_until.take_if(|_| matches!(reason, RoleReason::Operator(_)));
         self.legacy.iter_mut().for_each(|legacy| legacy.on_role(cx, &reason));
-        self.handed_over = false;
+        self.switchover.forget_handover();
         match self.worker {
             // No later worker would detect a resource that the secondary fails to stop.
             WorkerProcess::Running(id)
@@ -281,7 +281,7 @@ impl Supervisor {
     /// Applies a configuration change that turns this node into a witness or back. Returns whether the role changed
     /// now. A primary keeps its role until the resource is moved, and no role changes during a pause.
     pub(super) fn apply_witness_change(&mut self, cx: &mut Context<'_>) -> bool {
-        let waits = self.is_paused() || self.switchover.is_some() || !self.is_settled();
+        let waits = self.is_paused() || self.switchover.has_operator() || !self.is_settled();
         if waits || self.must_move_away() || !core::mem::take(&mut self.witness_change_pending) {
             return false;
         }

@@ -84,7 +84,7 @@ impl Supervisor {
         if self.settings.replication.is_some() {
             return false;
         }
-        let is_busy = self.leaving || self.switchover.is_some() || self.requested_by.is_some();
+        let is_busy = self.leaving || self.switchover.has_request();
         // With two nodes and fencing, the holder must be the first to notice a partition.
         let must_watch =
             self.inbound.fence.is_busy() || (self.current.acts_as_primary && is_fenced_pair(&self.settings));
@@ -287,7 +287,7 @@ impl Supervisor {
     /// reply as the last one. Otherwise it must be processed in full by [`on_repeat`](Self::on_repeat).
     pub(crate) fn try_fast_repeat(&mut self, now: Instant, conn: ConnId) -> bool {
         let is_unchanged = !self.is_legacy()
-            && self.switchover.is_none()
+            && !self.switchover.has_operator()
             && outlook::readiness(now, self) == *self.inbound.readiness();
         if !is_unchanged || !self.inbound.try_fast_repeat(now, &self.settings, conn, self.local_status()) {
             return false;

@@ -1,6 +1,7 @@
 //! Switchovers of one resource, both from this node and to it.
 
-pub(super) mod progress;
+mod progress;
+pub(super) mod state;
 
 use alloc::string::{String, ToString};
 
@@ -10,7 +11,7 @@ use super::{Context, Supervisor, WorkerExit, WorkerProcess};
 use crate::event::RoleReason;
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
-use crate::resource::switchover::progress::Switchover;
+use crate::resource::switchover::progress::{Facts, Partner, Progress, time_limit};
 use crate::time::Instant;
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
@@ -25,9 +26,10 @@ impl Supervisor {
             // Workers of standbys start throttled, but the operator is waiting for this one.
             self.start_worker(cx);
         }
-        match self.begin_switchover(cx.now, conn, is_here) {
-            Ok(switchover) => {
-                self.switchover = Some(switchover);
+        match self.begin_switchover(cx.now, is_here) {
+            Ok(partner) => {
+                let progress = Progress::new(cx.now, conn, partner, &self.script_settings());
+                self.switchover.begin(progress);
                 self.update_active_role(cx, |machine| machine.switch_over(to));
             }
             Err(why) => {
@@ -36,10 +38,9 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn begin_switchover(&mut self, now: Instant, conn: ConnId, is_here: bool) -> Result<Switchover, String> {
-        let switchover = Switchover::new(now, conn, &self.script_settings());
+    fn begin_switchover(&mut self, now: Instant, is_here: bool) -> Result<Partner, String> {
         if !is_here {
-            return self.may_hand_over(now).map(|()| switchover);
+            return self.may_hand_over(now).map(|()| Partner::Unchosen);
         }
         self.may_switch(now)?;
         match (self.role, &self.worker) {
@@ -52,7 +53,7 @@ impl Supervisor {
                 })?;
                 // Ignore earlier failed starts: the operator wants the resource here.
                 self.hold_off_until = None;
-                Ok(switchover.coming_from(from))
+                Ok(Partner::From(from))
             }
             _ => Err(alloc::format!("this node is {}, and not ready to take over", self.role)),
         }
@@ -74,7 +75,7 @@ impl Supervisor {
 
     /// Whether a switchover is in progress, as far as this node knows.
     pub(crate) fn is_switching(&self, now: Instant) -> bool {
-        self.switchover.is_some() || self.requested_by.is_some_and(|(_, until)| now < until)
+        self.switchover.is_under_way(now)
     }
 
     /// Checks whether this node can hand the resource over.
@@ -102,7 +103,8 @@ impl Supervisor {
     pub(super) fn on_handover_request(&mut self, cx: &mut Context<'_>, conn: ConnId, node: String) {
         match self.may_hand_over(cx.now) {
             Ok(()) => {
-                self.requested_by = Some((conn, Switchover::new(cx.now, conn, &self.script_settings()).deadline()));
+                let until = cx.now + time_limit(&self.script_settings());
+                self.switchover.begin_for_peer(conn, until);
                 self.update_active_role(cx, |machine| machine.switch_over(Some(node)));
             }
             Err(why) => self.inbound.refuse_handover(conn, why),
@@ -111,30 +113,26 @@ impl Supervisor {
 
     /// Reports to the requester that this node cannot hand the resource over.
     pub(crate) fn on_hand_over_refused(&mut self, cx: &mut Context<'_>, why: String) {
-        if let Some((conn, until)) = self.requested_by.take()
+        if let Some((conn, until)) = self.switchover.end_peer_request()
             && cx.now < until
         {
             self.inbound.refuse_handover(conn, why);
-        } else if let Some(switchover) = self.switchover.take() {
-            cx.out.push(switchover.refused(why));
+        } else {
+            cx.out.extend(self.switchover.refuse(why));
         }
     }
 
     /// Reports to the operator that `stop` has failed. The handover itself continues when a later `stop` succeeds.
     pub(super) fn on_handover_blocked(&mut self, cx: &mut Context<'_>) {
-        if let Some(mut switchover) = self.switchover.take() {
-            let stop = self.current_failures().find(|failure| failure.hook.is_stop());
-            cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), stop));
-        }
+        let stop = self.current_failures().find(|failure| failure.hook.is_stop()).cloned();
+        cx.out.extend(self.switchover.fail_stop(cx.now, self.inbound.me(), stop.as_ref()));
     }
 
     /// Fails a requested handover if the primary's worker has exited without completing it. Nothing else would complete
     /// it.
     pub(super) fn check_aborted_handover(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {
         let has_handed_over = matches!(exit, WorkerExit::Orderly(ExitReason::HandedOver(_))) && self.is_settled();
-        let is_from_here = |switchover: &Switchover| switchover.from().is_none() && switchover.to().is_none();
-        let is_requested = self.requested_by.is_some() || self.switchover.as_ref().is_some_and(is_from_here);
-        if self.current.acts_as_primary && is_requested && !has_handed_over {
+        if self.current.acts_as_primary && self.switchover.awaits_handover() && !has_handed_over {
             let (me, name) = (self.inbound.me(), &self.settings.name);
             let why = alloc::format!(
                 "the worker on {me} exited during the switchover. See where the resource runs: hastmonctl explain {name}"
@@ -144,27 +142,20 @@ impl Supervisor {
     }
 
     pub(super) fn check_switchover(&mut self, cx: &mut Context<'_>) {
-        let Some(switchover) = &mut self.switchover else { return };
-        if let Some(from) = switchover.from() {
-            let here = self.current.state();
-            let there = self.inbound.state_on(from).map(|(_, state)| state);
-            if let Some(reply) = switchover.check_incoming(cx.now, self.role, here, there, self.inbound.runs_on()) {
-                cx.out.push(reply);
-                self.switchover = None;
+        let (there, why_not) = match self.switchover.partner() {
+            None => return,
+            Some(Partner::Unchosen) => (None, None),
+            Some(Partner::From(from)) => (self.inbound.state_on(from), None),
+            Some(Partner::To(to)) => {
+                let quorum = self.current.quorum();
+                // A firewall may block connections from the new primary. This node then learns of it only from its
+                // replies.
+                let runs = quorum.and_then(|quorum| quorum.last_primary_reply()).is_some_and(|(_, node)| node == to);
+                let there = if runs { Some((Role::Primary, State::Run)) } else { self.inbound.state_on(to) };
+                (there, quorum.and_then(|quorum| quorum.why_no_takeover(to)).map(ToString::to_string))
             }
-            return;
-        }
-        let lease = self.current.quorum();
-        // A firewall may block connections from the new primary. This node then learns of it only from its replies.
-        let answers = lease.and_then(|lease| lease.last_primary_reply()).map(|(_, node)| node);
-        let answers = |to| (answers == Some(to)).then_some((Role::Primary, State::Run));
-        let there = switchover.to().and_then(|to| answers(to).or_else(|| self.inbound.state_on(to)));
-        let here = self.current.state();
-        let elsewhere = self.inbound.runs_on().filter(|node| switchover.to().is_some_and(|to| to != *node));
-        let why_not = switchover.to().and_then(|to| lease?.why_no_takeover(to)).map(ToString::to_string);
-        if let Some(reply) = switchover.check_outgoing(cx.now, self.role, here, there, elsewhere, why_not.as_deref()) {
-            cx.out.push(reply);
-            self.switchover = None;
-        }
+        };
+        let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());
+        cx.out.extend(self.switchover.step(&Facts { now: cx.now, role: self.role, here, there, runs_on, why_not }));
     }
 }

@@ -95,7 +95,7 @@ impl Supervisor {
 
     /// Whether a takeover needs no operator. Legacy nodes have no `auto_takeover`.
     pub(super) const fn takes_over_automatically(&self) -> bool {
-        self.settings.auto_takeover || self.handed_over || self.is_legacy()
+        self.settings.auto_takeover || self.switchover.may_take_back() || self.is_legacy()
     }
 
     /// When the primary's silence reaches the limit.

@@ -20,59 +20,100 @@ use crate::wire::reply::SwitchoverReply;
 /// The time allowed beyond the script timeouts. After that, the reply reports how far the switchover got.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
+/// How far a switchover has got. It may skip phases, but never goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Requested,
+    /// The resource was seen in a state other than stopped. Without this phase, the switchover has stopped nothing.
+    Stopping,
+    Stopped,
+    /// The old primary has released the lease.
+    Released,
+    /// The target holds the lease.
+    Starting,
+}
+
+/// The other node of a switchover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Partner {
+    /// The resource moves here from this primary.
+    From(String),
+    /// The resource moves away, and the lease has not been released for a target yet.
+    Unchosen,
+    /// The lease was released for this target.
+    To(String),
+}
+
+/// The observations that advance a switchover.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts<'a> {
+    pub(super) now: Instant,
+    /// The role of this node.
+    pub(super) role: Role,
+    /// The state on this node.
+    pub(super) here: Option<State>,
+    /// The role and state of the partner.
+    pub(super) there: Option<(Role, State)>,
+    /// Another node that runs the resource.
+    pub(super) runs_on: Option<&'a str>,
+    /// Why the target would not take over now.
+    pub(super) why_not: Option<&'a str>,
+}
+
 #[derive(Debug)]
-pub(crate) struct Switchover {
+pub(super) struct Progress {
     conn: ConnId,
     began: Instant,
     deadline: Instant,
     last_step_at: Instant,
-    to: Option<String>,
-    /// The current primary, if the resource is moving to this node.
-    from: Option<String>,
-    /// The resource was seen in a state other than stopped since the switchover began. Otherwise the switchover stopped
-    /// nothing.
-    has_run: bool,
-    is_stopped: bool,
-    is_released: bool,
-    is_primary: bool,
+    partner: Partner,
+    phase: Phase,
     steps: Vec<(String, Duration)>,
 }
 
-impl Switchover {
-    pub(crate) fn new(now: Instant, conn: ConnId, settings: &Resource) -> Self {
-        let scripts = settings.longest_stop() + settings.start_timeout + settings.status_timeout * 2;
-        Self {
-            conn,
-            began: now,
-            deadline: now + scripts + TIMEOUT_MARGIN,
-            last_step_at: now,
-            to: None,
-            from: None,
-            has_run: false,
-            is_stopped: false,
-            is_released: false,
-            is_primary: false,
-            steps: Vec::new(),
-        }
+/// The longest that a requester waits for a switchover.
+pub(super) fn time_limit(settings: &Resource) -> Duration {
+    settings.longest_stop() + settings.start_timeout + settings.status_timeout * 2 + TIMEOUT_MARGIN
+}
+
+impl Progress {
+    pub(super) fn new(now: Instant, conn: ConnId, partner: Partner, settings: &Resource) -> Self {
+        let deadline = now + time_limit(settings);
+        Self { conn, began: now, deadline, last_step_at: now, partner, phase: Phase::Requested, steps: Vec::new() }
     }
 
-    /// Marks this as a switchover to this node, from the node `from`.
-    pub(crate) fn coming_from(self, from: String) -> Self {
-        Self { from: Some(from), ..self }
+    pub(super) const fn partner(&self) -> &Partner {
+        &self.partner
     }
 
-    /// The current primary, if the resource is moving to this node.
-    pub(crate) fn from(&self) -> Option<&str> {
-        self.from.as_deref()
-    }
-
-    pub(crate) const fn deadline(&self) -> Instant {
+    pub(super) const fn deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// The target node, once it has been chosen.
-    pub(crate) fn to(&self) -> Option<&str> {
-        self.to.as_deref()
+    /// Updates the progress, and returns the reply once the switchover is over.
+    pub(super) fn step(&mut self, facts: &Facts<'_>) -> Option<Action> {
+        match self.partner.clone() {
+            Partner::From(from) => self.check_incoming(facts, &from),
+            Partner::Unchosen => self.check_outgoing(facts, None),
+            Partner::To(to) => self.check_outgoing(facts, Some(&to)),
+        }
+    }
+
+    /// Enters a phase and records that as a step, unless the switchover has got that far already.
+    fn advance(&mut self, now: Instant, phase: Phase, what: String) {
+        if self.phase < phase {
+            self.phase = phase;
+            self.add_step(now, what);
+        }
+    }
+
+    /// Follows the state on the old primary, which is at `place`.
+    fn follow_stop(&mut self, now: Instant, state: Option<State>, place: &str) {
+        match (self.phase, state) {
+            (Phase::Stopping, Some(State::Stopped)) => self.advance(now, Phase::Stopped, format!("stopped {place}")),
+            (Phase::Requested, Some(state)) if state != State::Stopped => self.phase = Phase::Stopping,
+            _ => {}
+        }
     }
 
     fn add_step(&mut self, now: Instant, what: String) {
@@ -81,64 +122,41 @@ impl Switchover {
     }
 
     /// Records that the role machine has stopped the resource and released the lease.
-    pub(crate) fn on_released(&mut self, now: Instant, to: &str) {
-        if !core::mem::replace(&mut self.is_stopped, true) {
-            self.add_step(now, "stopped here".to_string());
-        }
-        self.add_step(now, format!("lease given back for {to}"));
-        self.to = Some(to.to_string());
+    pub(super) fn on_released(&mut self, now: Instant, to: &str) {
+        self.advance(now, Phase::Stopped, "stopped here".to_string());
+        self.advance(now, Phase::Released, format!("lease given back for {to}"));
+        self.partner = Partner::To(to.to_string());
     }
 
     /// Records that the primary has released the lease with this node as successor.
-    pub(crate) fn on_released_to_us(&mut self, now: Instant) {
-        if let Some(from) = self.from.clone().filter(|_| !self.is_released) {
-            self.note_stopped_on(now, &from);
-            self.is_released = true;
-            self.add_step(now, "lease given back for this node".to_string());
+    pub(super) fn on_released_to_us(&mut self, now: Instant) {
+        if let Partner::From(from) = &self.partner {
+            self.advance(now, Phase::Stopped, format!("stopped on {from}"));
+            self.advance(now, Phase::Released, "lease given back for this node".to_string());
         }
     }
 
-    fn note_stopped_on(&mut self, now: Instant, node: &str) {
-        if !core::mem::replace(&mut self.is_stopped, true) {
-            self.add_step(now, format!("stopped on {node}"));
-        }
-    }
-
-    /// Updates the progress of a switchover to this node, and returns the reply once it is over. `role` and `here`
-    /// describe this node, `there` is the state on the old primary, and `runs_on` is another node that runs the
-    /// resource.
-    pub(crate) fn check_incoming(
-        &mut self,
-        now: Instant,
-        role: Role,
-        here: Option<State>,
-        there: Option<State>,
-        runs_on: Option<&str>,
-    ) -> Option<Action> {
-        let from = self.from.clone().unwrap_or_default();
-        self.has_run |= there.is_some_and(|state| state != State::Stopped);
-        match there {
-            Some(State::Stopped) if self.has_run => self.note_stopped_on(now, &from),
-            Some(State::Failed) => return Some(self.reply(Err(stop_failed(&from, "")))),
-            _ => {}
+    fn check_incoming(&mut self, facts: &Facts<'_>, from: &str) -> Option<Action> {
+        let Facts { now, role, here, there, runs_on, .. } = *facts;
+        let there = there.map(|(_, state)| state);
+        self.follow_stop(now, there, &format!("on {from}"));
+        if there == Some(State::Failed) {
+            return Some(self.reply(Err(stop_failed(from, ""))));
         }
         if role == Role::Primary {
-            if !self.is_stopped {
+            if self.phase < Phase::Stopped {
                 // The time at which the resource stopped is unknown, so the whole wait counts as downtime.
-                (self.is_stopped, self.is_released) = (true, true);
                 self.steps.push((format!("asked {from}"), Duration::ZERO));
-                self.add_step(now, format!("{from} did not confirm the stop, and has lost the lease"));
+                self.advance(now, Phase::Released, format!("{from} did not confirm the stop, and has lost the lease"));
             }
             self.on_released_to_us(now);
-            if !core::mem::replace(&mut self.is_primary, true) {
-                self.add_step(now, "this node holds the lease".to_string());
-            }
+            self.advance(now, Phase::Starting, "this node holds the lease".to_string());
             if here == Some(State::Run) {
                 self.add_step(now, "runs here".to_string());
                 return Some(self.reply(Ok(())));
             }
         }
-        if let Some(node) = runs_on.filter(|node| self.is_stopped || *node != from) {
+        if let Some(node) = runs_on.filter(|node| self.phase >= Phase::Stopped || *node != from) {
             let again = if node == from { " again" } else { "" };
             self.add_step(now, format!("runs on {node}{again}"));
             return Some(self.reply(Err(format!("the resource was started on {node} instead of this node"))));
@@ -152,58 +170,33 @@ impl Switchover {
         })
     }
 
-    /// The reply after `stop` failed on this node, which is not the target's fault. `last_step_at` is the last failure.
-    pub(crate) fn not_stopped(&mut self, now: Instant, here: &str, last: Option<&Failure>) -> Action {
+    /// The reply after `stop` failed on this node, which is not the target's fault. `last` is the last failure.
+    pub(super) fn not_stopped(&mut self, now: Instant, here: &str, last: Option<&Failure>) -> Action {
         self.add_step(now, "stop has failed here".to_string());
         let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
         self.reply(Err(stop_failed(here, &last)))
     }
 
-    /// The reply for a refused switchover.
-    pub(crate) fn refused(self, why: String) -> Action {
-        Action::Reply {
-            conn: self.conn,
-            message: SwitchoverReply { outcome: Err(why), steps: self.steps }.encode(),
-            keep: false,
-        }
-    }
-
-    /// Updates the progress of a switchover from this node, and returns the reply once it is over. `role` and `here`
-    /// describe this node, and `there` the target. `elsewhere` is a third node that runs the resource, and `why_not` is
-    /// why the target would not take over now.
-    pub(crate) fn check_outgoing(
-        &mut self,
-        now: Instant,
-        role: Role,
-        here: Option<State>,
-        there: Option<(Role, State)>,
-        elsewhere: Option<&str>,
-        why_not: Option<&str>,
-    ) -> Option<Action> {
-        self.has_run |= here.is_some_and(|state| state != State::Stopped);
-        if !self.is_stopped && self.has_run && here == Some(State::Stopped) {
-            self.is_stopped = true;
-            self.add_step(now, "stopped here".to_string());
-        }
-        let to = self.to.clone().unwrap_or_default();
+    fn check_outgoing(&mut self, facts: &Facts<'_>, target: Option<&str>) -> Option<Action> {
+        let Facts { now, role, here, there, runs_on, why_not } = *facts;
+        self.follow_stop(now, here, "here");
+        let to = target.unwrap_or_default();
         if let Some((Role::Primary, state)) = there {
-            if !core::mem::replace(&mut self.is_primary, true) {
-                self.add_step(now, format!("{to} holds the lease"));
-            }
+            self.advance(now, Phase::Starting, format!("{to} holds the lease"));
             if state == State::Run {
                 self.add_step(now, format!("runs on {to}"));
                 return Some(self.reply(Ok(())));
             }
         }
-        if role == Role::Primary && self.to.is_some() && here == Some(State::Run) {
+        if role == Role::Primary && target.is_some() && here == Some(State::Run) {
             self.add_step(now, "runs here again".to_string());
             let why = why_not.map_or(String::new(), |why| format!(": {why}"));
-            return Some(self.reply(Err(match self.is_primary {
+            return Some(self.reply(Err(match self.phase == Phase::Starting {
                 true => format!("{to} could not start it{why}"),
                 false => format!("{to} did not get the lease{why}"),
             })));
         }
-        if let Some(elsewhere) = elsewhere {
+        if let Some(elsewhere) = runs_on.filter(|node| target.is_some_and(|to| to != *node)) {
             self.add_step(now, format!("runs on {elsewhere}"));
             return Some(self.reply(Err(format!("{elsewhere} took over instead of {to}"))));
         }
@@ -215,7 +208,7 @@ impl Switchover {
         })
     }
 
-    fn reply(&mut self, outcome: Result<(), String>) -> Action {
+    pub(super) fn reply(&mut self, outcome: Result<(), String>) -> Action {
         let steps = core::mem::take(&mut self.steps);
         Action::Reply { conn: self.conn, message: SwitchoverReply { outcome, steps }.encode(), keep: false }
     }

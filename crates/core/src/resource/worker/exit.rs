@@ -75,7 +75,7 @@ impl Supervisor {
         let may_run = self.current.state() == Some(State::Failed);
         let failures = self.current.machine.iter().flat_map(|machine| machine.failures()).cloned().collect();
         self.end_role_machine();
-        let peer_requested = self.requested_by.take().is_some();
+        let peer_requested = self.switchover.end_peer_request().is_some();
         let is_over = self.lease().end().is_some_and(|until| cx.now >= until && !may_run);
         if matches!(exit, WorkerExit::Orderly(_)) && (is_over || (!self.is_paused() && self.is_lease_pinned())) {
             // The worker has stopped the resource that the votes were given for.
@@ -132,9 +132,7 @@ impl Supervisor {
             }
             WorkerExit::Orderly(ExitReason::HandedOver(to)) if may_run => {
                 let stop = failures.iter().find(|failure| failure.hook.is_stop());
-                if let Some(mut switchover) = self.switchover.take() {
-                    cx.out.push(switchover.not_stopped(cx.now, self.inbound.me(), stop));
-                }
+                cx.out.extend(self.switchover.fail_stop(cx.now, self.inbound.me(), stop));
                 // The votes are still bound to this node, so it would win them first. Hold off if the script could not
                 // even be started.
                 if stop.is_some_and(|stop| stop.outcome.failed_to_spawn()) {
@@ -143,14 +141,11 @@ impl Supervisor {
                 self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::NotStopped { to }));
             }
             WorkerExit::Orderly(ExitReason::HandedOver(to)) => {
-                if let Some(switchover) = &mut self.switchover {
-                    switchover.on_released(cx.now, &to);
-                }
                 if peer_requested {
                     self.event(cx, Event::Commanded { command: alloc::format!("switchover {to}"), who: to.clone() });
                 }
-                self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::HandedOver { to }));
-                self.handed_over = true;
+                self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::HandedOver { to: to.clone() }));
+                self.switchover.on_handed_over(cx.now, &to);
             }
             WorkerExit::NotStarted(why) => {
                 // The start is retried every second, so log each reason only once.
