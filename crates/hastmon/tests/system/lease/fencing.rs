@@ -102,7 +102,8 @@ fn fence_script_keeps_running_across_a_role_change() {
 
 #[test]
 fn changing_the_primary_fences_no_healthy_node() {
-    let lab = plan(&["a", "b", "w"]).loopback();
+    // With a worse priority, b would give up if it heard a between the two commands.
+    let lab = plan(&["a", "b", "w"]).priority("a", 2).loopback();
     lab.set_fence_script("exit 0", "");
     lab.run_standard();
     lab.role("b", "primary");
