@@ -49,6 +49,9 @@ impl Supervisor {
 
     /// Whether this node ran the resource as primary, may no longer run it, and has not confirmed its stop.
     pub(crate) fn owes_stop(&self) -> bool {
+        if self.is_legacy() {
+            return false;
+        }
         let Some(machine) = &self.current.machine else { return self.exits.is_unstopped };
         let has_lease = machine.quorum().is_some_and(|quorum| quorum.lease_end().is_some());
         machine.is_unstopped() && !(machine.is_active_primary() && has_lease)

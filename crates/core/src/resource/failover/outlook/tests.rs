@@ -206,7 +206,7 @@ fn standby_whose_script_cannot_be_started_cannot_take_over() {
 
 #[test]
 fn restored_script_is_not_reported_as_broken() {
-    let mut bench = DaemonBench::with_lease("", "").in_role(Role::Primary);
+    let mut bench = DaemonBench::with_lease("", "on_stop_failure reboot").in_role(Role::Primary);
     bench.answers(Hook::Status, Exit::NotStarted("/r: gone".to_string()), &[]);
     bench.worker_ends_soon();
     bench.host.answers.clear();
