@@ -109,7 +109,7 @@ impl fmt::Display for Ground {
             Self::AcceptedLoss => {
                 "its last writes may not have reached the primary; hastmonctl status shows what is kept"
             }
-            Self::Ordered => "an operator has ordered it; hastmonctl status shows what is kept",
+            Self::Ordered => "an operator has ordered it",
         })
     }
 }

@@ -21,6 +21,14 @@ pub fn human_bytes(bytes: u64) -> String {
 }
 
 impl CopyDetail {
+    /// Describes each piece of kept data, with the command that removes it.
+    pub(super) fn describe_kept(&self) -> impl Iterator<Item = String> {
+        self.kept.iter().map(|kept| {
+            let (size, path) = (human_bytes(kept.bytes), kept.path.replace('\'', r"'\''"));
+            format!("{}: {}, {size}; to remove it, run there: rm -r '{path}'", self.node, kept.what)
+        })
+    }
+
     /// Describes the copy, for example "b: streaming, in sync, lag 0 B".
     pub fn describe(&self, is_synchronous: bool) -> String {
         let membership = match (self.is_in_sync, is_synchronous) {

@@ -523,6 +523,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
     }
     if let Some(data) = &detail.replication {
         data.copies.iter().for_each(|copy| line("copy", copy.describe(data.is_synchronous)));
+        data.copies.iter().flat_map(|copy| copy.describe_kept()).for_each(|kept| line("kept", kept));
     }
     detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
     detail.script_failures.iter().for_each(|failure| line("script", failure.clone()));
