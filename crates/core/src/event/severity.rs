@@ -86,15 +86,10 @@ impl Event {
             Self::HardwareWatchdogMissing { .. } | Self::CannotTakeOver { .. } | Self::RunsNowhere { .. } => {
                 Level::Error
             }
-            Self::FenceAgentFailed { .. }
-            | Self::EndsOften { .. }
-            | Self::StartsInVain { .. }
-            | Self::RanTwice { .. } => Level::Error,
-            Self::GivingUp(_)
-            | Self::RemoteRunsToo { .. }
-            | Self::RunsWithoutLease
-            | Self::LeftOver { .. }
-            | Self::PartsFaulty { .. } => Level::Warning,
+            Self::FenceAgentFailed { .. } | Self::EndsOften { .. } | Self::StartsInVain { .. } => Level::Error,
+            Self::RanTwice { .. } => Level::Error,
+            Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
+            Self::LeftOver { .. } | Self::PartsFaulty { .. } => Level::Warning,
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }
@@ -102,10 +97,8 @@ impl Event {
             Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
             Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
-            Self::CopyRestart { .. }
-            | Self::OnlyCopy { .. }
-            | Self::DiscardApproved { .. }
-            | Self::DiscardRefused { .. } => Level::Warning,
+            Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,
+            Self::DiscardRefused { .. } => Level::Warning,
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
