@@ -191,14 +191,16 @@ fn standby_that_cannot_spawn_processes_does_not_block_the_primary() {
 }
 
 #[test]
-fn primary_that_cannot_spawn_processes_hands_over_a_dead_resource() {
+fn primary_that_cannot_spawn_processes_keeps_the_lease() {
     for seed in 0..5 {
         let mut world = running(seed);
         world.apply(Fault::NoProcesses(A, true));
-        world.run_for(BEAT * 3);
+        // Without `status`, a running resource looks the same as a dead one.
+        world.run_for(BEAT * 40);
+        assert!(world.runs_on(A));
         world.apply(Fault::ResourceDies(A));
+        world.apply(Fault::NoProcesses(A, false));
         runs_again_within(&mut world, BEAT * 40);
-        assert!(world.runs_on(B));
         assert_no_overlap(&world);
     }
 }
