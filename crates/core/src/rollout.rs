@@ -2,6 +2,7 @@
 //! order. Each node contributes a [`Preview`].
 
 mod lock;
+mod preview;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -9,55 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use lock::{ApplyLock, LOCK_TIME};
-use serde::{Deserialize, Serialize};
-
-/// The effect of a reload on one resource of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Effect {
-    /// The settings change, and nothing is interrupted.
-    Changed,
-    /// The resource is new, and this node would not start it by itself.
-    Added,
-    /// The resource is new, and this node may start it.
-    Started,
-    /// The resource is removed, and does not run here.
-    Removed,
-    /// Addresses of the running resource are added or removed.
-    Readdressed,
-    /// The running resource gets its new parts when its pause ends.
-    AfterPause,
-    /// The resource keeps running here although this node becomes its witness.
-    MustMove,
-    /// The running resource is stopped and started.
-    Restarted,
-    /// The running resource is removed.
-    Stopped,
-}
-
-/// The effects that a reload would have on one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Preview {
-    /// The resources that would change.
-    pub effects: BTreeMap<String, Effect>,
-    /// The node on which each of the removed resources runs, as far as this node knows.
-    pub removed_from: BTreeMap<String, String>,
-    /// The nodes that this node's resources have now.
-    pub nodes: BTreeSet<String>,
-    /// Why no order of reloads would be safe for the cluster, although this node would accept its own.
-    pub hazards: Vec<String>,
-    /// A salted hash of the new secret of each resource. A `secret_file` may differ between nodes.
-    pub secrets: BTreeMap<String, u64>,
-    /// A secret would be set, replaced or removed.
-    pub changes_secret: bool,
-    /// The control socket or the address of a peer would change.
-    pub changes_addresses: bool,
-    /// The node is a primary, or would be the first choice for a new resource.
-    pub is_primary: bool,
-    /// The resolved configuration is the one in effect.
-    pub is_same: bool,
-}
+pub use preview::*;
 
 /// The steps of an `apply`.
 #[derive(Debug, PartialEq, Eq)]
