@@ -116,6 +116,15 @@ fn no_import_cycles_between_files() {
 }
 
 #[test]
+fn only_the_command_line_imports_ctl() {
+    let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../hastmon/src"), Modules::new());
+    modules(&root, &root, &mut all);
+    let top = |module: &str| module.split("::").next().unwrap().to_string();
+    let users = all.iter().filter(|(module, file)| imports(module, file, &all).iter().any(|used| top(used) == "ctl"));
+    assert_eq!(users.map(|(module, _)| top(module)).collect::<BTreeSet<_>>(), ["cli", "ctl"].map(String::from).into());
+}
+
+#[test]
 fn cycle_is_detected() {
     let graph = [("a", "b"), ("b", "c"), ("c", "b"), ("d", "a")];
     let graph = graph.map(|(from, to)| (from.to_string(), BTreeSet::from([to.to_string()]))).into();

@@ -7,6 +7,7 @@ pub(crate) mod history;
 mod merge;
 pub(crate) mod peer;
 pub(crate) mod report;
+pub(crate) mod status;
 pub(crate) mod survey;
 pub(crate) mod transfer;
 pub(crate) mod view;

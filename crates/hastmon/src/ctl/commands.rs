@@ -204,7 +204,7 @@ fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, Co
     let reply = query(&control, &request, StatusReply::decode)?;
     let code = match &reply {
         Reply::Entries(entries) if json => {
-            print(&view::json(entries))?;
+            print(&crate::cluster::status::json(entries))?;
             exit_code_of(entries)
         }
         reply => show_status_reply(reply)?,

@@ -1,6 +1,5 @@
 //! hastmonctl. `commands.rs` dispatches the command line to a module for each command, and `client.rs` talks to the
-//! daemon. The code for the configuration, the history and the parts is shared with the daemon. The daemon uses only
-//! `view::json` from this module, for /status.json.
+//! daemon. The code for the configuration, the history and the parts is shared with the daemon.
 
 mod apply;
 mod check;
@@ -22,7 +21,7 @@ mod setup;
 mod shorten;
 mod test_exec;
 mod upgrade;
-pub(crate) mod view;
+mod view;
 mod watch;
 
 pub use commands::main;

@@ -7,6 +7,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
+use crate::cluster::status::runs;
 use crate::ctl::view;
 use crate::os::clock;
 use crate::script::printable;
@@ -80,7 +81,7 @@ fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
 /// is only a warning, because an init node receives nothing from the primary.
 fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
-    let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !view::runs(status))?;
+    let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !runs(status))?;
     if status.detail.as_ref().is_some_and(|detail| detail.restrictions.stop().is_some()) {
         return None;
     }
@@ -90,7 +91,7 @@ fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> 
 
 /// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
 fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
-    let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !view::runs(status))?;
+    let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !runs(status))?;
     status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;
     Some(StatusProblem::new(true, "not known to run, and the daemon's reply gives no reason".to_string()))
 }

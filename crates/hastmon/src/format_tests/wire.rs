@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 
 use super::{assert_rewritten, samples};
 use crate::cluster::{apply, call};
-use crate::ctl::view;
 
 fn typed<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap()
@@ -105,7 +104,7 @@ fn status_json_has_the_released_keys_and_values() {
     assert_rewritten("status_json.txt", |number, _| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => Ok(serde_json::from_str(&view::json(&entries)).unwrap()),
+            Ok(Reply::Entries(entries)) => Ok(serde_json::from_str(&crate::cluster::status::json(&entries)).unwrap()),
             other => Err(format!("{other:?}")),
         }
     });
