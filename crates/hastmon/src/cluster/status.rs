@@ -152,4 +152,3 @@ fn probe_json((node, report): &(String, ProbeReport)) -> Value {
     let (keyword, state) = (report.kind.to_string(), report.state.to_string());
     json!({ "node": node, "keyword": keyword, "probe": report.name, "state": state, "last_error": report.error })
 }
-

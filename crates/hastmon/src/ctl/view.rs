@@ -221,8 +221,8 @@ pub(crate) mod tests {
     use crate::cluster::status::json_of;
     use hastmon_core::types::{Role, State};
     use hastmon_core::wire::detail::StatusDetail;
-    use serde_json::json;
     use hastmon_core::wire::reply::WorkerStatus;
+    use serde_json::json;
 
     pub(crate) fn entry(
         name: &str,

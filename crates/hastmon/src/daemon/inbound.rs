@@ -30,8 +30,8 @@ use self::listeners::Listeners;
 use self::unauthenticated::{FirstRead, Unauthenticated};
 use super::LoopEvent;
 use super::control_group::{GroupAccess, READ_ONLY};
-use super::http;
 use super::sockets::Sockets;
+use super::web::metrics_port;
 use crate::cluster::call::{DENIED, is_read_only};
 use crate::net::multipath::{ClosingLinks, DialError, LinkTask, MultipathAcceptor, PeerLink};
 use crate::net::outbox::{OutboxError, outbox};
@@ -175,7 +175,7 @@ impl InboundConnections {
         let Some(collector) = self.limits.for_collector() else { return };
         let to_loop = self.to_loop.clone();
         tokio::task::spawn_local(async move {
-            http::serve(stream, async || {
+            metrics_port::serve(stream, async || {
                 let (collector, text) = oneshot::channel();
                 let _ = to_loop.send(LoopEvent::Scrape(collector)).await;
                 text.await.ok()

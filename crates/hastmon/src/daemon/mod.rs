@@ -10,7 +10,6 @@ mod feeder;
 mod fences;
 mod files;
 mod fork_server;
-mod http;
 mod inbound;
 mod keepalive;
 mod legacy;

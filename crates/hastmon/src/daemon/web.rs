@@ -8,6 +8,7 @@ mod board;
 mod clients;
 mod collector;
 mod hosts;
+pub(super) mod metrics_port;
 mod redact;
 mod response;
 mod routes;

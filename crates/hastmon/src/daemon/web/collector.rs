@@ -154,7 +154,8 @@ impl Collector {
         match document {
             Document::Metrics => self.ask(Query::Metrics).await,
             Document::Status => {
-                let mut status = serde_json::from_str(&crate::cluster::status::json(&self.ask(Query::Status).await?)).ok()?;
+                let mut status =
+                    serde_json::from_str(&crate::cluster::status::json(&self.ask(Query::Status).await?)).ok()?;
                 redact::status("", &mut status);
                 Some(json_line(&status))
             }
