@@ -20,6 +20,7 @@ pub mod node;
 pub mod pause;
 pub mod readiness;
 pub mod reason;
+pub mod reload_plan;
 pub mod replication;
 pub mod report;
 pub mod resource;

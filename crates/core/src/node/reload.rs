@@ -12,6 +12,7 @@ use super::{Action, ConnId, Daemon, DaemonStep, PeerProtocol, STOPPING};
 use crate::config::Config;
 use crate::event::Event;
 use crate::lease::Voters;
+use crate::reload_plan::Definition;
 use crate::time::Instant;
 use crate::wire::reply::ReloadReply;
 
@@ -80,7 +81,9 @@ impl Daemon {
             return Some(NO_RESOURCE.to_string());
         }
         let legacy = config.why_not_legacy().filter(|_| self.protocol == PeerProtocol::Legacy);
-        legacy.or_else(|| self.why_not_change_nodes(config)).or_else(|| self.why_not_rename(now, config))
+        legacy
+            .or_else(|| self.why_not_change_nodes(config))
+            .or_else(|| self.why_not_rename(now, &Definition::all(config)))
     }
 
     /// Handles a newly loaded configuration.

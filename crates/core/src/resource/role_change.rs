@@ -6,7 +6,7 @@ use super::context::Context;
 use super::failover::start_slot::StartSlot;
 use super::steady::RESTART_GRACE;
 use super::{Supervisor, WorkerProcess};
-use crate::config::{AddressChange, Program, Resource};
+use crate::config::Resource;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::started_by::StartedBy;
 use crate::lease::Grant;
@@ -15,12 +15,16 @@ use crate::lease::two_node::{is_pair, outgrows_pair};
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::pause::{LONG_PAUSE_THRESHOLD, PauseFlag, PauseRecord};
+use crate::reload_plan::{Facts, ProgramChange, ReloadPlan, program_change};
 use crate::resource::recovery::RecoveredResource;
 use crate::role::RoleMachine;
 use crate::worker::protocol::{Permit, WaitingWorker};
 
 use crate::lease::timing::terms;
 use crate::types::{Role, State};
+
+/// The reason that hooks get for a restart with a new script or new parts.
+const NEW_PROGRAM: &str = "the configuration has a new exec";
 
 impl Supervisor {
     /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
@@ -109,7 +113,7 @@ impl Supervisor {
     /// Replaces the running script if the configuration has a different one, unless the resource is paused.
     pub(super) fn replace_program_unless_paused(&mut self, cx: &mut Context<'_>) {
         if !self.is_paused() && self.old_program.take().is_some() {
-            let restart = !self.keeps_running_with(&self.settings.exec);
+            let restart = !self.keeps_running();
             self.event(cx, Event::Reconfigured { restart, after_pause: false });
             self.replace_program(cx);
         }
@@ -197,20 +201,26 @@ impl Supervisor {
         }
     }
 
-    /// Whether these settings would restart the resource that runs here.
-    pub(crate) fn is_restarted_by(&self, settings: &Resource) -> bool {
-        self.runs_here()
-            && !self.leaving
-            && !self.is_paused()
-            && *self.program() != settings.exec
-            && !self.keeps_running_with(&settings.exec)
+    /// The facts from which a reload is planned.
+    pub(crate) fn reload_facts(&self) -> Facts<'_> {
+        let state = self.current.machine.as_ref().filter(|_| self.role == Role::Primary).map(|of| of.base.state);
+        let is_able = state == Some(State::Run) && self.active_worker().is_some() && !self.current.has_fixed_addresses;
+        Facts {
+            program: self.program(),
+            readdressable: is_able.then_some(&self.current.runs.exec),
+            role: self.role,
+            role_on_start: self.settings.role_on_start,
+            is_up: matches!(state, Some(State::Starting | State::Run)),
+            may_still_run: self.role != Role::Witness && self.may_still_run(),
+            is_paused: self.is_paused(),
+            is_legacy: self.is_legacy(),
+            witness_change_pending: self.witness_change_pending,
+        }
     }
 
-    /// Whether the resource runs here and can change to `exec` without a restart, because only addresses differ.
-    fn keeps_running_with(&self, exec: &Program) -> bool {
-        let runs = self.current.machine.as_ref().is_some_and(|machine| machine.base.state == State::Run);
-        let is_able = self.active_worker().is_some() && !self.current.has_fixed_addresses;
-        self.role == Role::Primary && runs && is_able && AddressChange::between(&self.current.runs.exec, exec).is_some()
+    /// Whether the resource can change to the configured parts without a restart.
+    fn keeps_running(&self) -> bool {
+        program_change(&self.reload_facts(), &self.settings.exec) == ProgramChange::Readdress
     }
 
     /// Records the parts that the worker has during and after a change of addresses, and restarts the resource if the
@@ -226,8 +236,8 @@ impl Supervisor {
         }
     }
 
-    /// Applies new settings. Only a changed script, or a changed part other than an address, restarts the resource.
-    pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource) {
+    /// Applies new settings, and executes the plan that was made for them.
+    pub(crate) fn reconfigure(&mut self, cx: &mut Context<'_>, settings: Resource, plan: ReloadPlan) {
         if outgrows_pair(self.settings.nodes.len(), settings.nodes.len()) {
             self.carryover.peer_voters.announce(Voters::of(&settings).digest());
         }
@@ -249,30 +259,28 @@ impl Supervisor {
         }
         self.inbound.reconfigure(cx.now, &self.settings, &settings, self.lease().claim.highest_epoch());
         self.keep_two_node_voters();
-        let runs = Some(self.started_by()).filter(|_| self.role != Role::Init);
-        let restart = runs.as_ref().is_some_and(|runs| runs.exec != settings.exec);
-        let is_witness = |settings: &Resource| settings.role_on_start == Role::Witness;
-        self.witness_change_pending ^= is_witness(&self.settings) != is_witness(&settings) && !self.is_legacy();
+        let runs = self.started_by();
+        self.witness_change_pending = plan.changes_witness;
         if self.current.runs.exec == settings.exec {
             self.current.runs = StartedBy::of(&settings);
         }
         self.settings = settings;
         self.old_program = None;
-        if restart && self.is_paused() {
-            self.keep_old_program(cx, runs);
+        let restart = plan.program == Some(ProgramChange::Restart);
+        if plan.program == Some(ProgramChange::AfterPause) {
+            self.keep_old_program(cx, Some(runs));
         } else {
-            let restart = restart && !self.keeps_running_with(&self.settings.exec);
             self.event(cx, Event::Reconfigured { restart, after_pause: false });
         }
-        if restart {
+        if plan.program.is_some() {
             // Failed starts of the old script say nothing about the new one.
             self.hold_off_until = None;
         }
         if self.apply_witness_change(cx) {
             return;
         }
-        if restart && !self.is_paused() {
-            self.replace_program(cx);
+        if restart {
+            self.restart_resource(cx, NEW_PROGRAM);
         } else {
             self.reconfigure_role(cx);
         }
@@ -336,10 +344,10 @@ impl Supervisor {
     /// Stops the resource with the script that started it, and starts it with the configured one. If only
     /// addresses differ, the other parts keep running.
     pub(super) fn replace_program(&mut self, cx: &mut Context<'_>) {
-        if self.keeps_running_with(&self.settings.exec) {
+        if self.keeps_running() {
             return self.reconfigure_role(cx);
         }
-        self.restart_resource(cx, "the configuration has a new exec");
+        self.restart_resource(cx, NEW_PROGRAM);
     }
 
     /// Replaces the worker. The old one stops the resource, and the new one starts it if this node is primary.

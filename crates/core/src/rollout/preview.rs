@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// The settings change, and nothing is interrupted.
+    /// The settings change. Nothing is interrupted, except as listed in [`Preview::copies`].
     Changed,
     /// The resource is new, and this node would not start it by itself.
     Added,
@@ -31,12 +31,52 @@ pub enum Effect {
     Stopped,
 }
 
+/// The effect of a reload on one node's copy of replicated data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyEffect {
+    /// The server is stopped, and its files stay.
+    Stopped,
+    /// The server is restarted with the same data.
+    Restarted,
+    /// The server is restarted, and loses the data that it has only in memory.
+    Emptied,
+    /// The server is replaced by one with another data directory, or of another kind.
+    Moved,
+    /// An effect that a later release has added.
+    #[serde(other)]
+    Unknown,
+}
+
+impl CopyEffect {
+    /// Whether a server runs again afterwards.
+    pub fn restarts(self) -> bool {
+        self != Self::Stopped
+    }
+
+    /// Completes the sentence "its database server will ...".
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Stopped => "be STOPPED",
+            Self::Restarted | Self::Unknown => "be RESTARTED",
+            Self::Emptied => "be RESTARTED, and reload its data from disk or from another copy",
+            Self::Moved => "be RESTARTED with OTHER DATA; the old data stays where it is",
+        }
+    }
+}
+
 /// The effects that a reload would have on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Preview {
     /// The resources that would change.
     pub effects: BTreeMap<String, Effect>,
+    /// The resources whose database server on this node would be stopped or restarted.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, CopyEffect>,
+    /// The new name of each resource that seems to be renamed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub renames: BTreeMap<String, String>,
     /// The node on which each of the removed resources runs, as far as this node knows.
     pub removed_from: BTreeMap<String, String>,
     /// The nodes that this node's resources have now.

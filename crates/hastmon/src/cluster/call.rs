@@ -21,6 +21,9 @@ pub(crate) const REPORT: &str = "report";
 pub(crate) const CLUSTER_HISTORY: &str = "cluster_history";
 /// Asks for one node's history.
 pub(crate) const HISTORY: &str = "history";
+/// Asks what a reload would interrupt. The caller has parsed the file, so the daemon reads and runs nothing. It does not
+/// count as read-only, because its reply would confirm a guessed password.
+pub(crate) const RELOAD_PLAN: &str = "reload_plan";
 
 /// The field that replaces any reply on the control socket if the user may not send the request. It holds the reason.
 pub(crate) const DENIED: &str = "denied";

@@ -22,7 +22,7 @@ use crate::history::since;
 use crate::os::{clock, sysexits};
 
 /// A daemon that has not replied within this time is stuck, because it never blocks.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A shorter timeout for `About`, because commands such as `history` also work without a daemon.
 const ABOUT_TIMEOUT: Duration = Duration::from_secs(2);

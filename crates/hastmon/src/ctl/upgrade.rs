@@ -105,7 +105,7 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     if let Some(what) = service.as_ref().map_or_else(by_hand::RunningDaemon::already_upgraded, already_upgraded) {
         return done(&format!("{what}.\n{}{}", leftover_pause_notice(&entries), next_steps(&entries)));
     }
-    if let Some(why) = edits::why_interrupts(&config, &entries, checked.is_edited)? {
+    if let Some(why) = edits::why_interrupts(&control, &config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
     }
     // The next daemon will not have resources that were removed from the configuration.

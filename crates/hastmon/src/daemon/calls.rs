@@ -89,6 +89,10 @@ impl Shell {
         match call.message.str("op").unwrap_or_default() {
             crate::cluster::apply::OP => self.on_apply(daemon, call),
             call::REPORT => _ = call.reply.send(NodeReport::of(clock::now(), daemon).encode()),
+            call::RELOAD_PLAN if is_local => {
+                let plan = json_of(&call.message).map(|wanted| daemon.interruptions(clock::now(), &wanted));
+                _ = call.reply.send(plan.map_or_else(|error| error.encode(), |plan| with_json(List::new(), &plan)));
+            }
             call::CLUSTER if is_local => {
                 let survey = Survey::new(daemon);
                 answer(call.reply, async move {

@@ -13,8 +13,10 @@ use crate::node::reload::rename::RemovedResources;
 use crate::node::resources::Resources;
 use crate::node::{Action, Daemon, DaemonStep, MAX_NAMES, PeerProtocol};
 use crate::pause::PauseRecord;
+use crate::reload_plan::{Definition, ReloadPlan, plan_reload};
 use crate::resource::recovery::RecoveredResource;
 use crate::resource::{Context, Supervisor};
+use crate::rollout::{CopyEffect, Effect};
 use crate::worker::protocol::WaitingWorker;
 
 /// What a new configuration changes.
@@ -30,8 +32,26 @@ pub(in crate::node) struct ConfigChanges {
     restarted: Vec<String>,
     /// The resources that keep running here although the configuration no longer allows that.
     to_be_moved: Vec<String>,
+    /// The other resources whose database server is stopped here.
+    stopped_copies: Vec<String>,
+    /// The other resources whose database server is restarted here.
+    restarted_copies: Vec<String>,
     /// The state directory in use and the configured one, if they differ.
     statedir: Option<(String, String)>,
+}
+
+impl ConfigChanges {
+    fn add(&mut self, name: &str, plan: ReloadPlan) {
+        self.to_be_moved.extend(plan.must_move.then(|| name.to_string()));
+        let list = match (plan.effect, plan.copy) {
+            (Some(Effect::Stopped), _) => &mut self.stopped,
+            (Some(Effect::Restarted), _) => &mut self.restarted,
+            (_, Some(CopyEffect::Stopped)) => &mut self.stopped_copies,
+            (_, Some(_)) => &mut self.restarted_copies,
+            (_, None) => return,
+        };
+        list.push(name.to_string());
+    }
 }
 
 impl core::fmt::Display for ConfigChanges {
@@ -43,8 +63,13 @@ impl core::fmt::Display for ConfigChanges {
         }
         write!(f, "{} as before", self.unchanged)?;
         // An operator who only renamed a resource or moved a script may not expect these effects.
-        let stays = ("Stays here until hastmonctl switchover moves it", &self.to_be_moved);
-        for (what, names) in [("Stops here", &self.stopped), ("Restarts here", &self.restarted), stays] {
+        for (what, names) in [
+            ("Stops here", &self.stopped),
+            ("Restarts here", &self.restarted),
+            ("Stops its database server here", &self.stopped_copies),
+            ("Restarts its database server here", &self.restarted_copies),
+            ("Stays here until hastmonctl switchover moves it", &self.to_be_moved),
+        ] {
             if !names.is_empty() {
                 write!(f, ". {what}: {}", list_names(names))?;
             }
@@ -94,16 +119,16 @@ impl Daemon {
             let supervisor = match old.remove(&name) {
                 Some(mut supervisor) => {
                     supervisor.keep_former_secret(&mut settings);
-                    if supervisor.is_restarted_by(&settings) {
-                        changes.restarted.push(name.clone());
+                    let plan = plan_reload(&supervisor.reload_facts(), Some(&Definition::of(&settings)));
+                    if !supervisor.is_leaving() {
+                        changes.add(&name, plan);
                     }
                     match (supervisor.is_leaving(), *supervisor.settings() == settings) {
                         (true, _) => changes.added.push(name),
                         (false, true) => changes.unchanged += 1,
                         (false, false) => changes.changed.push(name),
                     }
-                    supervisor.reconfigure(&mut cx, settings);
-                    changes.to_be_moved.extend(supervisor.must_move_away().then(|| supervisor.settings().name.clone()));
+                    supervisor.reconfigure(&mut cx, settings, plan);
                     supervisor
                 }
                 None => {
@@ -123,9 +148,7 @@ impl Daemon {
         }
         for (name, mut supervisor) in old {
             if !supervisor.is_leaving() {
-                if supervisor.runs_here() {
-                    changes.stopped.push(name.clone());
-                }
+                changes.add(&name, plan_reload(&supervisor.reload_facts(), None));
                 changes.removed.push(name);
                 supervisor.leave(&mut cx, "the resource has left the configuration", false);
             }

@@ -1,4 +1,4 @@
-//! Predicts the effects of a reload, for `reload --dry-run` and `apply`. Changes nothing.
+//! Predicts the effects of a reload, for `check`, `upgrade`, `reload --dry-run` and `apply`. Changes nothing.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -9,12 +9,30 @@ use sha2::{Digest as _, Sha256};
 
 use crate::config::{Config, Key, Part, Program, Resource};
 use crate::node::Daemon;
+use crate::reload_plan::{Definition, Definitions, plan_reload};
 use crate::resource::Supervisor;
 use crate::rollout::{Effect, Preview};
 use crate::time::Instant;
 use crate::types::{Role, State};
 
 impl Daemon {
+    /// The interruptions that a reload with these definitions would cause.
+    ///
+    /// # Errors
+    /// Why the definitions would be refused.
+    pub fn interruptions(&self, now: Instant, wanted: &Definitions) -> Result<Preview, String> {
+        self.why_not_rename(now, wanted).map_or(Ok(()), Err)?;
+        let renames = self.renames(wanted).map(|(old, new)| (old.settings().name.clone(), new.clone())).collect();
+        let mut preview = Preview { renames, ..Preview::default() };
+        for old in self.resources.iter().filter(|old| !old.is_leaving()) {
+            let name = &old.settings().name;
+            let plan = plan_reload(&old.reload_facts(), wanted.get(name));
+            preview.effects.extend(plan.effect.map(|effect| (name.clone(), effect)));
+            preview.copies.extend(plan.copy.map(|effect| (name.clone(), effect)));
+        }
+        Ok(preview)
+    }
+
     /// The effects of reloading with `config`. `salt` is for [`Preview::secrets`].
     ///
     /// # Errors
@@ -27,7 +45,7 @@ impl Daemon {
             secrets: config.resources.iter().map(|new| (new.name.clone(), secret_hash(new, salt))).collect(),
             changes_addresses: (&config.control, &config.listen) != (&self.config.control, &self.config.listen),
             is_same: config.digest() == self.digest,
-            ..Preview::default()
+            ..self.interruptions(now, &Definition::all(config))?
         };
         for old in self.resources.iter().filter(|old| !old.is_leaving()) {
             preview.nodes.extend(old.settings().nodes.iter().cloned());
@@ -81,8 +99,6 @@ fn holder(now: Instant, of: &Supervisor) -> Option<&str> {
 
 fn add_removed(preview: &mut Preview, now: Instant, old: &Supervisor) {
     let name = &old.settings().name;
-    let is_here = holder(now, old) == Some(old.inbound().me());
-    preview.effects.insert(name.clone(), if is_here { Effect::Stopped } else { Effect::Removed });
     let Some(node) = holder(now, old) else { return };
     preview.removed_from.insert(name.clone(), node.to_string());
     if old.is_paused() {
@@ -100,18 +116,9 @@ fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Reso
     if let Some(node) = holder(now, old).filter(|node| new.nodes.iter().all(|new| new != node)) {
         preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
     }
-    let effect = if old.is_restarted_by(new) {
-        Effect::Restarted
-    } else if old.runs_here() && *old.program() != new.exec {
-        if old.is_paused() { Effect::AfterPause } else { Effect::Readdressed }
-    } else if has_same_key && *settings == (Resource { key: settings.key.clone(), ..new.clone() }) {
-        return;
-    } else if old.runs_here() && new.role_on_start == Role::Witness {
-        Effect::MustMove
-    } else {
-        Effect::Changed
-    };
-    preview.effects.insert(name.clone(), effect);
+    if !has_same_key || *settings != (Resource { key: settings.key.clone(), ..new.clone() }) {
+        preview.effects.entry(name.clone()).or_insert(Effect::Changed);
+    }
 }
 
 fn secret_hash(resource: &Resource, salt: u64) -> u64 {

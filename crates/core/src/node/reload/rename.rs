@@ -7,10 +7,11 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::{Config, Program, Resource};
+use crate::config::{Program, Resource};
 use crate::node::Daemon;
 use crate::node::step::DaemonStep;
 use crate::pause::renamed_too_early;
+use crate::reload_plan::Definitions;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 
@@ -23,27 +24,26 @@ impl<'a> RemovedResources<'a> {
         Self(leaving.map(|old| (old.program(), old)).collect())
     }
 
-    fn with_same_program(&self, new: &Resource) -> Option<&'a Supervisor> {
-        self.0.get(&new.exec).copied()
-    }
-
     /// Returns the name of a removed resource that `new` may be a rename of.
     pub(super) fn old_name(&self, new: &Resource) -> Option<&'a str> {
-        Some(&self.with_same_program(new)?.settings().name)
+        Some(&self.0.get(&new.exec)?.settings().name)
     }
 }
 
 impl Daemon {
+    /// The resources that `wanted` seems to rename, each with its new name.
+    pub(super) fn renames<'a>(&'a self, wanted: &'a Definitions) -> impl Iterator<Item = (&'a Supervisor, &'a String)> {
+        let added = wanted.iter().rev().filter(|(name, _)| self.find(name).is_none());
+        let added: BTreeMap<_, _> = added.map(|(name, new)| (&new.exec, name)).collect();
+        let removed =
+            self.resources.iter().filter(|old| !old.is_leaving() && !wanted.contains_key(&old.settings().name));
+        removed.filter_map(move |old| Some((old, *added.get(old.program())?)))
+    }
+
     /// Returns why a reload is refused if it renames a resource with pinned votes too early.
-    pub(super) fn why_not_rename(&self, now: Instant, config: &Config) -> Option<String> {
-        let is_removed = |old: &&Supervisor| !old.is_leaving() && config.resource(&old.settings().name).is_none();
-        let pinned = RemovedResources::new(
-            self.resources.iter().filter(|old| old.node_to_rename_first(now).is_some()).filter(is_removed),
-        );
-        config.resources.iter().filter(|new| self.find(&new.name).is_none()).find_map(|new| {
-            let old = pinned.with_same_program(new)?;
-            Some(renamed_too_early(&old.settings().name, &new.name, old.node_to_rename_first(now)?))
-        })
+    pub(super) fn why_not_rename(&self, now: Instant, wanted: &Definitions) -> Option<String> {
+        self.renames(wanted)
+            .find_map(|(old, new)| Some(renamed_too_early(&old.settings().name, new, old.node_to_rename_first(now)?)))
     }
 
     /// Updates the resources that wait for their old name to end, after those in `gone` have ended or a reload has

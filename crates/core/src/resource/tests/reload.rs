@@ -76,6 +76,13 @@ fn reload_reply_lists_the_resources_that_it_stops() {
 }
 
 #[test]
+fn restart_of_a_starting_resource_is_announced() {
+    let bench = DaemonBench::new("").hanging(Hook::Start).in_role(Role::Primary);
+    let preview = bench.daemon.preview(bench.now, &config("exec /other"), 0).unwrap();
+    assert_eq!(preview.effects["r"], crate::rollout::Effect::Restarted);
+}
+
+#[test]
 fn worker_receives_neither_friends_nor_key() {
     use crate::testing::net::{A, Net, file};
     let inside = "r friends 10.0.0.7 key { algorithm SHA256 secret \"a long secret of a test\" }";

@@ -15,7 +15,15 @@ pub(super) fn text(reports: &BTreeMap<&str, Report>) -> String {
     let effects = grouped(reports, |report| &report.preview.effects);
     let effects: BTreeMap<_, _> = effects.map(|((name, effect), nodes)| (name, (*effect, nodes))).collect();
     text.extend(effects.iter().map(|(name, (effect, nodes))| format!("{name}: {}\n", describe(*effect, nodes))));
-    if effects.values().all(|(effect, _)| matches!(effect, Effect::Changed | Effect::Added | Effect::Removed)) {
+    let copies: Vec<_> = grouped(reports, |report| &report.preview.copies).collect();
+    text.extend(
+        copies.iter().map(|((name, effect), nodes)| {
+            format!("{name}: its database server on {nodes} will {}\n", effect.describe())
+        }),
+    );
+    if copies.is_empty()
+        && effects.values().all(|(effect, _)| matches!(effect, Effect::Changed | Effect::Added | Effect::Removed))
+    {
         text += "Nothing will be started, stopped or restarted.\n";
     }
     let secrets = grouped(reports, |report| report.preview.changes_secret.then_some(()));

@@ -264,8 +264,9 @@ impl CheckReport {
         let Ok(entries) = client::status(control, &names) else { return };
         self.daemon_answers = true;
         if let Some(config) = next {
-            self.reload_stops = reload::stopped(config, &entries);
-            reload::check(&self.file.display().to_string(), config, &entries, &mut self.found);
+            reload::check_new_nodes(config, &entries, &mut self.found);
+            let plan = reload::plan(control, config, &entries);
+            self.reload_stops = reload::report(&self.file.display().to_string(), plan, &mut self.found);
         }
         let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
         for entry in entries {

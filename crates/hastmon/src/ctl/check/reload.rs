@@ -1,71 +1,89 @@
-//! Predicts what a reload would do to the resources running here. The daemon identifies a resource by its name and its
-//! script or parts, so changing either stops it. Changes nothing.
+//! Asks the daemon what a reload would interrupt here, and words the warnings. Changes nothing.
 
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 
 use hastmon_core::config::{AddressChange, Config, Resource};
 use hastmon_core::pause::renamed_too_early;
+use hastmon_core::reload_plan::Definition;
+use hastmon_core::rollout::{Effect, Preview};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
 use super::Findings;
+use crate::cluster::call::{RELOAD_PLAN, json_of, op, with_json};
+use crate::ctl::client::{REPLY_TIMEOUT, call};
 
-/// Why a reload would stop a resource that runs here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StopCause {
-    /// The resource is no longer in the configuration.
-    Removed,
-    /// The script or parts have changed. A paused resource is stopped when the pause ends.
-    Changed { is_paused: bool },
+/// The daemon's plan for a reload with `config`, or its refusal. `entries`: its status of all resources.
+pub(crate) fn plan(control: &Path, config: &Config, entries: &[Entry<ResourceStatus>]) -> Result<Preview, String> {
+    let reply = call(control, None, &with_json(op(RELOAD_PLAN), &Definition::all(config)), REPLY_TIMEOUT);
+    reply.and_then(|reply| json_of(&reply)).unwrap_or_else(|why| {
+        log::debug!("the effects of a reload are estimated from the status: {why}");
+        estimate(config, entries)
+    })
 }
 
-/// Why a reload would stop the resource here, if it would. `new` is its definition in the edited configuration.
-/// Resources running on other nodes are ignored.
-pub(crate) fn stop_cause(new: Option<&Resource>, status: &ResourceStatus) -> Option<StopCause> {
-    let detail = status.detail.as_ref().filter(|detail| detail.runs_on.as_ref() == Some(&detail.node))?;
-    match new {
-        None => Some(StopCause::Removed),
-        Some(new) => {
-            (!new.exec.is_shown_as(&status.exec)).then_some(StopCause::Changed { is_paused: detail.pause.is_some() })
-        }
-    }
-}
-
-/// The names of the resources that a reload would stop here.
-pub(super) fn stopped(config: &Config, entries: &[Entry<ResourceStatus>]) -> Vec<String> {
-    let stops = |entry: &&Entry<ResourceStatus>| {
-        entry.outcome.as_ref().is_ok_and(|status| stop_cause(config.resource(&entry.resource), status).is_some())
-    };
-    entries.iter().filter(stops).map(|entry| entry.resource.clone()).collect()
-}
-
-/// Reports the effects of a reload. `file`: the path of the edited configuration. `entries`: the daemon's status of all
-/// resources.
-pub(super) fn check(file: &str, config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
-    let by_name: HashMap<&String, &Resource> =
-        config.resources.iter().map(|resource| (&resource.name, resource)).collect();
-    let added = added_by_definition(config, entries);
+/// Estimates the plan for a daemon of an earlier release, or for a user who may only read the status. The status masks
+/// passwords, so their change is missed.
+fn estimate(config: &Config, entries: &[Entry<ResourceStatus>]) -> Result<Preview, String> {
+    let (wanted, added) = (by_name(config), added_by_definition(config, entries));
+    let mut plan = Preview::default();
     for Entry { resource: name, outcome } in entries {
-        let Ok(status) = outcome else { continue };
-        let edited = by_name.get(name).copied();
-        let renamed = added.get(&status.exec).copied().filter(|_| edited.is_none());
-        if let (Some(detail), Some(resource)) = (&status.detail, edited) {
+        let Ok(ResourceStatus { exec, detail: Some(detail), .. }) = outcome else { continue };
+        if let Some(new) = added.get(exec).filter(|_| !wanted.contains_key(name)) {
+            if let Some(holder) = &detail.renames_first {
+                return Err(renamed_too_early(name, &new.name, holder));
+            }
+            plan.renames.insert(name.clone(), new.name.clone());
+        }
+        let effect = match wanted.get(name) {
+            _ if detail.runs_on.as_ref() != Some(&detail.node) => continue,
+            None => Effect::Stopped,
+            Some(new) if new.exec.is_shown_as(exec) => continue,
+            Some(_) if detail.pause.is_some() => Effect::AfterPause,
+            Some(new) if AddressChange::is_enough(exec, &new.exec) => Effect::Readdressed,
+            Some(_) => Effect::Restarted,
+        };
+        plan.effects.insert(name.clone(), effect);
+    }
+    Ok(plan)
+}
+
+fn by_name(config: &Config) -> HashMap<&String, &Resource> {
+    config.resources.iter().map(|resource| (&resource.name, resource)).collect()
+}
+
+/// Reports the plan for the edited configuration `file`. Returns the resources that would be interrupted here.
+pub(super) fn report(file: &str, plan: Result<Preview, String>, found: &mut Findings) -> Vec<String> {
+    let plan = plan.map_err(|why| found.error(why)).unwrap_or_default();
+    let mut interrupted = Vec::new();
+    for (name, effect) in plan.effects {
+        match effect {
+            Effect::Stopped => found.warning(removed_warning(file, &name, plan.renames.get(&name))),
+            Effect::Restarted | Effect::AfterPause => {
+                found.warning(changed_warning(file, &name, effect == Effect::AfterPause))
+            }
+            // Clients of a removed address are cut off.
+            Effect::Readdressed => {}
+            Effect::Changed | Effect::Added | Effect::Started | Effect::Removed | Effect::MustMove => continue,
+        }
+        interrupted.push(name);
+    }
+    for (name, effect) in plan.copies {
+        found.warning(format!("{name}: with hastmonctl reload, its database server here will {}", effect.describe()));
+    }
+    interrupted
+}
+
+/// Warns of the nodes that `config` adds.
+pub(super) fn check_new_nodes(config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
+    let wanted = by_name(config);
+    for Entry { resource: name, outcome } in entries {
+        if let (Ok(ResourceStatus { detail: Some(detail), .. }), Some(resource)) = (outcome, wanted.get(name)) {
             let known: Vec<&String> = detail.nodes.iter().map(|node| &node.node).collect();
             let new = resource.nodes.iter().filter(|node| !known.is_empty() && !known.contains(node));
             new.for_each(|new| found.warning(added_warning(name, new, resource.nodes.len())));
         }
-        match stop_cause(edited, status) {
-            Some(StopCause::Removed) => found.warning(removed_warning(file, name, renamed)),
-            Some(StopCause::Changed { .. })
-                if edited.is_some_and(|new| AddressChange::is_enough(&status.exec, &new.exec)) => {}
-            Some(StopCause::Changed { is_paused }) => found.warning(changed_warning(file, name, is_paused)),
-            None => why_not_rename(name, status, renamed).into_iter().for_each(|why| found.error(why)),
-        }
     }
-}
-
-/// Why a reload that renames this resource would be refused.
-fn why_not_rename(name: &str, status: &ResourceStatus, renamed: Option<&Resource>) -> Option<String> {
-    Some(renamed_too_early(name, &renamed?.name, status.detail.as_ref()?.renames_first.as_ref()?))
 }
 
 /// The warning for a new node, which counts towards the majority as soon as it is configured, even if it is not
@@ -92,9 +110,9 @@ fn added_by_definition<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>]
         .collect()
 }
 
-fn removed_warning(file: &str, name: &str, renamed: Option<&Resource>) -> String {
+fn removed_warning(file: &str, name: &str, renamed: Option<&String>) -> String {
     let what = format!("{name}: runs here, but is no longer in {file}: hastmonctl reload stops it");
-    match renamed.map(|resource| &resource.name) {
+    match renamed {
         None => format!(
             "{what}, even while it is paused, and a node that still has it configured may then start it. To keep it \
              running here, put it back first"

@@ -1,22 +1,26 @@
 //! Finds configuration edits that would interrupt a running resource. A restart also applies edits that have not been
 //! reloaded yet.
 
+use std::path::Path;
+
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::reason::NoContact;
+use hastmon_core::rollout::{Effect, Preview};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 
-use crate::ctl::check::reload::{StopCause, stop_cause};
+use crate::ctl::check::reload;
 use crate::ctl::client::ControlError;
 use crate::ctl::remote_status::query_peers;
 
 /// Why a restart with this configuration would interrupt a resource. `entries`: the daemon's status of all resources.
 /// `is_edited`: the daemon runs with a different configuration.
 pub(super) fn why_interrupts(
+    control: &Path,
     config: &Config,
     entries: &[Entry<ResourceStatus>],
     is_edited: bool,
 ) -> Result<Option<String>, ControlError> {
-    if let Some(why) = entries.iter().find_map(|entry| why_stopped(config, entry)) {
+    if let Some(why) = reload::plan(control, config, entries).map_or_else(Some, |plan| why_stopped(&plan)) {
         return Ok(Some(why));
     }
     let mut queried: Vec<&Resource> = Vec::new();
@@ -55,13 +59,17 @@ fn is_connected(entries: &[Entry<ResourceStatus>], resource: &str, node: &str) -
     nodes.any(|known| known.node == node && known.role.is_some())
 }
 
-/// Why the restart would stop this resource, if it runs here.
-fn why_stopped(config: &Config, Entry { resource: name, outcome }: &Entry<ResourceStatus>) -> Option<String> {
-    let what = match stop_cause(config.resource(name), outcome.as_ref().ok()?)? {
-        StopCause::Removed => "is no longer in the configuration",
-        StopCause::Changed { is_paused: false } => "has a different script or different parts in the configuration",
-        StopCause::Changed { is_paused: true } => return None,
-    };
+/// Why the restart would stop a resource or a database server that runs here.
+fn why_stopped(plan: &Preview) -> Option<String> {
+    let resources = plan.effects.iter().filter_map(|(name, effect)| match effect {
+        Effect::Stopped => Some((name.clone(), "is no longer in the configuration")),
+        Effect::Restarted | Effect::Readdressed => {
+            Some((name.clone(), "has a different script or different parts in the configuration"))
+        }
+        _ => None,
+    });
+    let copies = plan.copies.keys().map(|name| (format!("a copy of {name}"), "its configuration has changed"));
+    let (name, what) = resources.chain(copies).next()?;
     Some(format!(
         "{name} runs here, but {what}: the restart would stop it.\nIf that is intended, first run: hastmonctl reload"
     ))
