@@ -18,6 +18,7 @@ use crate::types::Role;
 
 mod alerts;
 pub(crate) mod context;
+mod drive_replication;
 mod drive_role;
 pub(crate) mod failover;
 mod health;

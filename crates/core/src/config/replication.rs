@@ -38,3 +38,16 @@ impl ReplicationMode {
         self.into()
     }
 }
+
+impl super::Resource {
+    /// Whether writes wait for the in-sync copies.
+    pub(crate) fn is_synchronous(&self) -> bool {
+        let mode = self.replication.as_ref().map(|replication| replication.mode);
+        matches!(mode, Some(ReplicationMode::Sync | ReplicationMode::Strict))
+    }
+
+    /// The nodes that have a copy of the data.
+    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &str> {
+        self.replication.iter().flat_map(|replication| &replication.data_nodes).map(String::as_str)
+    }
+}

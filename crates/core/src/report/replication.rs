@@ -69,9 +69,9 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
     };
-    let copies: Vec<CopyDetail> = supervisor.data_nodes().map(copy).collect();
+    let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
     let force_warning = force_warning(supervisor, &copies);
-    Some(ReplicationDetail { is_synchronous: supervisor.is_synchronous(), copies, force_warning })
+    Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, force_warning })
 }
 
 fn valid_set(supervisor: &Supervisor) -> Option<&InSyncSet> {

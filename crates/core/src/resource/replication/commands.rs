@@ -3,14 +3,16 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 use hastmon_replica::Refusal;
 
-use crate::config::ReplicationMode;
+use super::{Facts, Replicas};
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
+use crate::lease::in_sync::InSyncSet;
 use crate::replication::{CopyState, Goal, Member, Position, ReplicaCommand};
-use crate::resource::{Context, Supervisor};
+use crate::resource::Context;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::reply::PauseReply;
@@ -39,71 +41,86 @@ impl PendingCommand {
         self.command == ReplicaCommand::Restart
     }
 
-    pub(super) fn reply(self, cx: &mut Context<'_>, outcome: Outcome) {
+    fn reply(self, cx: &mut Context<'_>, outcome: Outcome) {
         let message = PauseReply { entries: [outcome].into() }.encode();
         cx.out.push(Action::Reply { conn: self.conn, message, keep: false });
     }
 }
 
-impl Supervisor {
+impl Replicas {
     /// Accepts a command. It replaces one that is still waiting, whose script may have been killed.
-    pub(crate) fn on_replica_command(&mut self, cx: &mut Context<'_>, conn: ConnId, command: ReplicaCommand) {
+    pub(in crate::resource) fn on_replica_command(
+        &mut self,
+        cx: &mut Context<'_>,
+        facts: &Facts<'_>,
+        conn: ConnId,
+        command: ReplicaCommand,
+    ) {
         let pending = PendingCommand { conn, command, began: cx.now };
-        if let Err(why) = self.may_run(cx.now, &pending.command) {
+        if let Err(why) = self.may_run(facts, &pending.command) {
             return pending.reply(cx, Err(why));
         }
-        if let Some(earlier) = self.replicas.as_mut().and_then(|replicas| replicas.command.replace(pending)) {
+        if let Some(earlier) = self.command.replace(pending) {
             earlier.reply(cx, Err("a later command has replaced this one".into()));
         }
     }
 
-    fn may_run(&self, now: Instant, command: &ReplicaCommand) -> Result<(), String> {
-        let (name, me) = (&self.settings.name, self.inbound.me());
-        if self.replicas.is_none() || self.managed_part().is_none() || self.leaving {
+    /// Ends replication, and with it the waiting command.
+    pub(in crate::resource) fn end(self, cx: &mut Context<'_>) {
+        if let Some(command) = self.command {
+            command.reply(cx, Err("the resource is no longer replicated".into()));
+        }
+    }
+
+    fn may_run(&self, facts: &Facts<'_>, command: &ReplicaCommand) -> Result<(), String> {
+        let (name, me) = (&facts.settings.name, facts.me);
+        if facts.managed_part().is_none() || facts.is_leaving {
             return Err(format!("this node manages no replicated data for {name}"));
         }
         let ReplicaCommand::InSync(nodes) = command else {
-            return match self.role {
-                _ if self.is_paused() => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
+            return match facts.role {
+                _ if facts.is_paused => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
                 _ if *command == ReplicaCommand::Confirm => Ok(()),
                 Role::Secondary => Ok(()),
                 // A node with the role primary may be waiting for the choice between two copies.
-                Role::Primary if *command == ReplicaCommand::Rebuild && !self.holds_lease(now) => Ok(()),
+                Role::Primary if *command == ReplicaCommand::Rebuild && !facts.holds_lease => Ok(()),
                 Role::Primary => Err(format!("this node is the primary; first run: hastmonctl switchover {name}")),
                 role => Err(format!("this node has the role {role}, and runs no replica")),
             };
         };
-        if !self.is_set_managed_by_script() {
+        if !facts.is_set_managed_by_script() {
             return Err(format!(
                 "hastmon maintains the in-sync set of {name}; only a script with synchronous replication changes it"
             ));
         }
-        if let Some(unknown) = nodes.iter().find(|node| self.data_nodes().all(|known| known != *node)) {
-            let known: Vec<&str> = self.data_nodes().collect();
+        if let Some(unknown) = nodes.iter().find(|node| facts.settings.data_nodes().all(|known| known != *node)) {
+            let known: Vec<&str> = facts.settings.data_nodes().collect();
             return Err(format!("{} is not a data node of {name}: {}", unknown.escape_debug(), known.join(" ")));
         }
-        if self.replication_mode() == Some(ReplicationMode::Strict) && nodes.iter().all(|node| node == me) {
+        if facts.is_strict() && nodes.iter().all(|node| node == me) {
             return Err("with `replication strict`, the primary must not be the only in-sync copy".into());
         }
-        if self.role == Role::Primary { Ok(()) } else { Err("only the primary can change the in-sync set".into()) }
+        if facts.role == Role::Primary { Ok(()) } else { Err("only the primary can change the in-sync set".into()) }
     }
 
-    /// Advances the waiting command, and replies when it has finished.
-    pub(super) fn check_replica_command(&mut self, cx: &mut Context<'_>) -> Option<()> {
-        let pending = self.replicas.as_ref()?.command.as_ref()?;
+    /// Advances the waiting command, and replies when it has finished. Returns a set that the command proposes.
+    pub(in crate::resource) fn check_command(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<InSyncSet> {
+        let pending = self.command.as_ref()?;
         let (command, waited) = (pending.command.clone(), cx.now.since(pending.began));
-        let outcome = match (self.may_run(cx.now, &command), command) {
+        let outcome = match (self.may_run(facts, &command), command) {
             (Err(why), _) => Err(why),
             _ if waited >= COMMAND_TIMEOUT => Err(format!(
                 "not finished after {COMMAND_TIMEOUT:?}, but it may still take effect; see hastmonctl explain {}",
-                self.settings.name
+                facts.settings.name
             )),
-            (_, ReplicaCommand::InSync(nodes)) => self.set_in_sync(cx.now, &nodes, waited)?,
-            (_, ReplicaCommand::Rebuild) => self.begin_rebuild(cx.now),
-            (_, ReplicaCommand::Confirm) => self.confirm_loss(cx.now),
+            (_, ReplicaCommand::InSync(nodes)) => match self.check_in_sync(facts, &nodes, waited)? {
+                ControlFlow::Break(outcome) => outcome,
+                ControlFlow::Continue(wanted) => return self.propose_set(facts, facts.in_sync.newest(), wanted),
+            },
+            (_, ReplicaCommand::Rebuild) => self.begin_rebuild(facts),
+            (_, ReplicaCommand::Confirm) => self.confirm_loss(facts),
             (_, ReplicaCommand::Restart) => {
-                let report =
-                    self.replicas.as_ref().filter(|replicas| replicas.goal() == Some(&Goal::Stop))?.current_report()?;
+                let report = self.current_report().filter(|_| self.goal() == Some(&Goal::Stop))?;
                 match (report.state, report.refused) {
                     (CopyState::Down | CopyState::Empty, _) => {
                         Ok("the replica has stopped and is starting again".into())
@@ -115,73 +132,83 @@ impl Supervisor {
                 }
             }
         };
-        self.replicas.as_mut()?.command.take().map(|pending| pending.reply(cx, outcome))
+        self.command.take()?.reply(cx, outcome);
+        None
     }
 
-    fn confirm_loss(&mut self, now: Instant) -> Outcome {
-        match self.copy_report().and_then(|report| report.refused) {
+    fn confirm_loss(&mut self, facts: &Facts<'_>) -> Outcome {
+        match self.report().and_then(|report| report.refused) {
             Some(Refusal::OnlyCopy(act)) => {
-                self.replicas.iter_mut().for_each(|replicas| replicas.confirmed = Some((act, now + CONFIRMATION_TIME)));
+                self.confirmed = Some((act, facts.now + CONFIRMATION_TIME));
                 Ok(format!("confirmed: {act}"))
             }
-            Some(other) => Err(other.explain(&self.settings.name, self.inbound.me())),
+            Some(other) => Err(other.explain(&facts.settings.name, facts.me)),
             None => Err("nothing on this node waits for a confirmation".into()),
         }
     }
 
-    fn begin_rebuild(&mut self, now: Instant) -> Outcome {
+    fn begin_rebuild(&mut self, facts: &Facts<'_>) -> Outcome {
         let rival = || {
-            let mut others = self.recent_copies(now).filter(|_| self.is_chosen_by_comparison(now));
+            let mut others = self.recent_copies(facts).filter(|_| self.is_chosen_by_comparison(facts));
             others.find(|(_, other)| {
                 !other.wants_rebuild && other.copy().is_some() && other.position() > Some(Position::default())
             })
         };
         let (primary, _) =
-            self.leader(now).or_else(rival).ok_or("no primary is running, so there is nothing to clone from")?;
+            self.leader(facts).or_else(rival).ok_or("no primary is running, so there is nothing to clone from")?;
         let message = format!("the replica will be cloned again from {primary}; hastmonctl status shows the progress");
-        let copy = self.copy_report().and_then(|report| report.copy);
+        let copy = self.report().and_then(|report| report.copy);
         let copy = copy.ok_or("this node has no complete copy; hastmonctl status shows what it is doing")?;
-        if self.replication_mode() == Some(ReplicationMode::Strict) && self.is_only_streaming_member() {
+        if facts.is_strict() && self.is_only_streaming_member(facts) {
             return Err(
                 "this is the only in-sync replica, so with `replication strict` all writes would wait until the \
                         clone is complete; first change to `replication sync`"
                     .into(),
             );
         }
-        self.replicas.iter_mut().for_each(|replicas| replicas.rebuild = Some(copy));
+        self.rebuild = Some(copy);
         Ok(message)
     }
 
     /// Whether this copy is streaming, and the in-sync set consists of it and the primary.
-    fn is_only_streaming_member(&self) -> bool {
-        let set = self.inbound.in_sync().newest();
-        set.is_some_and(|set| set.members.len() == 2 && set.member_on(self.inbound.me()).is_some())
-            && self.copy_report().is_some_and(|report| report.state == CopyState::Streaming)
+    fn is_only_streaming_member(&self, facts: &Facts<'_>) -> bool {
+        let set = facts.in_sync.newest();
+        set.is_some_and(|set| set.members.len() == 2 && set.member_on(facts.me).is_some())
+            && self.report().is_some_and(|report| report.state == CopyState::Streaming)
     }
 
-    /// Proposes the set that a script asks for. Returns the outcome once that set is committed.
-    fn set_in_sync(&mut self, now: Instant, nodes: &[String], waited: Duration) -> Option<Outcome> {
-        let holder = &self.lead()?.holder;
-        let known = self.inbound.in_sync().newest().filter(|set| set.is_synchronous && !set.is_retired);
+    /// The replicas to propose for the set that a script asks for, or the outcome once that set is committed.
+    fn check_in_sync(
+        &self,
+        facts: &Facts<'_>,
+        nodes: &[String],
+        waited: Duration,
+    ) -> Option<ControlFlow<Outcome, Vec<Member>>> {
+        let holder = &self.lead.as_ref()?.holder;
+        let known = facts.in_sync.newest().filter(|set| set.is_synchronous && !set.is_retired);
         let mut wanted: Vec<Member> = Vec::new();
-        for node in
-            self.data_nodes().filter(|node| *node != holder.me().node && nodes.iter().any(|named| named == node))
+        for node in facts
+            .settings
+            .data_nodes()
+            .filter(|node| *node != holder.me().node && nodes.iter().any(|named| named == node))
         {
             let member =
-                known.and_then(|set| set.member_on(node)).filter(|_| !(holder.is_new() && self.runs_by_force()));
-            match member.cloned().or_else(|| self.streaming_copy(now, node, known.map_or(0, |set| set.floor))) {
+                known.and_then(|set| set.member_on(node)).filter(|_| !(holder.is_new() && facts.runs_by_force));
+            match member.cloned().or_else(|| self.streaming_copy(facts, node, known.map_or(0, |set| set.floor))) {
                 Some(member) => wanted.push(member),
-                None if waited < self.settings.heartbeat_interval * REPORT_BEATS => return None,
-                None => return Some(Err(format!("{node} does not report a copy that is streaming and up to date"))),
+                None if waited < facts.settings.heartbeat_interval * REPORT_BEATS => return None,
+                None => {
+                    let why = format!("{node} does not report a copy that is streaming and up to date");
+                    return Some(ControlFlow::Break(Err(why)));
+                }
             }
         }
         let is_done =
             |members: &[Member]| members.len() == wanted.len() + 1 && wanted.iter().all(|one| members.contains(one));
         if let Some(set) = holder.settled().filter(|set| set.is_synchronous && is_done(&set.members)) {
             let nodes: Vec<&str> = set.members.iter().map(|member| member.node.as_str()).collect();
-            return Some(Ok(format!("in sync: {}", nodes.join(" "))));
+            return Some(ControlFlow::Break(Ok(format!("in sync: {}", nodes.join(" ")))));
         }
-        self.propose_set(now, wanted);
-        None
+        Some(ControlFlow::Continue(wanted))
     }
 }

@@ -10,14 +10,14 @@ use alloc::vec::Vec;
 use hastmon_replica::{Origin, Relation};
 
 use super::comparison::{check_contains, relation};
-use crate::eligibility::{CopyFacts, is_eligible_peer};
+use super::{Facts, Replicas};
+use crate::eligibility::CopyFacts;
 use crate::event::RoleReason;
 use crate::lease::in_sync::voter::is_first_start;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::replication::{CopyState, Report};
-use crate::resource::Supervisor;
-use crate::time::{Duration, Instant};
+use crate::time::Duration;
 use crate::types::{Role, State};
 
 /// After the primary is lost, replicas get this long to report their final positions.
@@ -53,10 +53,10 @@ pub(super) fn is_admitted(set: &InSyncSet, node: &str, report: &Report) -> bool 
     report.copy.zip(report.position).is_some_and(|(copy, at)| set.admits(node, copy, at.offset).is_ok())
 }
 
-impl Supervisor {
+impl Replicas {
     /// Checks whether this node's copy may be promoted now.
-    pub(super) fn check_copy(&self, now: Instant) -> Result<(), Obstacle> {
-        let report = self.copy_report().filter(|_| self.inbound.voter().is_some());
+    pub(super) fn check_copy(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
+        let report = self.report().filter(|_| facts.has_read_record);
         let report =
             report.ok_or_else(|| Obstacle::Pending("its copy of the data has not been examined yet".into()))?;
         if report.state == CopyState::Empty {
@@ -65,51 +65,53 @@ impl Supervisor {
         let ready = report.copy.zip(report.position).filter(|_| report.state.is_promotable());
         let (copy, position) =
             ready.ok_or_else(|| Obstacle::Unready(format!("its copy of the data is not ready ({})", report.state)))?;
-        let is_running = self.holds_lease(now) && report.state == CopyState::Writable;
-        let set = match self.inbound.in_sync().newest() {
-            _ if self.runs_by_force() => return Ok(()),
-            _ if self.has_retired_set(now) && !is_running => return self.check_return(now).map_err(Obstacle::Unfit),
+        let is_running = facts.holds_lease && report.state == CopyState::Writable;
+        let set = match facts.in_sync.newest() {
+            _ if facts.runs_by_force => return Ok(()),
+            _ if self.has_retired_set(facts) && !is_running => {
+                return self.check_return(facts).map_err(Obstacle::Unfit);
+            }
             None | Some(InSyncSet { is_retired: true, .. }) if is_running => return Ok(()),
-            None => return self.check_first_start(now).map_err(Obstacle::Unfit),
+            None => return self.check_first_start(facts).map_err(Obstacle::Unfit),
             Some(set) => set,
         };
         if !is_running {
-            self.check_outside_writes(now, set, report)?;
+            self.check_outside_writes(facts, set, report)?;
         }
-        match set.admits(self.inbound.me(), copy, position.offset) {
+        match set.admits(facts.me, copy, position.offset) {
             Ok(()) if is_running => Ok(()),
-            Ok(()) if set.is_synchronous => self.check_absent_peer(now),
-            Ok(()) => self.check_final_position(now, set),
-            Err(veto) if self.has_no_asynchronous_member(now, set) => self
-                .check_all_copies(now, true)
+            Ok(()) if set.is_synchronous => self.check_absent_peer(facts),
+            Ok(()) => self.check_final_position(facts, set),
+            Err(veto) if self.has_no_asynchronous_member(facts, set) => self
+                .check_all_copies(facts, true)
                 .map_err(|why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)))),
             Err(veto) => Err(Obstacle::Unfit(describe_veto(veto, set))),
         }
     }
 
     /// The set does not account for writes that a member took while it ran without hastmon. That member goes first.
-    fn check_outside_writes(&self, now: Instant, set: &InSyncSet, own: &Report) -> Result<(), Obstacle> {
-        let writer = self.recent_copies(now).find(|(node, status)| {
+    fn check_outside_writes(&self, facts: &Facts<'_>, set: &InSyncSet, own: &Report) -> Result<(), Obstacle> {
+        let writer = self.recent_copies(facts).find(|(node, status)| {
             status.report.as_ref().is_some_and(|report| {
                 report.ancestry.origin == Origin::OutsidePrimary
                     && is_admitted(set, node, report)
                     && matches!(relation(report, own), Relation::Ahead(_))
             })
         });
-        let writer = writer.filter(|_| self.leader(now).is_none());
+        let writer = writer.filter(|_| self.leader(facts).is_none());
         writer.map_or(Ok(()), |(node, _)| {
             Err(Obstacle::Unfit(format!("{node} took writes while it ran without hastmon")))
         })
     }
 
     /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
-    fn check_absent_peer(&self, now: Instant) -> Result<(), Obstacle> {
-        let knows = self.replicas.as_ref().is_some_and(|replicas| replicas.knows_peers_set);
-        match self
-            .peer_known_off()
-            .filter(|peer| self.recent_status(now, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
+    fn check_absent_peer(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
+        match facts
+            .peer_known_off
+            .as_deref()
+            .filter(|peer| self.recent_status(facts, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
         {
-            Some(peer) if !knows && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
+            Some(peer) if !self.knows_peers_set && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
                 "{peer} may have accepted writes alone while this node was off; start {peer}"
             ))),
             _ => Ok(()),
@@ -118,24 +120,23 @@ impl Supervisor {
 
     /// Asynchronous replication: a holder is not promoted while a reachable member has more data. A switchover therefore
     /// loses nothing: if the target cannot get the rest, the resource returns to the old primary.
-    fn check_final_position(&self, now: Instant, set: &InSyncSet) -> Result<(), Obstacle> {
-        let Some((since, reason)) = self.since.as_ref().filter(|_| self.role == Role::Primary && self.holds_lease(now))
-        else {
+    fn check_final_position(&self, facts: &Facts<'_>, set: &InSyncSet) -> Result<(), Obstacle> {
+        let Some((since, reason)) = facts.since.filter(|_| facts.role == Role::Primary && facts.holds_lease) else {
             return Ok(());
         };
-        let (own, waited) = (self.copy_report().and_then(|report| report.position), now.since(*since));
+        let (own, waited) = (self.report().and_then(|report| report.position), facts.now.since(*since));
         // A node that has released the lease is alive, but both nodes change roles and must reconnect.
         let is_released = matches!(reason, RoleReason::LeaseReleased);
-        for node in self.data_nodes() {
-            let older = || self.status_within(now, node, Duration::MAX).filter(|_| is_released);
-            let Some(status) = self.recent_status(now, node).or_else(older) else { continue };
+        for node in facts.settings.data_nodes() {
+            let older = || self.status_within(facts, node, Duration::MAX).filter(|_| is_released);
+            let Some(status) = self.recent_status(facts, node).or_else(older) else { continue };
             let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
             let has_more = report.position > own && report.state != CopyState::Failed;
-            if has_more && waited >= FINAL_POSITION_WAIT && self.is_eligible_node(node) {
+            if has_more && waited >= FINAL_POSITION_WAIT && facts.is_eligible_node(node) {
                 return Err(Obstacle::Unfit(format!("{node} has writes that did not reach this node")));
             }
             let grace = if is_released && has_more { RECONNECT_WAIT } else { FINAL_POSITION_WAIT };
-            let is_reached = waited < grace || self.quorum().is_some_and(|quorum| quorum.is_connected(node));
+            let is_reached = waited < grace || facts.quorum().is_some_and(|quorum| quorum.is_connected(node));
             if (has_more || report.state == CopyState::Writable) && is_reached && waited < MORE_DATA_WAIT {
                 return Err(Obstacle::Pending(format!("the last writes of {node} have not arrived yet")));
             }
@@ -143,73 +144,69 @@ impl Supervisor {
         Ok(())
     }
 
-    fn is_eligible_node(&self, node: &str) -> bool {
-        self.quorum().and_then(|quorum| quorum.reply_of(node)).is_some_and(is_eligible_peer)
-    }
-
     /// Asynchronous replication: whether no other member is heard. This is the case when all servers of a store in memory
     /// have restarted.
-    fn has_no_asynchronous_member(&self, now: Instant, set: &InSyncSet) -> bool {
-        let mut others = self.recent_copies(now).filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
+    fn has_no_asynchronous_member(&self, facts: &Facts<'_>, set: &InSyncSet) -> bool {
+        let mut others = self.recent_copies(facts).filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
         !set.is_synchronous && !others.any(|(node, report)| is_admitted(set, node, report))
     }
 
     /// The sets of this node and of the voters that it hears.
-    fn known_sets(&self, now: Instant) -> impl Iterator<Item = &InSyncSet> {
-        let others = self.settings.nodes.iter().filter_map(move |node| self.recent_status(now, node)?.set.as_ref());
-        others.chain(self.inbound.in_sync().newest())
+    fn known_sets<'a>(&'a self, facts: &'a Facts<'_>) -> impl Iterator<Item = &'a InSyncSet> {
+        let others = facts.settings.nodes.iter().filter_map(move |node| self.recent_status(facts, node)?.set.as_ref());
+        others.chain(facts.in_sync.newest())
     }
 
-    fn has_retired_set(&self, now: Instant) -> bool {
-        self.known_sets(now).any(|set| set.is_retired)
+    fn has_retired_set(&self, facts: &Facts<'_>) -> bool {
+        self.known_sets(facts).any(|set| set.is_retired)
     }
 
     /// Whether the next primary is chosen by comparing all copies.
-    pub(super) fn is_chosen_by_comparison(&self, now: Instant) -> bool {
-        self.has_retired_set(now)
-            || self.inbound.in_sync().newest().is_none_or(|set| {
-                let is_member = self.copy_report().is_some_and(|own| is_admitted(set, self.inbound.me(), own));
-                !is_member && self.has_no_asynchronous_member(now, set)
+    pub(super) fn is_chosen_by_comparison(&self, facts: &Facts<'_>) -> bool {
+        self.has_retired_set(facts)
+            || facts.in_sync.newest().is_none_or(|set| {
+                let is_member = self.report().is_some_and(|own| is_admitted(set, facts.me, own));
+                !is_member && self.has_no_asynchronous_member(facts, set)
             })
     }
 
     /// Checks the start of a resource that was out of some node's configuration. It is like a first start. But if a
     /// voter has had the resource all along, no first start under another name has happened, and the set counts too.
-    fn check_return(&self, now: Instant) -> Result<(), String> {
-        self.check_all_heard(now)?;
-        let newest = self.known_sets(now).max_by_key(|set| set.id());
-        let valid = newest.filter(|_| !self.known_sets(now).all(|set| set.is_retired));
-        let is_member = |set| self.copy_report().is_some_and(|own| is_admitted(set, self.inbound.me(), own));
+    fn check_return(&self, facts: &Facts<'_>) -> Result<(), String> {
+        self.check_all_heard(facts)?;
+        let newest = self.known_sets(facts).max_by_key(|set| set.id());
+        let valid = newest.filter(|_| !self.known_sets(facts).all(|set| set.is_retired));
+        let is_member = |set| self.report().is_some_and(|own| is_admitted(set, facts.me, own));
         match valid {
             Some(set) if set.is_synchronous && !is_member(set) => Err(describe_veto(Veto::NotMember, set)),
-            _ => self.check_all_copies(now, valid.is_some_and(|set| !set.is_synchronous)),
+            _ => self.check_all_copies(facts, valid.is_some_and(|set| !set.is_synchronous)),
         }
     }
 
     /// Whether voters without a valid set may vote for this node.
-    pub(super) fn may_start_first(&self, now: Instant) -> bool {
-        match self.inbound.in_sync().newest() {
-            _ if self.has_retired_set(now) => self.check_return(now).is_ok(),
-            None => self.check_first_start(now).is_ok(),
+    pub(super) fn may_start_first(&self, facts: &Facts<'_>) -> bool {
+        match facts.in_sync.newest() {
+            _ if self.has_retired_set(facts) => self.check_return(facts).is_ok(),
+            None => self.check_first_start(facts).is_ok(),
             // The first primary failed before its set reached a quorum.
-            Some(set) => set.version == 0 && self.check_no_earlier_primary(now).is_ok(),
+            Some(set) => set.version == 0 && self.check_no_earlier_primary(facts).is_ok(),
         }
     }
 
-    fn check_first_start(&self, now: Instant) -> Result<(), String> {
-        self.check_no_earlier_primary(now).and_then(|()| self.check_all_copies(now, false))
+    fn check_first_start(&self, facts: &Facts<'_>) -> Result<(), String> {
+        self.check_no_earlier_primary(facts).and_then(|()| self.check_all_copies(facts, false))
     }
 
-    fn check_no_earlier_primary(&self, now: Instant) -> Result<(), String> {
-        if !is_first_start(self.inbound.me(), self.known_sets(now).map(Some)) {
+    fn check_no_earlier_primary(&self, facts: &Facts<'_>) -> Result<(), String> {
+        if !is_first_start(facts.me, self.known_sets(facts).map(Some)) {
             return Err("it has no record of which copies are in sync, and needs a primary to send it".into());
         }
-        self.check_all_heard(now)
+        self.check_all_heard(facts)
     }
 
-    fn check_all_heard(&self, now: Instant) -> Result<(), String> {
-        let others = self.settings.nodes.iter().filter(|node| *node != self.inbound.me());
-        let heard = |node: &str| self.recent_status(now, node).filter(|status| status.has_read_record);
+    fn check_all_heard(&self, facts: &Facts<'_>) -> Result<(), String> {
+        let others = facts.settings.nodes.iter().filter(|node| *node != facts.me);
+        let heard = |node: &str| self.recent_status(facts, node).filter(|status| status.has_read_record);
         let missing: Vec<&str> = others.map(String::as_str).filter(|node| heard(node).is_none()).collect();
         if missing.is_empty() {
             return Ok(());
@@ -221,18 +218,18 @@ impl Supervisor {
     }
 
     /// Checks that every other data node is heard, and has nothing that this copy lacks.
-    fn check_all_copies(&self, now: Instant, accepts_loss: bool) -> Result<(), String> {
-        let me = self.inbound.me();
+    fn check_all_copies(&self, facts: &Facts<'_>, accepts_loss: bool) -> Result<(), String> {
+        let me = facts.me;
         let unexamined = |node: &str| format!("the copy on {node} has not been examined yet");
-        let own = self.copy_report().ok_or_else(|| unexamined(me))?;
-        if self.replicas.as_ref().is_some_and(|replicas| replicas.rebuild.is_some()) {
+        let own = self.report().ok_or_else(|| unexamined(me))?;
+        if self.rebuild.is_some() {
             return Err("an operator wants its copy of the data replaced".into());
         }
-        for node in self.data_nodes().filter(|node| *node != me) {
-            let status = self.recent_status(now, node).ok_or_else(|| unexamined(node))?;
+        for node in facts.settings.data_nodes().filter(|node| *node != me) {
+            let status = self.recent_status(facts, node).ok_or_else(|| unexamined(node))?;
             let report = status.report.as_ref().ok_or_else(|| unexamined(node))?;
             if report.state != CopyState::Empty && !status.wants_rebuild {
-                check_contains((me, own), (node, report), accepts_loss, &self.settings.name)?;
+                check_contains((me, own), (node, report), accepts_loss, &facts.settings.name)?;
             }
         }
         Ok(())
@@ -240,52 +237,49 @@ impl Supervisor {
 
     /// Whether this secondary leaves the takeover to a more advanced replica. The wait is bounded, because that replica
     /// may be unable to win. The target of a switchover does not wait.
-    pub(in crate::resource) fn has_better_copy_elsewhere(&self, now: Instant) -> bool {
-        let Some(replicas) = &self.replicas else { return false };
-        let (me, heartbeat) = (Some(self.inbound.me()), self.settings.heartbeat_interval);
-        let is_chosen = self.inbound.voter().and_then(|voter| voter.reserved_for(now)) == me
-            || self.inbound.bound(now).map(|bound| bound.holder) == me;
-        let limit = self.silent_at() + self.settings.lease + self.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
-        if is_chosen || now >= limit {
+    pub(in crate::resource) fn has_better_copy_elsewhere(&self, facts: &Facts<'_>) -> bool {
+        let (me, heartbeat) = (Some(facts.me), facts.settings.heartbeat_interval);
+        let is_chosen = facts.reserved_for == me || facts.votes_for == me;
+        let limit =
+            facts.silent_at + facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
+        if is_chosen || facts.now >= limit {
             return false;
         }
-        let is_early = replicas.last_leader.as_ref().is_some_and(|(at, _)| now.since(*at) < FINAL_POSITION_WAIT);
-        let own = replicas.report().and_then(|report| report.position);
-        let mut rivals = self.data_nodes().filter(|node| self.is_eligible_node(node));
+        let is_early = self.last_leader.as_ref().is_some_and(|(at, _)| facts.now.since(*at) < FINAL_POSITION_WAIT);
+        let own = self.report().and_then(|report| report.position);
+        let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
         rivals.any(|node| {
-            let is_streaming = self.status_within(now, node, Duration::MAX).and_then(|status| status.state())
+            let is_streaming = self.status_within(facts, node, Duration::MAX).and_then(|status| status.state())
                 == Some(CopyState::Streaming);
-            (is_early && is_streaming) || self.recent_status(now, node).is_some_and(|status| status.position() > own)
+            (is_early && is_streaming) || self.recent_status(facts, node).is_some_and(|status| status.position() > own)
         })
     }
 
     /// The inputs of the eligibility test and of `start` that concern the data.
-    pub(in crate::resource) fn copy_facts(&self, now: Instant) -> CopyFacts {
-        if self.settings.replication.is_none() || self.role == Role::Witness {
+    pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
+        if facts.role == Role::Witness {
             return CopyFacts::default();
         }
         let checking = || CopyFacts { bar: None, wait: Some("its copy of the data is being checked".into()) };
-        if let Some((replicas, lead)) =
-            self.replicas.as_ref().and_then(|replicas| Some((replicas, replicas.lead.as_ref()?)))
-        {
+        if let Some(lead) = &self.lead {
             // When `status` finds a part down, the last report may be from before the server died.
             let is_confirmed = !lead.was_running
-                && self.state() != Some(State::Run)
-                && replicas.current_report().is_some_and(|report| lead.is_intact(report));
+                && facts.state() != Some(State::Run)
+                && self.current_report().is_some_and(|report| lead.is_intact(report));
             return if is_confirmed { CopyFacts::default() } else { checking() };
         }
-        let is_primary = self.role == Role::Primary;
-        let (why, is_barred) = match self.check_copy(now) {
+        let is_primary = facts.role == Role::Primary;
+        let (why, is_barred) = match self.check_copy(facts) {
             Ok(()) => return checking(),
             // Before its first step, a new role machine does not show its lease, which may be forced.
-            Err(_) if is_primary && self.role_machine().is_none() => return checking(),
+            Err(_) if is_primary && facts.machine.is_none() => return checking(),
             Err(Obstacle::Pending(why)) => (why, !is_primary),
             Err(Obstacle::Unready(why)) => {
                 // A server that ran through a restart of the daemon may just have been slow to answer.
-                let may_leave = self.state() != Some(State::Run)
-                    || self.copy_report().is_some_and(|report| report.state == CopyState::Failed);
-                let has_alternative = self.quorum().is_some_and(|quorum| quorum.has_alternative());
-                (why, !is_primary || (may_leave && has_alternative && !self.runs_by_force()))
+                let may_leave = facts.state() != Some(State::Run)
+                    || self.report().is_some_and(|report| report.state == CopyState::Failed);
+                let has_alternative = facts.quorum().is_some_and(|quorum| quorum.has_alternative());
+                (why, !is_primary || (may_leave && has_alternative && !facts.runs_by_force))
             }
             Err(Obstacle::Unfit(why)) => (why, true),
         };

@@ -1,0 +1,199 @@
+//! Drives the [`Replicas`] of a replicated resource: collects its facts, and acts on its results.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use super::replication::{Facts, LeadStep, Replicas};
+use super::{Context, Supervisor};
+use crate::eligibility::CopyFacts;
+use crate::event::{Event, GiveUpReason, RoleReason};
+use crate::io::ids::ConnId;
+use crate::lease::in_sync::Veto;
+use crate::lease::{AssumedVote, Refusal, VoteKind, VoteRequest};
+use crate::replication::{ReplicaCommand, ReplicaStatus, Report};
+use crate::role::{RoleMachine, SessionId};
+use crate::time::Instant;
+use crate::types::Role;
+use crate::wire::peer::{HeartbeatReply, PeerMessage};
+
+impl Supervisor {
+    fn replication_facts(&self, now: Instant) -> Facts<'_> {
+        Facts {
+            now,
+            settings: &self.settings,
+            program: self.program(),
+            me: self.inbound.me(),
+            role: self.role,
+            since: self.since.as_ref(),
+            machine: self.role_machine(),
+            has_active_worker: self.active_worker().is_some(),
+            is_starting_or_stopping: self.current.machine().is_some_and(RoleMachine::is_starting_or_stopping),
+            is_paused: self.is_paused(),
+            is_leaving: self.leaving,
+            is_removed: self.leaving && !self.daemon_stopping,
+            holds_lease: self.holds_lease(now),
+            runs_by_force: self.runs_by_force(),
+            epoch: self.epoch(),
+            voters: self.lease().claim.voters(),
+            has_read_record: self.inbound.voter().is_some(),
+            in_sync: self.inbound.in_sync(),
+            votes_for: self.inbound.bound(now).map(|bound| bound.holder),
+            reserved_for: self.inbound.voter().and_then(|voter| voter.reserved_for(now)),
+            peer_known_off: self.peer_known_off(),
+            silent_at: self.silent_at(),
+        }
+    }
+
+    /// With two voters: the peer, if it was fenced or has shut down. A peer that has only pinned its vote may be alive,
+    /// and may fence this node and take over with the set that it has.
+    fn peer_known_off(&self) -> Option<String> {
+        let assumed = self.current.quorum().filter(|quorum| quorum.assumed_peer().is_some())?.snapshot().assumed_vote?;
+        if let AssumedVote::Off(node) = assumed { Some(node) } else { None }
+    }
+
+    /// Runs one step with fresh facts. Returns `None` if the resource is not replicated.
+    fn step_replicas<T>(&mut self, now: Instant, step: impl FnOnce(&mut Replicas, &Facts<'_>) -> T) -> Option<T> {
+        let mut replicas = self.replicas.take()?;
+        let result = step(&mut replicas, &self.replication_facts(now));
+        self.replicas = Some(replicas);
+        Some(result)
+    }
+
+    /// Makes all decisions about replication that follow from the latest input and from the time.
+    pub(super) fn check_replication(&mut self, cx: &mut Context<'_>) {
+        self.step_replicas(cx.now, |replicas, facts| replicas.end_outdated_copy(cx, facts));
+        if self.settings.replication.is_some() {
+            self.replicas.get_or_insert_with(|| Box::new(Replicas::new(cx.now)));
+            self.drive_replicas(cx);
+        } else if let Some(replicas) = self.replicas.take() {
+            replicas.end(cx);
+        }
+        if self.leaving && !self.daemon_stopping {
+            self.inbound.retire_set(cx, &self.settings);
+        }
+        self.inbound.record_set(cx, &self.settings);
+    }
+
+    /// Each step sees the effects of the steps before it, such as a new role or a new set.
+    fn drive_replicas(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        match self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))? {
+            Some(LeadStep::Learn(set)) => self.inbound.learn_set(&set, true),
+            Some(LeadStep::CopyFailed(report)) => self.on_copy_failed(cx, &report),
+            None => {}
+        }
+        if let Some(set) = self.step_replicas(cx.now, |replicas, facts| replicas.check_command(cx, facts))? {
+            self.inbound.learn_set(&set, true);
+        }
+        self.step_replicas(cx.now, |replicas, facts| replicas.update_goal(cx, facts));
+        if self.step_replicas(cx.now, Replicas::take_announcement)? {
+            self.update_active_role(cx, RoleMachine::poll_peers);
+        }
+        let change = self.step_replicas(cx.now, Replicas::check_fitness)?;
+        if change.has_new_facts {
+            self.update_active_role(cx, |_| {});
+        }
+        if change.is_unblocked {
+            self.retry_free_lease(cx);
+        }
+        Some(())
+    }
+
+    /// Reacts to a writable server that has died or hangs. A ready replica is quicker than a crash recovery.
+    fn on_copy_failed(&mut self, cx: &mut Context<'_>, report: &Report) {
+        if self.is_paused() {
+            return;
+        }
+        let detail = report.detail.clone().unwrap_or_else(|| report.state.to_string());
+        let why = format!("the writable copy of the data has failed ({detail})");
+        self.kill_after_grace(cx.now);
+        if self.quorum().is_some_and(|quorum| quorum.has_standby()) && !self.runs_by_force() {
+            self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::CopyFailed(why)));
+        } else {
+            self.event(cx, Event::CopyRestart { why: why.clone() });
+            self.restart_resource(cx, &why);
+        }
+    }
+
+    pub(crate) fn on_copy_report(&mut self, cx: &mut Context<'_>, id: u64, report: Report) {
+        self.step_replicas(cx.now, |replicas, facts| replicas.on_copy_report(cx, facts, id, report));
+    }
+
+    pub(crate) fn on_replica_command(&mut self, cx: &mut Context<'_>, conn: ConnId, command: ReplicaCommand) {
+        // Without replication, the command is refused, and the next check drops this state again.
+        self.replicas.get_or_insert_with(|| Box::new(Replicas::new(cx.now)));
+        self.step_replicas(cx.now, |replicas, facts| replicas.on_replica_command(cx, facts, conn, command));
+    }
+
+    fn on_replica_status(&mut self, now: Instant, node: &str, status: &ReplicaStatus) {
+        if self.inbound.voter().is_some()
+            && self.step_replicas(now, |replicas, facts| replicas.on_status(facts, node, status)).is_some()
+            && let Some(set) = &status.set
+        {
+            self.inbound.learn_set(set, status.is_holder && !self.leaving);
+        }
+    }
+
+    /// Reads the status in a heartbeat, and judges the vote request that it may carry.
+    pub(super) fn screen_heartbeat(&mut self, now: Instant, conn: ConnId, message: &PeerMessage) -> Option<Veto> {
+        let PeerMessage::Heartbeat { replica, vote_request, .. } = message else { return None };
+        if let Some(status) = replica {
+            let node = String::from(self.inbound.node(conn)?);
+            self.on_replica_status(now, &node, status);
+        }
+        self.veto(vote_request.as_ref()?, replica.as_deref())
+    }
+
+    /// Reads the status in a reply. A voter that sends none has not checked the set, so it cannot elect this node.
+    pub(super) fn screen_reply(&mut self, now: Instant, session: SessionId, reply: &mut HeartbeatReply) {
+        if self.settings.replication.is_none() {
+            return;
+        }
+        let Some(node) = self.current.quorum().and_then(|quorum| quorum.node_of(session)).map(String::from) else {
+            return;
+        };
+        match (&reply.readiness.replica, &mut reply.vote_reply) {
+            (Some(status), _) => self.on_replica_status(now, &node, status),
+            (None, Some(vote)) if !self.holds_lease(now) => vote.refused = Some(Refusal::Data(Veto::Unsupported)),
+            (None, _) => {}
+        }
+    }
+
+    /// The refusal for a candidate whose copy may lack acknowledged writes. Renewals are never refused for that reason.
+    pub(super) fn veto(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<Veto> {
+        self.settings.replication.as_ref().filter(|_| request.kind != VoteKind::Renew)?;
+        let Some(status) = status else { return Some(Veto::Unsupported) };
+        self.inbound.in_sync().judge(&status.as_candidate(&request.node), self.settings.is_synchronous()).err()
+    }
+
+    /// The latest report about this node's copy.
+    pub(crate) fn copy_report(&self) -> Option<&Report> {
+        self.replicas.as_ref()?.report()
+    }
+
+    /// This node's status. `None` if the resource is not replicated.
+    pub(crate) fn replica_status(&self, now: Instant) -> Option<Box<ReplicaStatus>> {
+        Some(Box::new(self.replicas.as_ref()?.status(&self.replication_facts(now))))
+    }
+
+    /// A peer's status, if it is recent enough to be shown.
+    pub(crate) fn shown_status(&self, now: Instant, node: &str) -> Option<&ReplicaStatus> {
+        self.replicas.as_ref()?.shown_status(&self.replication_facts(now), node)
+    }
+
+    /// How many bytes this node's copy is behind the primary's last heartbeat. `None` unless it is streaming.
+    pub fn replica_lag(&self, now: Instant) -> Option<u64> {
+        self.replicas.as_ref()?.replica_lag(&self.replication_facts(now))
+    }
+
+    pub(super) fn has_better_copy_elsewhere(&self, now: Instant) -> bool {
+        self.replicas.as_ref().is_some_and(|replicas| replicas.has_better_copy_elsewhere(&self.replication_facts(now)))
+    }
+
+    pub(super) fn copy_facts(&self, now: Instant) -> CopyFacts {
+        if self.settings.replication.is_none() {
+            return CopyFacts::default();
+        }
+        self.replicas.as_deref().unwrap_or(&Replicas::default()).copy_facts(&self.replication_facts(now))
+    }
+}

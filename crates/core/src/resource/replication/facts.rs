@@ -1,0 +1,84 @@
+//! Everything about the resource that decisions on replication may read.
+
+use alloc::string::String;
+
+use crate::config::{Part, Program, ReplicationMode, Resource};
+use crate::eligibility::is_eligible_peer;
+use crate::event::RoleReason;
+use crate::lease::Voters;
+use crate::lease::in_sync::voter::InSyncVoter;
+use crate::role::RoleMachine;
+use crate::role::quorum::Quorum;
+use crate::time::Instant;
+use crate::types::{Role, State};
+
+/// The state of the resource at one moment, without that of its replication.
+pub(in crate::resource) struct Facts<'a> {
+    pub now: Instant,
+    pub settings: &'a Resource,
+    /// The program in use, which may be older than `settings`.
+    pub program: &'a Program,
+    pub me: &'a str,
+    pub role: Role,
+    /// When and why the role was taken.
+    pub since: Option<&'a (Instant, RoleReason)>,
+    pub machine: Option<&'a RoleMachine>,
+    pub has_active_worker: bool,
+    pub is_starting_or_stopping: bool,
+    pub is_paused: bool,
+    /// The daemon is shutting down, or the resource was removed from the configuration.
+    pub is_leaving: bool,
+    pub is_removed: bool,
+    pub holds_lease: bool,
+    pub runs_by_force: bool,
+    pub epoch: Option<u64>,
+    pub voters: &'a Voters,
+    pub has_read_record: bool,
+    pub in_sync: &'a InSyncVoter,
+    /// The node to which this node's vote is bound.
+    pub votes_for: Option<&'a str>,
+    /// The target of a switchover, for which this node's vote is reserved.
+    pub reserved_for: Option<&'a str>,
+    /// With two voters: the peer, if it was fenced or has shut down.
+    pub peer_known_off: Option<String>,
+    /// When the primary counts as lost unless it is heard again.
+    pub silent_at: Instant,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn state(&self) -> Option<State> {
+        self.machine.map(RoleMachine::state)
+    }
+
+    pub(super) fn quorum(&self) -> Option<&'a Quorum> {
+        self.machine?.quorum()
+    }
+
+    pub(super) fn is_eligible_node(&self, node: &str) -> bool {
+        self.quorum().and_then(|quorum| quorum.reply_of(node)).is_some_and(is_eligible_peer)
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.settings.replication.as_ref().is_some_and(|replication| replication.mode == ReplicationMode::Strict)
+    }
+
+    /// Whether a script makes writes wait, and changes the set with `hastmonctl in-sync`.
+    pub(super) fn is_set_managed_by_script(&self) -> bool {
+        self.settings.is_synchronous() && matches!(self.program.replicated_part(), Some(Part::ReplicatedExec(_)))
+    }
+
+    /// The replicating part that should have a helper process on this node.
+    pub(super) fn managed_part(&self) -> Option<&'a Part> {
+        let has_copy = match self.role {
+            Role::Primary | Role::Secondary => true,
+            Role::Init => self.settings.role_on_start != Role::Witness,
+            Role::Witness => false,
+        };
+        self.program.replicated_part().filter(|_| has_copy && !self.is_removed && self.settings.replication.is_some())
+    }
+
+    /// The voters that commit a change of the set. A forced primary has only itself.
+    pub(super) fn set_voters(&self) -> Voters {
+        if self.runs_by_force { Voters::new([self.me.into()]) } else { self.voters.clone() }
+    }
+}
