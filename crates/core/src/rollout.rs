@@ -1,8 +1,12 @@
 //! The decisions of `hastmonctl apply`: whether a new configuration can be put into effect on all nodes, and in which
 //! order. Each node contributes a [`Preview`].
 
+pub mod apply;
+pub mod drain;
 mod lock;
+mod message;
 mod preview;
+mod round;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -10,7 +14,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use lock::{ApplyLock, LOCK_TIME};
+pub use message::{Report, Step};
 pub use preview::*;
+pub use round::{Failure, Next, Procedure, Replies};
 
 /// The steps of an `apply`.
 #[derive(Debug, PartialEq, Eq)]

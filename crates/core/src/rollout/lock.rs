@@ -1,7 +1,9 @@
 //! The lock that keeps two runs of `hastmonctl apply` from changing one node at the same time.
 
+use alloc::format;
 use alloc::string::String;
 
+use super::message::Step;
 use crate::time::{Duration, Instant};
 
 /// How long a lock outlives an interrupted `apply`. A running one renews it several times within this period.
@@ -13,11 +15,31 @@ pub const LOCK_TIME: Duration = Duration::from_secs(30);
 pub struct ApplyLock(Option<(String, Instant)>);
 
 impl ApplyLock {
-    /// Takes the lock for `node`.
+    /// Admits a step from the node `origin`, and takes, renews or releases the lock. `current` is this node's generation.
     ///
     /// # Errors
-    /// The name of the node that holds it.
-    pub fn take(&mut self, now: Instant, node: &str) -> Result<(), String> {
+    /// Why the step is refused.
+    pub fn admit(&mut self, now: Instant, step: Step, origin: &str, current: u64) -> Result<(), String> {
+        let refusal = match step {
+            Step::Previous | Step::Validate { .. } => None,
+            Step::Lock { generation } => {
+                self.take(now, origin).map_err(|holder| {
+                    let seconds = LOCK_TIME.as_secs();
+                    format!("another apply is running on {holder}. If it was interrupted, run it again there, or wait {seconds} s")
+                })?;
+                (generation != current).then_some("its configuration was reloaded meanwhile: run apply again")
+            }
+            Step::Unlock => {
+                self.release(origin);
+                None
+            }
+            _ => (!self.renew(now, origin)).then_some("hastmon was restarted, or another apply has begun"),
+        };
+        refusal.map_or(Ok(()), |why| Err(why.into()))
+    }
+
+    /// Takes the lock for `node`, or returns the name of the node that holds it.
+    fn take(&mut self, now: Instant, node: &str) -> Result<(), String> {
         if let Some((holder, _)) = self.0.as_ref().filter(|(holder, until)| holder != node && now < *until) {
             return Err(holder.clone());
         }
@@ -26,7 +48,7 @@ impl ApplyLock {
     }
 
     /// Extends the lock. Returns `false` if `node` is not the last one that took it.
-    pub fn renew(&mut self, now: Instant, node: &str) -> bool {
+    fn renew(&mut self, now: Instant, node: &str) -> bool {
         self.0.as_ref().is_some_and(|(holder, _)| holder == node) && self.take(now, node).is_ok()
     }
 

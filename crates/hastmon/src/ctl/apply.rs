@@ -10,10 +10,10 @@ use std::io;
 use std::path::Path;
 
 use hastmon_core::config::Config;
+use hastmon_core::rollout::apply::Apply;
 use hastmon_core::rollout::plan;
 use rustix::fs::{FlockOperation, OFlags, flock};
 
-use self::commit::Commit;
 use self::nodes::{Nodes, TIMEOUT};
 use super::client::{ControlError, call, confirm, control_in_use, done, print};
 use crate::cli::{ApplyArgs, CtlArgs};
@@ -59,10 +59,9 @@ pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlErr
         return Ok(sysexits::USAGE);
     }
     let _lock = lock(&control)?;
-    if let Err(why) =
-        (Commit { nodes: &nodes, plan: &plan, files: &files, is_rollback: options.rollback }).run(&reports)
-    {
-        log_sink::report(&why);
+    let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
+    if let Err(why) = commit::run(apply, &nodes, &plan.order, &files) {
+        log_sink::report(&why.to_string());
         return Ok(sysexits::REFUSED);
     }
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;

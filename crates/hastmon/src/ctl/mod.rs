@@ -14,6 +14,7 @@ mod leave;
 pub(crate) mod man;
 mod operate;
 mod probe;
+mod procedure;
 mod remote_status;
 mod replication;
 mod replies;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use hastmon_core::config::{Config, Key, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::node::Daemon;
-use hastmon_core::rollout::{ApplyLock, LOCK_TIME};
+use hastmon_core::rollout::ApplyLock;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use tokio::sync::oneshot;
@@ -46,25 +46,13 @@ impl ApplyState {
 
     /// Whether `origin` may take this step now. Takes, renews or releases the lock.
     fn admit(&mut self, step: Step, origin: &str) -> Result<(), String> {
-        let now = clock::now();
-        let refusal = match step {
-            Step::Previous | Step::Validate { .. } => (Rc::strong_count(&self.readers) > MAX_READERS).then_some(BUSY),
-            Step::Lock { generation } => {
-                self.lock.take(now, origin).map_err(|holder| {
-                    let seconds = LOCK_TIME.as_secs();
-                    format!("another apply is running on {holder}. If it was interrupted, run it again there, or wait {seconds} s")
-                })?;
-                (generation != self.generation).then_some("its configuration was reloaded meanwhile: run apply again")
-            }
-            Step::Unlock => {
-                self.lock.release(origin);
-                None
-            }
-            _ if !self.lock.renew(now, origin) => Some("hastmon was restarted, or another apply has begun"),
-            Step::Renew => None,
-            Step::Write | Step::Undo => (Rc::strong_count(&self.writers) > 1).then_some(BUSY),
+        self.lock.admit(clock::now(), step, origin, self.generation)?;
+        let is_busy = match step {
+            Step::Previous | Step::Validate { .. } => Rc::strong_count(&self.readers) > MAX_READERS,
+            Step::Write | Step::Undo => Rc::strong_count(&self.writers) > 1,
+            Step::Lock { .. } | Step::Renew | Step::Unlock => false,
         };
-        refusal.map_or(Ok(()), |why| Err(why.to_string()))
+        if is_busy { Err(BUSY.to_string()) } else { Ok(()) }
     }
 }
 

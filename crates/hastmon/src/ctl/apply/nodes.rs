@@ -66,15 +66,19 @@ impl<'a> Nodes<'a> {
         step: Step,
         files: Option<&Snapshot>,
     ) -> Vec<(&'n str, Result<List, CallError>)> {
-        std::thread::scope(|scope| {
-            let spawn =
-                |&node: &&'n str| std::thread::Builder::new().spawn_scoped(scope, move || self.step(node, step, files));
-            let threads: Vec<_> = nodes.iter().map(spawn).collect();
-            let replies = threads.into_iter().map(|thread| thread.ok()?.join().ok());
-            let no_thread = || Err(refusal(self.me, "cannot start a thread"));
-            nodes.iter().copied().zip(replies.map(|reply| reply.unwrap_or_else(no_thread))).collect()
-        })
+        nodes.iter().copied().zip(at_once(nodes, |node| self.step(node, step, files))).collect()
     }
+}
+
+/// Sends each request in a thread of its own, or in this one if no thread can be started.
+pub(super) fn at_once<R: Sync, T: Send>(requests: &[R], send: impl Fn(&R) -> T + Sync) -> Vec<T> {
+    let send = &send;
+    std::thread::scope(|scope| {
+        let spawn = |request| std::thread::Builder::new().spawn_scoped(scope, move || send(request));
+        let threads: Vec<_> = requests.iter().map(spawn).collect();
+        let replies = threads.into_iter().map(|thread| thread.ok()?.join().ok());
+        replies.zip(requests).map(|(reply, request)| reply.unwrap_or_else(|| send(request))).collect()
+    })
 }
 
 /// Names the node that has sent a refusal.

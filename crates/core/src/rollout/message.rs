@@ -1,0 +1,50 @@
+//! The messages between `hastmonctl apply` and the daemons. They may only gain optional fields.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::Preview;
+
+/// One request to one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Returns the files to which a rollback leads. Only for the local node.
+    Previous,
+    /// Validates the attached files, or else those on disk, and returns a [`Report`]. Changes nothing.
+    Validate {
+        /// For [`Preview::secrets`].
+        salt: u64,
+    },
+    /// Takes the lock, unless the node has reloaded since the report with this [`Report::generation`].
+    Lock {
+        /// The value in that report.
+        generation: u64,
+    },
+    /// Extends the lock.
+    Renew,
+    /// Writes the attached files. An ordinary reload follows.
+    Write,
+    /// Writes back the files that are in effect.
+    Undo,
+    /// Releases the lock.
+    Unlock,
+}
+
+/// The result of a successful validation.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The effects of the reload.
+    pub preview: Preview,
+    /// The changes against the configuration in effect, with secrets masked.
+    pub diff: String,
+    /// One line each.
+    pub warnings: Vec<String>,
+    /// The files are already on disk and in effect.
+    pub is_current: bool,
+    /// Changes with each reload and restart.
+    pub generation: u64,
+}
