@@ -23,6 +23,12 @@ const SEARCH: OFlags = OFlags::PATH;
 #[cfg(not(any(target_os = "linux", target_os = "freebsd")))]
 const SEARCH: OFlags = OFlags::RDONLY;
 
+/// A new file or a mount below these directories could change what root or another user runs.
+const SYSTEM_DIRECTORIES: [&str; 15] = [
+    "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/opt", "/proc", "/root", "/run", "/sbin", "/sys",
+    "/usr", "/var",
+];
+
 /// A name in an open directory. The name need not exist.
 pub(crate) struct Place {
     directory: OwnedFd,
@@ -115,6 +121,17 @@ impl Place {
         self.check_control(fstat(&self.directory)?.st_uid)
     }
 
+    /// Whether the place is outside the system's directories, like /mnt/disk or /data.
+    pub(crate) fn is_for_data(&self) -> bool {
+        !SYSTEM_DIRECTORIES.iter().any(|system| self.path.starts_with(system))
+    }
+
+    /// Whether the place is at the top of a disk for data. That belongs to root, even if only one service uses it.
+    fn is_on_top_of_data_disk(&self) -> bool {
+        let device = |name| statat(&self.directory, name, AtFlags::empty()).map(|found| found.st_dev);
+        self.is_for_data() && matches!((device("."), device("..")), (Ok(own), Ok(parent)) if own != parent)
+    }
+
     /// The place beside this one whose name has `suffix` added. The owner of this one may lead root there.
     pub(crate) fn beside(mut self, suffix: &str) -> Self {
         if self.name.file_name().is_some() && self.owner().is_ok_and(|owner| self.check_control(owner).is_ok()) {
@@ -130,7 +147,9 @@ impl Place {
         if self.stat().is_ok() {
             return Ok(None);
         }
-        self.check_directory()?;
+        if !self.is_on_top_of_data_disk() {
+            self.check_directory()?;
+        }
         match mkdirat(&self.directory, &self.name, mode) {
             Err(Errno::EXIST) => return Ok(None),
             created => created?,

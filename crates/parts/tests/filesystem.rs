@@ -118,6 +118,9 @@ fn link_of_a_user_redirects_neither_mount_nor_unmount() {
         symlink(target, lab.path(link)).unwrap();
         lchown(lab.path(link), Some(1), None).unwrap();
     }
+    let usual = Filesystem::new(lab.text("disk"), lab.path("to-www"), None, None);
+    assert_eq!([usual.start(), usual.check(), usual.stop(STOP_TIMEOUT)], [Ok(()), Ok(()), Ok(())]);
+    fs::write(lab.path("www/of-root"), "").unwrap();
     for (device, directory) in [("disk", "to-www"), ("to-disk", "www")] {
         let part = Filesystem::new(lab.text(device), lab.path(directory), None, None);
         assert!(part.check().unwrap_err().contains("controls the link"));

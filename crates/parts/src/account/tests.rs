@@ -86,6 +86,19 @@ fn links_of_an_administrator_work() {
 }
 
 #[test]
+fn link_may_lead_to_the_top_of_a_data_disk() {
+    let Some(lab) = Lab::new() else { return };
+    let run =
+        |line| assert!(Command::new("sh").args(["-c", line]).current_dir(lab.path("")).status().unwrap().success());
+    run("mount -t tmpfs -o mode=755 none disk");
+    let data = lab.link("home/15", "../disk").join("main");
+    let created = [lab.1.create_directory_beside(&data, ".side"), lab.1.create_directory(&data)];
+    run("umount -l disk");
+    assert_eq!(created, [Ok(()), Ok(())]);
+    assert!(!Place::find("/etc/new".as_ref()).unwrap().is_for_data());
+}
+
+#[test]
 fn link_does_not_select_another_user() {
     let Some(lab) = Lab::new() else { return };
     lchown(lab.path("disk/data"), Some(1), None).unwrap();

@@ -241,11 +241,16 @@ impl Filesystem {
         }
     }
 
-    /// Fails if a user's link leads to a mount point, an image or a directory that this user does not own.
+    /// Fails if a user's link leads to an image or a directory that this user does not own. A mount point usually
+    /// belongs to root, so one for data is accepted if the mount hides nothing.
     fn check_links(&self) -> Result<(), String> {
+        let hides_nothing = |place: &Place| fs::read_dir(&place.path).is_ok_and(|mut all| all.next().is_none());
+        let check = |place: &Place| place.check_authors(place.owner().unwrap_or(0));
+        let is_usual = |place: &Place| place.is_for_data() && matches!(place.owner(), Ok(0)) && hides_nothing(place);
         // Other checks, or `mount`, report a missing path.
-        let paths = [&self.directory, Path::new(&self.device)].into_iter().filter(|path| path.is_absolute());
-        let checked = paths.flat_map(Place::find).try_for_each(|place| place.check_authors(place.owner().unwrap_or(0)));
+        let find = |path: &Path| path.is_absolute().then(|| Place::find(path).ok()).flatten();
+        let directory = find(&self.directory).filter(|place| check(place).is_err() && !is_usual(place));
+        let checked = directory.iter().chain(&find(self.device.as_ref())).try_for_each(check);
         checked.map_err(|error| error.to_string())
     }
 
