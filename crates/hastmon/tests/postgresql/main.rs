@@ -40,7 +40,7 @@ use database::Database;
 use faults::{Fault, Scene};
 use random::Random;
 use support::command::run;
-use support::time::{assert_stays, now_ns, seconds};
+use support::time::{assert_stays, now_ns, seconds, wait_for};
 
 const TWO_COPIES: [&str; 3] = ["a", "b", "w"];
 const THREE_COPIES: [&str; 3] = ["a", "b", "c"];
@@ -133,6 +133,31 @@ fn checker_finds_lost_rows_with_asynchronous_replication() {
     let lost = db.lost(0).len();
     println!("replication async: {lost} acknowledged rows were lost");
     assert!(lost > 0);
+}
+
+#[test]
+fn undoing_a_rename_does_not_revive_the_old_in_sync_set() {
+    let Some(db) = Database::start(&TWO_COPIES, "", "") else { return };
+    let rename = |name: &str, nodes: &[&str]| {
+        db.shell("", &format!("sed -i 's/^resource [a-z]*/resource {name}/' hastmon.conf"));
+        nodes.iter().for_each(|node| assert_eq!(db.ctl(node, &["reload"]).code, 0));
+    };
+    let says = |node, name: &str, text: &str| {
+        support::time::pause(Duration::from_millis(200));
+        db.ctl(node, &["status", name]).stdout.contains(text)
+    };
+    rename("shop", &TWO_COPIES);
+    wait_for("the new name is in sync", || says("w", "shop", "streaming, in sync"));
+    let Scene { primary, standby, .. } = scene(&db, &mut Random::new(0));
+    db.power_off(standby);
+    db.await_write(|_| true);
+    db.power_off(primary);
+    rename("db", &["w"]);
+    db.power_on(standby);
+    let reason = format!("in their configuration; waiting for {primary}");
+    wait_for("the outdated copy waits", || says(standby, "db", &reason));
+    db.power_on(primary);
+    assert_safe(&db, 0);
 }
 
 #[test]
