@@ -41,7 +41,7 @@ pub trait Replica {
     fn step(&mut self, goal: &Goal) -> Report;
 
     /// Sets the evidence that the following steps pass to [`authorize`].
-    fn set_evidence(&mut self, _evidence: &Evidence) {}
+    fn set_evidence(&mut self, evidence: &Evidence);
 }
 
 /// Identifies one copy of the data. It is random, is stored with the data, and changes whenever the data may have gone

@@ -10,7 +10,6 @@ use fallible_iterator::FallibleIterator as _;
 use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Message};
 use postgres_protocol::message::frontend;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 
 use super::instance::Instance;
 use super::processes::Postmaster;
@@ -202,13 +201,7 @@ impl Ping {
 fn dial(postmaster: &Postmaster) -> Result<UnixStream, QueryError> {
     let missing = || "the server has no Unix socket: set unix_socket_directories".to_owned();
     let path = postmaster.socket.as_ref().ok_or_else(missing)?;
-    let attempt = || -> io::Result<UnixStream> {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
-        connect(&socket, &SocketAddrUnix::new(path)?)?;
-        Ok(socket.into())
-    };
-    Ok(attempt()?)
+    Ok(crate::files::connect(path)?)
 }
 
 fn values(row: &DataRowBody) -> io::Result<Row> {
