@@ -141,17 +141,24 @@ pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Resu
 pub(super) fn file_identity(instance: &Instance) -> Result<String, String> {
     let control = control_file(instance);
     let inode = fs::metadata(&control).map_err(files::cannot("read", &control))?.ino();
-    Ok(format!("{inode} {}", birth_time(&control).unwrap_or_default()))
+    Ok(format!("{inode} {}", birth_time(&control).unwrap_or_default().0))
 }
 
-/// When a file was created. `Metadata::created` would give different answers with glibc and musl.
+/// Whether the data was copied with its times, as by `cp -a`, and no server has run on it since.
+pub(super) fn is_unused_copy(instance: &Instance) -> bool {
+    let control = control_file(instance);
+    fs::metadata(&control).is_ok_and(|file| Some((file.mtime(), file.mtime_nsec())) < birth_time(&control))
+}
+
+/// When a file was created, in seconds and nanoseconds. `Metadata::created` differs between glibc and musl.
 #[cfg(target_os = "linux")]
-fn birth_time(path: &Path) -> Option<i64> {
+fn birth_time(path: &Path) -> Option<(i64, i64)> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-    statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok().map(|file| file.stx_btime.tv_sec)
+    let time = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?.stx_btime;
+    Some((time.tv_sec, time.tv_nsec.into()))
 }
 
 #[cfg(not(target_os = "linux"))]
-const fn birth_time(_: &Path) -> Option<i64> {
+const fn birth_time(_: &Path) -> Option<(i64, i64)> {
     None
 }

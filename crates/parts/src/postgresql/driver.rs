@@ -257,7 +257,8 @@ impl Driver {
         let (down, instance) = (self.on_down(data), &self.instance);
         check::startable(instance)?;
         // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
-        let is_takeover = data.role == LastRole::OutsidePrimary && self.approved_start != down.position;
+        let is_takeover =
+            matches!(data.role, LastRole::OutsidePrimary | LastRole::FileCopy) && self.approved_start != down.position;
         let loses_rows = is_takeover && unlogged::survive_restart(instance, data.control);
         let approval = match unlogged::authorize_start(loses_rows, evidence) {
             Ok(approval) => approval,

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use hastmon_replica::{CopyId, Origin};
 
-use super::control::Control;
+use super::control::{self, Control};
 use super::files;
 use super::instance::Instance;
 
@@ -20,6 +20,9 @@ pub(super) enum LastRole {
     #[default]
     OutsidePrimary,
     OutsideStandby,
+    /// The files of a primary that were copied here and have not run since. Like a base backup, they do not delay a
+    /// first start. Their source may have been a second writer, so they follow only a primary with the same WAL.
+    FileCopy,
 }
 
 /// The content of standby.signal.
@@ -54,7 +57,7 @@ struct Traces {
 }
 
 impl LastRole {
-    const ALL: [Self; 4] = [Self::Primary, Self::Standby, Self::OutsidePrimary, Self::OutsideStandby];
+    const ALL: [Self; 5] = [Self::Primary, Self::Standby, Self::OutsidePrimary, Self::OutsideStandby, Self::FileCopy];
 
     pub(super) fn find(
         instance: &Instance,
@@ -76,12 +79,13 @@ impl LastRole {
             Some(_) => Start::Managed,
         };
         let is_primary = control.was_writable() || (control.is_in_crash_recovery() && !signal.exists());
-        Ok(judge(Traces {
+        let role = judge(Traces {
             record: recorded.map_or(other, Record::Valid),
             start,
             has_started_since_record: changed(&options) > changed(&signal),
             was_writable: is_primary && !instance.data.join("backup_label").exists(),
-        }))
+        });
+        Ok(if role == Self::OutsidePrimary && control::is_unused_copy(instance) { Self::FileCopy } else { role })
     }
 
     /// Records the role. This must precede each start, which overwrites all other traces.
@@ -95,6 +99,7 @@ impl LastRole {
             Self::Standby => "standby",
             Self::OutsidePrimary => "outside-primary",
             Self::OutsideStandby => "outside-standby",
+            Self::FileCopy => "file-copy",
         };
         format!("hastmon {copy} {role}\n")
     }
@@ -103,12 +108,12 @@ impl LastRole {
         match self {
             Self::Primary | Self::Standby => Origin::Cluster,
             Self::OutsidePrimary => Origin::OutsidePrimary,
-            Self::OutsideStandby => Origin::OutsideStandby,
+            Self::OutsideStandby | Self::FileCopy => Origin::OutsideStandby,
         }
     }
 
     pub(super) const fn is_writer(self) -> bool {
-        matches!(self, Self::Primary | Self::OutsidePrimary)
+        matches!(self, Self::Primary | Self::OutsidePrimary | Self::FileCopy)
     }
 }
 

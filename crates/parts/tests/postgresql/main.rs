@@ -152,6 +152,22 @@ fn file_copies_that_both_ran_as_primary_have_diverged() {
 }
 
 #[test]
+fn cold_copy_follows_its_source_and_a_foreign_history_file_is_ignored() {
+    let (mut a, mut b) = (Node::with_database("a"), Node::empty("b"));
+    b.shell(&format!("cp -a \"{}\" \"$PGDATA\"", a.data.display()));
+    a.configure("wal_keep_size = 8MB");
+    a.shell("echo 'CREATE TABLE t AS SELECT 1 n' | postgres --single postgres");
+    for node in [&mut a, &mut b] {
+        node.shell("echo '1 0/100000 restore test' >\"$PGDATA/pg_wal/00000002.history\"");
+        node.reach(Goal::Standby, CopyState::Standby);
+    }
+    assert_eq!(relation(&b, &a), Relation::Behind);
+    a.lead_alone();
+    b.follow(&mut a, Rebuild::Forbidden);
+    assert_eq!(b.sql(ROWS), "1");
+}
+
+#[test]
 fn copy_promoted_to_the_same_timeline_at_the_same_position_is_cloned() {
     let (mut a, mut b) = pair();
     a.part.stop(LIMIT).unwrap();
@@ -179,8 +195,8 @@ fn diverged_copy_that_cannot_start_is_rewound_across_a_restart_of_the_helper() {
     a.part.kill(LIMIT).unwrap();
     b.lead_alone();
     b.sql("INSERT INTO t VALUES (3)");
-    // The server refuses to start once it knows a timeline that forks before its checkpoint.
-    a.shell(&format!("cp \"{}\"/pg_wal/*.history \"$PGDATA/pg_wal\"", b.data.display()));
+    // The server refuses to start once it has WAL of a timeline that forks before its checkpoint.
+    a.shell(&format!("cp \"{}\"/pg_wal/00000003* \"$PGDATA/pg_wal\"", b.data.display()));
     a.reach(Goal::Standby, CopyState::Failed);
     a.follow_until(&mut b, Rebuild::IfNeeded, |a| a.report.copy.is_none());
     a.restart_helper();

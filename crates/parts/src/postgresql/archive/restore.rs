@@ -1,6 +1,7 @@
 //! Wraps `restore_command` in `restore.sh`. On its own, a standby follows the newest timeline in the archive, even that
 //! of a restore test, and a call that hangs blocks its promotion.
 
+use std::cell::LazyCell;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use crate::postgresql::control::Control;
 use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::now;
 
 /// A history file without ancestors. A promotion skips its number, and no running standby follows it.
@@ -51,15 +53,30 @@ fn wrapper(instance: &Instance) -> String {
     format!("/bin/sh {}", shell::quote(&instance.side.join("restore.sh").to_string_lossy()).replace('%', "%%"))
 }
 
+/// Renames the history files of later timelines of which this copy has no WAL. They come from the archive, an abandoned
+/// primary or an interrupted promotion. The server would leave its own WAL for such a timeline, or refuse to start.
+/// It fetches the present primary's files again.
+fn hide_unused_timelines(instance: &Instance) -> Result<(), String> {
+    let paths = files::list(&instance.data.join("pg_wal"))?;
+    let segments = paths.iter().map(|path| files::name(path)).filter(|name| segment_start(name, 1).is_some());
+    let with_wal = segments.filter_map(timeline_of).max();
+    let reached = LazyCell::new(|| Control::read(instance).map(|control| control.least_position(instance).generation));
+    for path in &paths {
+        let timeline = files::name(path).strip_suffix(".history").and_then(timeline_of);
+        if timeline > with_wal && reached.is_some() && timeline > *reached {
+            fs::rename(path, path.with_extension("history.hastmon-old")).map_err(files::cannot("rename", path))?;
+        }
+    }
+    Ok(())
+}
+
 /// Prepares a start of the server, and returns its `restore_command`.
 pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, String> {
+    hide_unused_timelines(instance)?;
     // Commits may be waiting for a former primary. `refresh` has seen its settings, which saves running a program.
     if instance.promoted_mark().exists() && !command_file(instance).exists() {
         return Ok(String::new());
     }
-    // The server does not start with the reservations of an interrupted promotion.
-    let newest_first = (1..=newest_timeline(instance)).rev().map(|timeline| history_file(instance, timeline));
-    newest_first.take_while(|path| files::text(path) == RESERVED).try_for_each(|path| files::remove(&path))?;
     // The start itself reports an invalid configuration.
     let command = instance.configured("restore_command").unwrap_or_default();
     store(instance, &command)?;
