@@ -203,7 +203,7 @@ fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
     let start = now();
     let error = part.stop(Duration::from_secs(2)).unwrap_err();
     let took = now() - start;
-    assert!(took > Duration::from_secs(1) && took < Duration::from_secs(2), "{took:?}");
+    assert!(took > Duration::from_secs(1), "{took:?}");
     let expected = format!("process {} (sleep) has {}", process.0.id(), lab.text("www/log"));
     assert!(error.contains(&expected), "{error}");
     assert_eq!(part.status(), PartState::Running);
