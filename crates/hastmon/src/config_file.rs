@@ -11,6 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
+pub(crate) use hastmon_core::report::shell::shell_quote;
 
 use self::snapshot::Snapshot;
 use crate::cli::CommonArgs;
@@ -261,16 +262,6 @@ pub(crate) fn options(given: &CommonArgs) -> String {
     let path = path.map(|path| format!(" -c {}", shell_quote(&path.to_string_lossy())));
     let node = node.map(|node| format!(" -n {}", shell_quote(&node)));
     path.unwrap_or_default() + &node.unwrap_or_default()
-}
-
-/// Quotes a word for the shell if necessary.
-pub(crate) fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_string()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// The first candidate that exists, so that the daemon and hastmonctl read the same file. Warns about a second one,

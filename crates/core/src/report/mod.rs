@@ -11,5 +11,6 @@ mod redundancy;
 pub mod replication;
 mod restriction;
 pub mod serving;
+pub mod shell;
 pub mod status;
 pub mod test_exec;
