@@ -56,7 +56,12 @@ impl KeptData {
         Self { survey: Survey { root: root.into(), ..Survey::default() }, running: None, next_survey: Duration::ZERO }
     }
 
-    /// Whether `bytes` more can be written to the file system without displacing valuable data.
+    /// Whether `bytes` that are not an entry, and whose total is not limited, can be written to the file system.
+    pub(crate) fn leaves_reserve(&self, bytes: u64) -> bool {
+        bound::leaves_reserve(self.survey.disk(), bytes)
+    }
+
+    /// Whether an entry of this size can be added without displacing valuable data.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         let mut survey = self.survey.clone();
         survey.read();

@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 use sha2::Sha256;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdin};
+use tokio::process::{Child, ChildStderr, ChildStdin};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -149,6 +149,9 @@ impl HelperTask {
     async fn run_helper(&mut self, starter: &Starter) -> io::Result<()> {
         let command = replica::command(&self.orders.borrow().setup)?;
         let mut child = starter.start(command.into()).await?;
+        if let Some(messages) = child.stderr.take() {
+            tokio::task::spawn_local(log_messages(self.resource.clone(), messages));
+        }
         let result = self.converse(&mut child).await;
         if let Some(group) = group_of(&child).filter(|_| result.is_err()) {
             process::signal_group(group, Signal::KILL);
@@ -190,6 +193,14 @@ impl HelperTask {
         let input = Input::CopyReport { resource: self.resource.clone(), id, report };
         // This fails only when the daemon is exiting.
         let _ = self.to_loop.send(LoopEvent::Input(input)).await;
+    }
+}
+
+/// Logs a helper's messages, such as the removal of kept data. A daemon in the background has no error output to share.
+async fn log_messages(resource: String, messages: ChildStderr) {
+    let mut lines = BufReader::new(messages).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        log::warn!(target: &resource, "{}", String::from_utf8_lossy(&line));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The helper process that keeps this node's copy of a replicated resource at the daemon's goal. Its input is a
-//! `HelperSetup` and then goals, and its output is reports, each as a line of JSON with the goal's ID.
+//! `HelperSetup` and then goals, and its output is reports, each as a line of JSON with the goal's ID. The daemon
+//! logs its error output.
 //!
 //! It is separate from the worker, which is replaced at each role change. Servers run in their own sessions and outlive
 //! it. Its other children are killed with it.
@@ -65,7 +66,7 @@ pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, #[serde(default)]
 pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(&setup.resource).envs(crate::script::locale(setup.inherit_locale));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     Ok(command)
 }
 

@@ -15,6 +15,8 @@ const MAX_RESERVE: u64 = 8 << 30;
 /// Valuable data smaller than the reserve divided by this is never removed for space, because that would not save the
 /// disk. All such entries together take at most a quarter of the reserve.
 const NEGLIGIBLE_DIVISOR: u64 = 4 * MAX_ENTRIES as u64;
+/// Within the reserve, a new entry may take the usable space divided by this. The rest is for the server.
+const SHARE_DIVISOR: u64 = 4;
 
 /// The order in which entries are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,10 +58,18 @@ pub(super) enum Limit {
     Space,
 }
 
-/// Whether `bytes` more leave the reserve free, if necessary without the redundant entries.
+/// Whether `bytes` more leave the reserve free.
+pub(super) fn leaves_reserve(disk: Disk, bytes: u64) -> bool {
+    disk.free >= bytes.saturating_add(disk.reserve())
+}
+
+/// Whether an entry of this size fits, if necessary without the redundant ones. A small entry may use the reserve, so
+/// that a failover needs no operator, but only if [`next_removal`] would let it stay.
 pub(super) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
     let redundant = entries.iter().filter(|entry| entry.rank == Rank::Redundant);
-    redundant.fold(disk.free, |free, entry| free.saturating_add(entry.bytes)) >= bytes.saturating_add(disk.reserve())
+    let free = redundant.fold(disk.free, |free, entry| free.saturating_add(entry.bytes));
+    let removed_below = if bytes < disk.reserve() / NEGLIGIBLE_DIVISOR { 0 } else { disk.reserve() / 2 };
+    leaves_reserve(Disk { free, ..disk }, bytes) || bytes < free.saturating_sub(removed_below) / SHARE_DIVISOR
 }
 
 /// The index of the entry to remove next. `entries` has the oldest first. Only redundant entries make way for the
@@ -123,6 +133,16 @@ mod tests {
             assert_eq!(has_room(&[entry(rank)], disk(5000), 4500), rank == Redundant);
         }
         assert!(has_room(&[], disk(5000), 4000) && !has_room(&[], disk(5000), 4001));
+    }
+
+    #[test]
+    fn small_entry_may_use_the_reserve_and_then_stays() {
+        for (free, bytes, fits) in
+            [(900, 99, true), (900, 100, false), (99, 14, true), (99, 15, false), (40, 14, false)]
+        {
+            assert_eq!((has_room(&[], disk(free), bytes), leaves_reserve(disk(free), bytes)), (fits, false));
+            assert!(!fits || next_removal(&[Facts { bytes, ..entry(MaybeUnique) }], disk(free - bytes), 0).is_none());
+        }
     }
 
     #[test]

@@ -161,7 +161,7 @@ fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
     names.retain(|name| {
         let (from, to) = (wal.join(name), backlog.join(name));
         let is_needed = !to.exists() && from.exists() && mark(&backlog, name).exists();
-        is_needed && (!disk.has_room(size_of(&from)) || copy(&from, &to).is_err())
+        is_needed && (!disk.leaves_reserve(size_of(&from)) || copy(&from, &to).is_err())
     });
     files::remove(&partial).map(|()| names)
 }
