@@ -7,7 +7,7 @@
 //! - `hooks`: promotes and demotes
 //! - `replica`: launches the server, follows the primary and reports
 //! - `history`: finds out where the server's data comes from; `lineage` is the result
-//! - `storage`: the server's data files
+//! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
 
 mod client;
@@ -18,6 +18,7 @@ mod keep;
 mod lineage;
 mod replica;
 mod settings;
+mod snapshot;
 mod storage;
 
 pub use hooks::Redis;

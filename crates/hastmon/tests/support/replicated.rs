@@ -30,6 +30,11 @@ impl Drop for ResourceName {
             eprintln!("---- {log} ----\n{}", fs::read_to_string(&log).unwrap_or_default());
         }
         let _ = fs::remove_file(log);
+        // The record of a server ends with its control group, if it has one.
+        for record in fs::read_dir(format!("/run/hastmon/resource-{}.server", self.0)).into_iter().flatten().flatten() {
+            let text = fs::read_to_string(record.path()).unwrap_or_default();
+            let _ = text.split_whitespace().nth(3).map(fs::remove_dir);
+        }
         for suffix in ["", ".server"] {
             let _ = fs::remove_dir_all(format!("/run/hastmon/resource-{}{suffix}", self.0));
         }

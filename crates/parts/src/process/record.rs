@@ -151,6 +151,8 @@ impl RecordFile {
     #[cfg(target_os = "linux")]
     fn join_group(&self) -> Option<PathBuf> {
         let group = control_group::create_below_own(&self.group)?;
+        // The group may be left from a server that was killed while it was suspended.
+        set_frozen(&group, false);
         fs::write(group.join("cgroup.procs"), "0").ok().map(|()| group)
     }
 
@@ -188,6 +190,10 @@ impl RecordFile {
     }
 }
 
+fn set_frozen(group: &Path, is_frozen: bool) -> bool {
+    fs::write(group.join("cgroup.freeze"), if is_frozen { "1" } else { "0" }).is_ok()
+}
+
 impl ProcessRecord {
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.lines().next()?.splitn(4, ' ');
@@ -215,6 +221,11 @@ impl ProcessRecord {
     /// Whether the main process is alive.
     pub(super) fn runs(&self) -> bool {
         table::find(self.main).is_some_and(|found| found.start_time == self.start_time)
+    }
+
+    /// Freezes or thaws the program's control group. Returns whether that was possible.
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> bool {
+        self.group.as_ref().is_some_and(|group| set_frozen(group, is_frozen))
     }
 
     /// A descriptor that becomes readable when the main process exits.

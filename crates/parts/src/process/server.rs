@@ -71,6 +71,22 @@ impl Server {
         }
     }
 
+    /// Keeps the server from running. Returns whether its control group is frozen, so that SIGCONT has no effect.
+    pub(crate) fn suspend(&self) -> bool {
+        self.signal(Signal::STOP);
+        self.set_frozen(true)
+    }
+
+    /// Lets a suspended server continue.
+    pub(crate) fn resume(&self) {
+        self.set_frozen(false);
+        self.signal(Signal::CONT);
+    }
+
+    fn set_frozen(&self, is_frozen: bool) -> bool {
+        self.0.record_file.find().ok().flatten().is_some_and(|record| record.set_frozen(is_frozen))
+    }
+
     /// Kills the main process and all its descendants.
     ///
     /// # Errors

@@ -13,6 +13,8 @@ const MAX_REPLY: u64 = 1 << 20;
 const MAX_SILENT_PRIMARY: u64 = 3;
 /// A replica that has been silent for more seconds than this is not streaming. It acknowledges once a second.
 const MAX_SILENT_REPLICA: u64 = 2;
+/// Makes the server a replica of an address at which nothing can listen.
+pub(super) const DETACH: &[&str] = &["REPLICAOF", "127.0.0.1", "0"];
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -83,10 +85,8 @@ impl Client {
             return Err(Error::Io(ErrorKind::WouldBlock.into()));
         }
         self.stream.get_ref().set_read_timeout(Some(left))?;
-        let mut request = format!("*{}\r\n", words.len());
-        words.iter().for_each(|word| _ = write!(request, "${}\r\n{word}\r\n", word.len()));
         // A server that has closed the connection may have sent its reason, so the read decides.
-        let _ = self.stream.get_mut().write_all(request.as_bytes());
+        let _ = self.send(words);
         let mut line = String::new();
         self.stream.by_ref().take(MAX_REPLY).read_line(&mut line)?;
         match line.trim_end().split_at_checked(1) {
@@ -96,6 +96,13 @@ impl Client {
             Some(("$", length)) => Ok(self.read_string(length)?),
             _ => Err(Error::Io(ErrorKind::ConnectionAborted.into())),
         }
+    }
+
+    /// Sends a command without waiting for its reply.
+    pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {
+        let mut request = format!("*{}\r\n", words.len());
+        words.iter().for_each(|word| _ = write!(request, "${}\r\n{word}\r\n", word.len()));
+        self.stream.get_mut().write_all(request.as_bytes())
     }
 
     fn read_string(&mut self, length: &str) -> io::Result<String> {
@@ -109,9 +116,8 @@ impl Client {
         self.call(&["INFO"]).map(Info)
     }
 
-    /// Makes the server a replica of an address at which nothing can listen.
     pub(super) fn detach(&mut self) -> Result<(), Error> {
-        self.call(&["REPLICAOF", "127.0.0.1", "0"]).map(drop)
+        self.call(DETACH).map(drop)
     }
 
     /// Delays writes for this time, or until [`resume_writes`](Self::resume_writes).
@@ -219,6 +225,10 @@ impl Info {
 
     pub(super) fn keys(&self) -> u64 {
         self.0.lines().filter(|line| line.starts_with("db")).filter_map(|line| field(line, "keys=")).sum()
+    }
+
+    pub(super) fn keys_in(&self, database: u64) -> Option<u64> {
+        field(self.text(&format!("db{database}")), "keys=")
     }
 
     /// The acknowledged offsets of the replicas that are streaming.

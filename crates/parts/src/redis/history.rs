@@ -124,8 +124,9 @@ impl History {
         }
     }
 
-    /// Identifies the data of a server that is seen for the first time, and has loaded these files.
-    pub(super) fn identify(&mut self, info: &Info, files: Fingerprint) {
+    /// Identifies the data of a server that is seen for the first time, and has loaded these files. `place` identifies
+    /// their data, if that is known.
+    pub(super) fn identify(&mut self, info: &Info, files: Fingerprint, place: Option<u64>) {
         let (id, offset) = (info.id("master_replid"), info.offset());
         let known = ["master_replid", "master_replid2"].iter().find_map(|name| self.generation(info.text(name)));
         // A server with a backlog has replicated since its start, if only while hastmon was not looking.
@@ -135,7 +136,7 @@ impl History {
             (None, Some(generation)) => Lineage::rootless(id, Position { generation, offset }),
             (None, None) if info.keys() == 0 => Lineage::default(),
             (None, None) if info.has_stream() => Lineage::outside(id, Some(offset.max(1))),
-            (None, None) => self.identify_files(info, files),
+            (None, None) => self.identify_files(info, files, place),
         };
         let (run_id, uncounted) = (Some(info.id("run_id")), self.record.uncounted);
         self.record = Record { run_id, replication_id: id, lineage, keys: info.keys(), uncounted, ..Record::default() };
@@ -146,8 +147,8 @@ impl History {
     }
 
     /// The lineage of files without a replication ID.
-    fn identify_files(&self, info: &Info, files: Fingerprint) -> Lineage {
-        let (record, outside) = (&self.record, Lineage::outside(files.content, None));
+    fn identify_files(&self, info: &Info, files: Fingerprint, place: Option<u64>) -> Lineage {
+        let (record, outside) = (&self.record, Lineage::outside(place.unwrap_or(files.content), None));
         let Some(Mark { files: before, lineage }) = &self.mark else {
             // An earlier release has run the last server, or a power loss has taken the mark.
             let logged = self.earlier_position.max(Position { generation: self.latest(), offset: 0 });

@@ -41,7 +41,7 @@ impl Redis {
         let end = now() + within;
         self.0.remove(BLOCKED);
         if self.0.has(SUSPENDED) {
-            self.0.server.signal(Signal::STOP);
+            self.0.server.suspend();
         } else if self.0.server.main()?.is_some() {
             let limit = if self.0.may_be_writable() { drain + HUNG_AFTER } else { STANDBY_TIMEOUT };
             // Waiting again could use up the time limit of every retry on a busy host.
@@ -55,9 +55,13 @@ impl Redis {
                 if error.is_full() && !drain.is_zero() && self.shut_down(end - within / 4) {
                     eprintln!("the server could not be made read-only and was shut down: {error}");
                 } else {
-                    // SIGSTOP ends writes as surely as SIGKILL, and keeps the memory.
-                    self.0.server.signal(Signal::STOP);
+                    // This ends writes as surely as SIGKILL, and keeps the memory.
+                    let is_frozen = self.0.server.suspend();
                     self.0.write(SUSPENDED, "")?;
+                    if !is_frozen {
+                        // Only a precaution against somebody's SIGCONT.
+                        let _ = self.0.queue_demotion(limit);
+                    }
                     eprintln!("the server cannot be made read-only and is SUSPENDED: {error}");
                 }
             }
@@ -166,7 +170,7 @@ impl Part for Redis {
         }
         let was_promoted = self.0.has(PROMOTED);
         if was_promoted {
-            self.0.server.signal(Signal::CONT);
+            self.0.server.resume();
         }
         let client = self.0.connect(if was_promoted { PRIMARY_TIMEOUT } else { HUNG_AFTER });
         let (is_writable, mut client) = match client.and_then(|mut client| Ok((client.info()?.is_writable(), client))) {

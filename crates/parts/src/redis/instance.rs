@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, Error};
+use super::client::{Client, DETACH, Error};
 use super::settings::{RedisLine, Settings, quote, split};
 use super::storage::Storage;
 use crate::account::Account;
@@ -33,7 +33,7 @@ pub(super) const PROMOTED: &str = "promoted";
 pub(super) const BLOCKED: &str = "blocked";
 /// The file that exists once the server has had its one chance to obey a `kill`.
 pub(super) const HUNG: &str = "hung";
-/// The file that exists while a writable server is stopped with SIGSTOP. Only `start` may resume it.
+/// The file that exists while a writable server is suspended. Only `start` may resume it.
 pub(super) const SUSPENDED: &str = "suspended";
 /// The file that exists from the demotion of a server that somebody else promoted, until the replica helper has seen it.
 pub(super) const BY_HAND: &str = "promoted-by-hand";
@@ -131,6 +131,19 @@ impl Instance {
 
     /// Opens a connection on which all commands together may take `within`.
     pub(super) fn connect(&self, within: Duration) -> Result<Client, Error> {
+        let (mut client, [user, password]) = self.open(within)?;
+        client.call(&["AUTH", &user, &password])?;
+        Ok(client)
+    }
+
+    /// Leaves a demotion on the socket of a suspended server, which reads it when it continues.
+    pub(super) fn queue_demotion(&self, within: Duration) -> Result<(), Error> {
+        let (mut client, [user, password]) = self.open(within)?;
+        Ok(client.send(&["AUTH", &user, &password]).and_then(|()| client.send(DETACH))?)
+    }
+
+    /// A new connection, and the user and password for it.
+    fn open(&self, within: Duration) -> Result<(Client, [String; 2]), Error> {
         // The socket may be on a disk that hangs.
         if within.is_zero() {
             return Err(Error::Io(ErrorKind::WouldBlock.into()));
@@ -138,9 +151,7 @@ impl Instance {
         let [socket, user, password, _] = self.access()?;
         let deadline = now() + within;
         let stream = self.storage().and_then(|storage| storage.act(|| Ok(files::connect(&socket))));
-        let mut client = Client::new(stream.map_err(io::Error::other)??, deadline)?;
-        client.call(&["AUTH", &user, &password])?;
-        Ok(client)
+        Ok((Client::new(stream.map_err(io::Error::other)??, deadline)?, [user, password]))
     }
 
     /// Launches the server as a replica of nothing. Its configuration has passwords, so it is passed as its input.

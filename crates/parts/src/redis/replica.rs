@@ -244,7 +244,7 @@ impl RedisReplica {
             _ => (CopyState::Standby, other),
         };
         if !self.history.knows(info) {
-            self.history.identify(info, storage.fingerprint(info.has_log())?);
+            self.history.identify(info, storage.fingerprint(info.has_log())?, storage.place_of_logs(info));
         }
         self.history.observe(info, duty);
         (self.launch_error, self.has_log) = (None, Some(info.has_log()));

@@ -9,7 +9,9 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::client::Info;
 use super::settings::Settings;
+use super::snapshot::{HEADER_BYTES, Header};
 use crate::account::Account;
 use crate::files;
 
@@ -84,6 +86,22 @@ impl Storage {
     /// The fingerprint of the append-only files, or else of the snapshot.
     pub(super) fn fingerprint(&self, of_logs: bool) -> Result<Fingerprint, String> {
         self.act(|| Ok(fingerprint(&if of_logs { self.logs() } else { vec![self.snapshot.clone()] })))
+    }
+
+    /// The [`Header::place`] of the append-only files that the server has loaded. It is known if a snapshot with as many
+    /// keys was saved after their last change, as happens when a server shuts down.
+    pub(super) fn place_of_logs(&self, info: &Info) -> Option<u64> {
+        let read = || {
+            let (file, mut bytes) = (files::open(&self.snapshot, OFlags::RDONLY).ok()?, [0; HEADER_BYTES]);
+            file.read_at(&mut bytes, 0).ok()?;
+            let (header, saved) = (Header::parse(&bytes)?, file.metadata().ok()?);
+            let is_older = |log: fs::Metadata| {
+                log.mtime().unsigned_abs() <= header.created && log.modified().ok() <= saved.modified().ok()
+            };
+            let is_current = self.logs().iter().filter_map(|log| log.metadata().ok()).all(is_older);
+            (info.has_log() && is_current && info.keys_in(header.database) == Some(header.keys)).then_some(header.place)
+        };
+        self.act(|| Ok(read())).ok()?
     }
 
     /// Removes the data files of a server that has exited.

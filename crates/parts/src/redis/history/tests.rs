@@ -39,7 +39,7 @@ impl Node {
     fn start(&mut self, id: u64, offset: u64, more: &str, files: Fingerprint) -> Lineage {
         self.1 += 1;
         let more = format!("{more}\nslave_repl_offset:{}", offset.max(1));
-        self.with(|history| history.identify(&self.info(id, offset, &more), files));
+        self.with(|history| history.identify(&self.info(id, offset, &more), files, None));
         self.see(id, offset, &more, Duty::Other)
     }
 

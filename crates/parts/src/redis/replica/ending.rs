@@ -69,7 +69,7 @@ impl RedisReplica {
             return Ok(self.last.clone());
         }
         // Somebody may have sent SIGCONT.
-        self.instance.server.signal(Signal::STOP);
+        self.instance.server.suspend();
         (self.client, self.answered_at) = (None, now());
         let is_wanted = state == CopyState::Standby && !matches!(goal, Goal::Follow { .. } | Goal::Stop);
         if is_wanted || *goal == Goal::Observe {
