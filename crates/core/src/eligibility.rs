@@ -15,10 +15,12 @@
 
 use alloc::string::{String, ToString as _};
 
+use crate::config::Program;
 use crate::hooks::failures::Failure;
 use crate::hooks::{Exit, HookOutcome};
 use crate::readiness::NoTakeover;
 use crate::reason::Reason;
+use crate::reason::message::Message;
 use crate::types::{Role, State};
 use crate::wire::peer::HeartbeatReply;
 
@@ -31,11 +33,11 @@ pub(crate) struct HostFacts {
     /// Why `stop` or `drain` keeps the resource off this node.
     pub(crate) restriction: Option<String>,
     /// Why a part of the resource cannot work here.
-    pub(crate) parts: Option<String>,
+    pub(crate) parts: Option<Message>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
     pub(crate) network: Option<String>,
     /// A `require` line that this node does not meet.
-    pub(crate) requirement: Option<String>,
+    pub(crate) requirement: Option<Message>,
     /// A `require` line has no result yet.
     pub(crate) awaits_requirements: bool,
     /// `parts` or `network` may be about to report a fault.
@@ -50,7 +52,7 @@ pub(crate) struct HostFacts {
 /// The state of this node's copy of replicated data, from `resource/replication/promotion.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CopyFacts {
-    /// Why this node must not become or remain primary.
+    /// Why this node must not become or remain primary. The text is served over HTTP, like that of `wait`.
     pub(crate) bar: Option<String>,
     /// Why `start` must wait.
     pub(crate) wait: Option<String>,
@@ -84,13 +86,13 @@ pub(crate) enum Eligibility {
 /// The test. Conditions that bar a node come first, so that a milder one cannot hide them.
 pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
     if let Some(why) = &host.restriction {
-        return Eligibility::Barred(Reason::new(NoTakeover::Restricted, why));
+        return Eligibility::Barred(Reason::new(NoTakeover::Restricted, Message::public(why)));
     }
     if let Some(why) = &host.copy.bar {
-        return Eligibility::Barred(Reason::new(NoTakeover::Data, why));
+        return Eligibility::Barred(Reason::new(NoTakeover::Data, Message::public(why)));
     }
     if let Some(why) = script.not_ready {
-        let why = Reason::new(NoTakeover::NotReady, why);
+        let why = Reason::new(NoTakeover::NotReady, why.to_string());
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.
         return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
     }
@@ -98,9 +100,10 @@ pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
         return Eligibility::LastResort(Reason::new(NoTakeover::WorkerSilent, ""));
     }
     if let Some(failure) = script.broken {
-        return Eligibility::LastResort(Reason::new(NoTakeover::BrokenScript, failure.to_string()));
+        return Eligibility::LastResort(Reason::new(NoTakeover::BrokenScript, failure.message(&Program::default())));
     }
-    if let Some(why) = host.parts.as_deref().or(host.network.as_deref()).or(host.requirement.as_deref()) {
+    let network = host.network.as_ref().map(Message::public);
+    if let Some(why) = host.parts.clone().or(network).or_else(|| host.requirement.clone()) {
         return Eligibility::LastResort(why.into());
     }
     if script.has_status && !host.awaits_requirements { Eligibility::Eligible } else { Eligibility::Pending }

@@ -119,6 +119,9 @@ pub enum Event {
         probe: String,
         /// The error of the last attempt.
         error: String,
+        /// Whether the error is free of a command's output, so that the status page may show it.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_public: bool,
     },
     /// A probe that had failed passes again.
     #[error("{keyword} {probe} passes again")]

@@ -12,6 +12,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Probe, ProbeTarget};
+use crate::reason::message::{Message, public};
 use crate::time::{Duration, Instant};
 
 /// A check of a service that has just been started is repeated this often, so that the start is done soon after the
@@ -74,13 +75,18 @@ pub struct ProbeReport {
     /// Whether the latest attempt failed.
     pub last_attempt_failed: bool,
     /// The error of the latest failed attempt. It stays after the probe has recovered.
-    pub error: Option<String>,
+    pub error: Option<Message>,
 }
 
 impl ProbeReport {
     /// Whether the probe passes, and so did its latest attempt.
     pub fn is_sound(&self) -> bool {
         self.state == ProbeState::Passing && !self.last_attempt_failed
+    }
+
+    /// A failure in one clause, such as "check http://127.0.0.1/ fails: HTTP 503 after 12 ms".
+    pub(crate) fn failure(&self) -> Message {
+        self.error.iter().fold(public!("{} {} fails", self.kind, self.name), |head, error| head + ": " + error.clone())
     }
 
     /// Describes the probe on `node`, without the keyword.
@@ -97,11 +103,9 @@ impl ProbeReport {
     }
 }
 
-/// A failure in one clause, such as "check http://127.0.0.1/ fails: HTTP 503 after 12 ms".
 impl fmt::Display for ProbeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} fails", self.kind, self.name)?;
-        self.error.iter().try_for_each(|error| write!(f, ": {error}"))
+        f.write_str(&self.failure())
     }
 }
 
@@ -142,7 +146,7 @@ pub(crate) struct ProbeTracker {
     report: ProbeReport,
     /// The first error of the latest series of failures. Other nodes get this one, because an error that changes with
     /// each attempt would keep all nodes off the steady path.
-    first_error: Option<String>,
+    first_error: Option<Message>,
     /// The number of consecutive attempts with the same result as the latest.
     streak: u32,
     began: Instant,
@@ -170,8 +174,12 @@ impl ProbeTracker {
 
     /// The report for other nodes. It changes only when the state or the result of an attempt does.
     pub(crate) fn shared_report(&self) -> ProbeReport {
-        let shorten = |text: &String| text.chars().take(MAX_SHARED_CHARS).collect();
-        ProbeReport { name: shorten(&self.report.name), error: self.first_error.as_ref().map(shorten), ..self.report }
+        let shorten = |text: &str| text.chars().take(MAX_SHARED_CHARS).collect();
+        ProbeReport {
+            name: shorten(&self.report.name),
+            error: self.first_error.as_ref().map(|error| error.map(shorten)),
+            ..self.report
+        }
     }
 
     /// Counts an outcome. Returns the previous state if the state has changed.
@@ -181,6 +189,8 @@ impl ProbeTracker {
             ProbeOutcome::Passed => None,
             ProbeOutcome::Failed(error) => Some(self.probe.without_secrets(error)),
         };
+        let has_output = matches!(self.probe.target, ProbeTarget::Command(_));
+        let error = error.map(|error| if has_output { error.into() } else { Message::public(error) });
         let failed = error.is_some();
         let continues = core::mem::replace(&mut self.report.last_attempt_failed, failed) == failed;
         self.streak = if continues { self.streak.saturating_add(1) } else { 1 };

@@ -8,6 +8,7 @@ use core::fmt;
 
 use crate::health::ProbeReport;
 use crate::lease::Refusal;
+use crate::reason::message::Message;
 use crate::reason::{Kind, Reason};
 use crate::replication::ReplicaStatus;
 
@@ -39,7 +40,7 @@ impl Kind for NoVote {
 impl Reason<NoVote> {
     /// The vote is kept for `holder`.
     pub(crate) fn kept_for(holder: &str) -> Self {
-        Self::new(NoVote::Kept, holder)
+        Self::new(NoVote::Kept, holder.to_string())
     }
 }
 
@@ -107,12 +108,12 @@ pub struct Readiness {
     /// gives up.
     pub needs_primary: bool,
     /// Why the node cannot determine whether the resource runs on it.
-    pub script: Option<String>,
+    pub script: Option<Message>,
     /// Why a part of the resource cannot work on the node. This also prevents an operator from moving the resource
     /// there.
-    pub parts: Option<String>,
+    pub parts: Option<Message>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
-    pub trouble: Option<String>,
+    pub trouble: Option<Message>,
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,

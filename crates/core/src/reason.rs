@@ -2,8 +2,12 @@
 //!
 //! Other nodes and older programs exchange these reasons as fixed sentences: see [`sentences`](crate::wire::sentences).
 
-use alloc::string::String;
+pub mod message;
+
+use alloc::string::{String, ToString as _};
 use core::fmt;
+
+use self::message::Message;
 
 /// Why something is the case.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,7 +15,7 @@ pub struct Reason<K> {
     /// The only part that a decision may depend on.
     pub kind: K,
     /// The variable part of the message: a node's name, an error, or the whole text.
-    pub detail: String,
+    pub detail: Message,
 }
 
 /// The kinds of one family of reasons. The default kind is the one that no decision looks for.
@@ -25,19 +29,20 @@ pub trait Kind: Copy + Default + PartialEq {
 
 impl<K> Reason<K> {
     /// A reason of this kind.
-    pub fn new(kind: K, detail: impl Into<String>) -> Self {
+    pub fn new(kind: K, detail: impl Into<Message>) -> Self {
         Self { kind, detail: detail.into() }
     }
 }
 
-impl<K: Kind> From<String> for Reason<K> {
-    fn from(text: String) -> Self {
-        Self::new(K::default(), text)
+impl<K: Kind> Reason<K> {
+    /// The sentence in both forms.
+    pub(crate) fn message(&self) -> Message {
+        self.detail.map(|detail| Self::new(self.kind, String::from(detail)).to_string())
     }
 }
 
-impl<K: Kind> From<&str> for Reason<K> {
-    fn from(text: &str) -> Self {
+impl<K: Kind, T: Into<Message>> From<T> for Reason<K> {
+    fn from(text: T) -> Self {
         Self::new(K::default(), text)
     }
 }

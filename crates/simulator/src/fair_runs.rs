@@ -128,7 +128,7 @@ fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<Strin
     let Some(detail) = world.status(host) else { return Some("no reply".to_string()) };
     // Two nodes without fencing cannot fail over, and `status` always reports that.
     let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
-    let mut problems = detail.problems.into_iter().map(|problem| problem.text);
+    let mut problems = detail.problems.into_iter().map(|problem| problem.text.to_string());
     // A resource that exited often but is running now needs no action.
     let is_expected = |text: &str| text.contains("keeps exiting") || (is_unfenced_pair && text.contains("take over"));
     let problem = problems.find(|text| !is_expected(text));

@@ -103,7 +103,7 @@ fn a_node_with_a_faulty_part_lets_an_eligible_one_go_first_and_tries_only_as_the
     bench.give(parts(Some("no disk")));
     bench.wait(s(30));
     assert!(!bench.is_campaigning());
-    bench.on("b c", |other| other.reply.readiness.parts = Some("no disk".to_string()));
+    bench.on("b c", |other| other.reply.readiness.parts = Some("no disk".into()));
     bench.wait(s(3));
     assert!(bench.is_campaigning());
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Part, Program};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
+use crate::reason::message::{HIDDEN, Message};
 use crate::wire::sentences::PART_RUNS;
 
 /// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
@@ -50,10 +51,16 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The description of the failure. Its public form names the failed parts of `program`.
+    pub(crate) fn message(&self, program: &Program) -> Message {
+        let parts = self.parts.iter().map(|line| part_message(program, line).public_form().into()).collect();
+        Message::new(self.to_string(), Self { parts, ..self.clone() }.to_string())
+    }
+
     /// The description of the failure, followed by the last output line unless the description already has the messages
     /// of parts.
-    pub fn with_last_line(&self) -> String {
-        self.extra_output().last().map_or_else(|| self.to_string(), |line| format!("{self}: {line}"))
+    pub(crate) fn with_last_line(&self, program: &Program) -> Message {
+        self.extra_output().last().into_iter().fold(self.message(program), |head, line| head + ": " + line.clone())
     }
 
     /// The output lines to show in addition to the description. Empty if the description already has the messages of
@@ -82,6 +89,25 @@ impl fmt::Display for Failure {
         write!(f, "{}: {}", self.hook, describe_outcome(self.hook, &self.outcome, &self.parts))?;
         let is_unconfirmed = self.hook == Hook::Start && self.outcome.is_success() && self.parts.is_empty();
         if is_unconfirmed { f.write_str(", but status does not say that it runs") } else { Ok(()) }
+    }
+}
+
+/// A line of output as a message. Its public form has only the name of the part that the line comes from.
+pub(crate) fn part_message(program: &Program, line: &str) -> Message {
+    let parts = if let Program::Parts(parts) = program { parts.as_slice() } else { &[] };
+    match parts.iter().find(|part| line.starts_with(&format!("{part}: "))) {
+        Some(part) => Message::new(line, format!("{}: {HIDDEN}", public_name(part))),
+        None => line.to_string().into(),
+    }
+}
+
+/// Names a part without its arguments, which may be confidential.
+pub fn public_name(part: &Part) -> String {
+    match part {
+        Part::Address { .. } | Part::Unit(_) => part.to_string(),
+        Part::Filesystem { directory, .. } => format!("filesystem {directory}"),
+        Part::Ocf { agent, .. } => format!("ocf {agent}"),
+        _ => part.to_string().split(' ').next().unwrap_or_default().to_string(),
     }
 }
 
@@ -258,6 +284,28 @@ mod tests {
     }
 
     #[test]
+    fn public_form_names_the_part_without_its_arguments_and_output() {
+        for (line, name) in [
+            ("address 192.0.2.1/24", "address 192.0.2.1/24"),
+            ("unit web", "unit web"),
+            ("filesystem /dev/hunter2 /srv ext4 pin=hunter2", "filesystem /srv"),
+            ("ocf heartbeat:x pin=hunter2", "ocf heartbeat:x"),
+            ("process /bin/d hunter2", "process"),
+            ("unit web\nexec /hunter2", "exec"),
+            ("postgresql /hunter2", "postgresql"),
+            ("redis /hunter2.conf", "redis"),
+        ] {
+            let program = Program::from_lines(line).expect(line);
+            let output = Vec::from([format!("{}: hunter2", part_names(&program).pop().unwrap())]);
+            let (parts, outcome) = (part_faults(&program, &output), HookOutcome::Ended(Exit::Code(1)));
+            let failure = Failure { hook: Hook::Start, outcome, output, parts, is_unexpected_exit: false };
+            assert!(failure.with_last_line(&program).ends_with(": hunter2"));
+            assert_eq!(failure.with_last_line(&program).public_form(), format!("start: {name}: […]"));
+            assert_eq!(failure.with_last_line(&Program::default()).public_form(), "start: […]");
+        }
+    }
+
+    #[test]
     fn failed_start_is_reported_with_its_output_until_the_resource_runs() {
         let mut failures = Failures::default();
         note(&mut failures, Hook::Start, 1, "a\nb\nc\nd\ne\nno such device");
@@ -299,7 +347,10 @@ mod tests {
         let mut failures = Failures::default();
         failures.record(&finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
         let report = failures.current(false).cloned().collect::<Vec<_>>();
-        assert_eq!(report[0].with_last_line(), "status: process /bin/webd: it is on another host, too");
+        assert_eq!(
+            report[0].with_last_line(&Program::default()).to_string(),
+            "status: process /bin/webd: it is on another host, too"
+        );
         assert!(!report[0].is_status_unknown());
         failures.record(&finished, &exec, &["process /bin/webd: runs".to_string()]);
         assert_eq!(failures.current(false).cloned().collect::<Vec<_>>(), []);
@@ -321,7 +372,10 @@ mod tests {
         let finished =
             |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let report = |failures: &Failures, keeps_exiting| {
-            failures.current(keeps_exiting).map(Failure::with_last_line).collect::<Vec<_>>()
+            failures
+                .current(keeps_exiting)
+                .map(|failure| failure.with_last_line(&Program::default()).to_string())
+                .collect::<Vec<_>>()
         };
         let mut failures = Failures::default();
         failures.record(&finished(Hook::Start, 0), &exec, &[]);
@@ -371,14 +425,14 @@ mod tests {
         let mut failures = Failures::default();
         failures.record(&finished(Hook::Status, 2), &exec, &lines);
         let [failure] = &failures.current(false).cloned().collect::<Vec<_>>()[..] else { panic!("{failures:?}") };
-        assert_eq!((failure.to_string(), failure.with_last_line()), {
+        assert_eq!((failure.to_string(), failure.with_last_line(&Program::default()).to_string()), {
             let report = "status: unit nginx: does not run".to_string();
             (report.clone(), report)
         });
         // Output that does not come from a part is reported like the output of a script.
         failures.record(&finished(Hook::Start, 1), &exec, &lines[..1]);
         assert_eq!(
-            failures.current(false).cloned().collect::<Vec<_>>()[0].with_last_line(),
+            failures.current(false).cloned().collect::<Vec<_>>()[0].with_last_line(&Program::default()).to_string(),
             "start: exit code 1: a word of a script"
         );
     }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use crate::config::CheckFailure;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
+use crate::reason::message::public;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::Role;
@@ -30,7 +31,7 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
     let is_primary = |name: &str| detail.nodes.iter().any(|node| node.node == name && node.role == Some(Role::Primary));
     let failing = detail.probes.iter().filter(|(node, report)| report.state == ProbeState::Failing && is_primary(node));
     let problem = |(node, report): &(String, ProbeReport)| {
-        StatusProblem::new(report.kind == ProbeKind::Check, format!("on {node}: {report}"))
+        StatusProblem::new(report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure())
     };
     failing.map(problem).collect()
 }

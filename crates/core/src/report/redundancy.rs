@@ -2,12 +2,11 @@
 //! only for reports; no action depends on it.
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt::Display;
 
 use crate::lease::two_node::{is_fenced_pair, is_pair, pins_votes};
+use crate::reason::message::{Message, public};
 use crate::reason::{NoContact, Reason};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
@@ -47,12 +46,12 @@ pub(crate) enum ProblemKind {
 pub(crate) struct NodeProblem {
     pub(crate) node: String,
     pub(crate) what: ProblemKind,
-    pub(crate) why: String,
+    pub(crate) why: Message,
 }
 
 impl NodeProblem {
     /// Describes the problem, for example "is not in reach: Connection refused".
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> Message {
         let what = match self.what {
             ProblemKind::Unreachable => "is not in reach",
             ProblemKind::NoReply => "connects to this node, but does not answer",
@@ -62,7 +61,7 @@ impl NodeProblem {
             ProblemKind::NoTakeover => "would not take over",
             ProblemKind::RoleInit => "has the role init",
         };
-        format!("{what}: {}", self.why)
+        public!("{what}: ") + self.why.clone()
     }
 }
 
@@ -119,8 +118,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let quorum = supervisor.quorum()?;
     let (peers, settings) = (supervisor.inbound(), supervisor.settings());
     let mut problems = Vec::new();
-    let mut add_problem = |node: &str, what, why: &dyn Display| {
-        problems.push(NodeProblem { node: node.to_string(), what, why: why.to_string() });
+    let mut add_problem = |node: &str, what, why: Message| {
+        problems.push(NodeProblem { node: node.to_string(), what, why });
     };
     let statuses = peers.peer_statuses(now, settings);
     let is_heard = |node: &String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
@@ -130,12 +129,12 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         match unreached(node) {
             // The peer's worker is alive, so its daemon usually is too.
             ProblemKind::NoReply if why.kind == NoContact::NotListening => {
-                add_problem(node, ProblemKind::NoReply, &LISTENS_ELSEWHERE)
+                add_problem(node, ProblemKind::NoReply, LISTENS_ELSEWHERE.into())
             }
             ProblemKind::Unreachable if peers.fence.fenced_node() == Some(node) => {
-                add_problem(node, ProblemKind::Unreachable, &FENCED_ADVICE)
+                add_problem(node, ProblemKind::Unreachable, FENCED_ADVICE.into())
             }
-            what => add_problem(node, what, why),
+            what => add_problem(node, what, public!("{why}")),
         }
     }
     if quorum.reachable_voters() < quorum.voters() {
@@ -149,21 +148,24 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         unheard.for_each(|node| {
             let was_heard = statuses.contains_key(node.as_str()) || peers.fence.silent_for(now, node).is_some();
             let why = if was_heard { "contact was lost" } else { "no contact yet" };
-            add_problem(node, ProblemKind::Unreachable, &why);
+            add_problem(node, ProblemKind::Unreachable, why.into());
         });
     }
     for (node, _) in quorum.replies().filter(|(node, _)| !statuses.contains_key(node)) {
-        peers.why_rejected(node).into_iter().for_each(|why| add_problem(node, ProblemKind::CannotConnect, &why));
+        peers
+            .why_rejected(node)
+            .into_iter()
+            .for_each(|why| add_problem(node, ProblemKind::CannotConnect, public!("{why}")));
     }
     let differ = statuses.keys().filter(|node| supervisor.has_another_secret(node));
-    differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, &SECRET_ADVICE));
+    differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, SECRET_ADVICE.into()));
     // A vote that is pinned on purpose is not a problem.
     let is_pin_expected = supervisor.is_paused() || pins_votes(settings);
     let holder = peers.bound(now).filter(|_| is_pin_expected).map(|bound| Reason::kept_for(bound.holder));
     let spare_votes =
         quorum.readiness().map(|(node, unfit)| (node, unfit.vote)).chain([(peers.me(), peers.why_no_vote(now, true))]);
     for (node, why) in spare_votes.filter(|(_, why)| *why != holder) {
-        why.iter().for_each(|why| add_problem(node, ProblemKind::NoVote, why));
+        why.iter().for_each(|why| add_problem(node, ProblemKind::NoVote, public!("{why}")));
     }
 
     let idle = quorum.replies().filter(|(_, reply)| reply.role == Role::Init).map(|(node, _)| node);
@@ -181,10 +183,12 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
             (Role::Primary | Role::Witness, _) => {}
         }
     }
-    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why));
+    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
     // Nodes in the role `init` may be intentional if another node can take over.
-    let next = format!("hastmonctl role secondary {} there", settings.name);
-    idle.into_iter().filter(|_| successors == 0).for_each(|node| add_problem(node, ProblemKind::RoleInit, &next));
+    let next = public!("hastmonctl role secondary {} there", settings.name);
+    idle.into_iter()
+        .filter(|_| successors == 0)
+        .for_each(|node| add_problem(node, ProblemKind::RoleInit, next.clone()));
     let spare_votes = count_spare_votes(supervisor, quorum.reachable_after_restart(), &problems);
     let may_fail = spare_votes.unwrap_or(0).min(successors);
     let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
+use crate::reason::message::{Message, public};
 use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
 use crate::resource::Supervisor;
 use crate::time::Instant;
@@ -118,10 +119,13 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         copies.iter().filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
             let why = copy.detail.as_deref().unwrap_or("no reason is known");
             let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
-            StatusProblem::new(detail.runs_on.is_none(), format!("the copy on {} {what}: {why}", copy.node))
+            StatusProblem::new(
+                detail.runs_on.is_none(),
+                public!("the copy on {} {what}: ", copy.node) + why.to_string(),
+            )
         });
     let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).filter_map(|copy| {
-        Some(StatusProblem::new(false, format!("the copy on {} has a problem: {}", copy.node, copy.detail.as_ref()?)))
+        Some(StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + copy.detail.clone()?))
     });
     let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
     let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
@@ -139,7 +143,10 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
         (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
     };
-    failed.chain(degraded).chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, text))).collect()
+    failed
+        .chain(degraded)
+        .chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text))))
+        .collect()
 }
 
 /// The sentences of `explain`: the state of each copy, and which copies may take over.

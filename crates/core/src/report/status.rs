@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
 use crate::hooks::Hook;
-use crate::hooks::failures::Failure;
 use crate::io::path_health;
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
+use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
@@ -54,11 +54,11 @@ impl ConfigDifference {
     }
 
     /// Describes the difference briefly, for the list of problems. The caller appends the names of the peers.
-    fn describe_briefly(&self) -> String {
+    fn describe_briefly(&self) -> Message {
         let Self { setting, here, there, .. } = self;
         match self.opaque_setting() {
-            Some(what) => format!("{what} differs"),
-            None => format!("{setting} is {here} here, {there}"),
+            Some(what) => public!("{what} differs"),
+            None => public!("{setting} is ") + here.clone() + " here, " + there.clone(),
         }
     }
 }
@@ -79,9 +79,11 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     if !supervisor.is_legacy() {
         add_lease(&mut detail, now, supervisor);
     }
-    detail.waiting_for = queue_reason.or(detail.waiting_for).or_else(|| supervisor.why_primary_deferred(now));
+    detail.waiting_for =
+        queue_reason.map(Message::public).or(detail.waiting_for).or_else(|| supervisor.why_primary_deferred(now));
     detail.nodes = nodes(now, supervisor);
-    detail.script_failures = supervisor.failures(now).map(Failure::with_last_line).collect();
+    detail.script_failures =
+        supervisor.failures(now).map(|failure| failure.with_last_line(supervisor.program())).collect();
     detail.part_problems = part_problems(now, supervisor);
     detail.probes = probes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
@@ -94,7 +96,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
 
 /// Adds the addresses at which peers are unreachable. A lost path reduces only the redundancy.
 pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
-    let message = lost.iter().map(|path| format!("{} not reached at {}", path.node, path.address));
+    let message = lost.iter().map(|path| public!("{} not reached at {}", path.node, path.address));
     detail.problems.extend(message.map(|text| StatusProblem::new(false, text)));
     detail.lost_paths = lost;
 }
@@ -103,28 +105,29 @@ pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
 pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Result<Duration, String>>) {
     detail.hardware_watchdog = armed.cloned();
     if let Some(Err(_)) = armed {
-        detail.problems.push(StatusProblem::new(false, "the hardware watchdog is not armed".to_string()));
+        detail.problems.push(StatusProblem::new(false, "the hardware watchdog is not armed"));
     }
 }
 
 /// Returns the problems that parts report while the resource is running, on this node or on a peer.
-fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<String> {
+fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<Message> {
     let quorum = supervisor.quorum();
     let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
-    let others = others.filter_map(|(node, readiness)| Some(format!("on {node}: {}", readiness.trouble.as_ref()?)));
+    let others = others.filter_map(|(node, readiness)| Some(public!("on {node}: ") + readiness.trouble?));
     let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
-    supervisor.part_problems(now).chain(network).map(ToString::to_string).chain(others).collect()
+    supervisor.part_problems(now).chain(network.map(Message::public)).chain(others).collect()
 }
 
 /// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
-fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Message> {
     let is_unknown = detail.takeover_time.is_some() && supervisor.state() == Some(State::Unknown);
     let here = supervisor.failures(now).find(|failure| is_unknown && failure.is_status_unknown());
-    let here = here.map(|failure| (detail.node.as_str(), failure.to_string()));
+    let here = here.map(|failure| (detail.node.as_str(), failure.message(supervisor.program())));
     let others = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
     let others = others.filter(|(_, reply)| reply.state == State::Unknown && is_eligible_peer(reply));
     let others = others.filter_map(|(node, reply)| Some((node, reply.readiness.script.clone()?)));
-    let describe = |(node, why)| format!("state unknown on standby {node}, so a switchover to it is refused ({why})");
+    let describe =
+        |(node, why)| public!("state unknown on standby {node}, so a switchover to it is refused (") + why + ")";
     here.into_iter().chain(others).map(describe).collect()
 }
 
@@ -194,7 +197,7 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     detail.is_vote_recovered = bound.is_some_and(|bound| supervisor.inbound().is_from_startup(&bound));
     detail.renames_first = supervisor.node_to_rename_first(now).map(ToString::to_string);
     detail.why_no_votes = supervisor.inbound().storage_error().map(ToString::to_string);
-    detail.waiting_for = supervisor.role_machine().and_then(|machine| machine.why_waiting(now));
+    detail.waiting_for = supervisor.role_machine().and_then(|machine| machine.why_waiting(now)).map(Message::public);
     if let Some(redundancy) = redundancy(now, supervisor) {
         detail.not_listening = redundancy.not_listening().cloned().collect();
         detail.may_fail = Some(redundancy.may_fail);
@@ -220,28 +223,28 @@ fn witness_sees_primary(supervisor: &Supervisor) -> bool {
 
 /// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error. These
 /// failures must be fixed first.
-pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Message> {
     if detail.runs_on.is_some() || supervisor.role() == Role::Init {
         return Vec::new();
     }
     let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
-    let here = here.map(|failure| (detail.node.clone(), failure.with_last_line()));
+    let here = here.map(|failure| (detail.node.clone(), failure.with_last_line(supervisor.program())));
     let quorum = supervisor.quorum();
     let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
     let others = others.filter_map(|(node, readiness)| {
         let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
-        let reason = if why.detail.is_empty() { "start failed" } else { &why.detail };
-        Some((node.to_string(), reason.to_string()))
+        let reason = if why.detail.is_empty() { "start failed".into() } else { why.detail };
+        Some((node.to_string(), reason))
     });
     group_by_text(here.chain(others))
         .into_iter()
-        .map(|(nodes, why)| format!("on {}: {why}", nodes.join(", ")))
+        .map(|(nodes, why)| public!("on {}: ", nodes.join(", ")) + why)
         .collect()
 }
 
 /// Groups pairs of node and text by their text, in the order of first appearance.
-fn group_by_text(reports: impl Iterator<Item = (String, String)>) -> Vec<(Vec<String>, String)> {
-    let mut groups: Vec<(Vec<String>, String)> = Vec::new();
+fn group_by_text(reports: impl Iterator<Item = (String, Message)>) -> Vec<(Vec<String>, Message)> {
+    let mut groups: Vec<(Vec<String>, Message)> = Vec::new();
     for (node, text) in reports {
         match groups.iter_mut().find(|(_, known)| *known == text) {
             Some((nodes, _)) => nodes.push(node),
@@ -252,11 +255,11 @@ fn group_by_text(reports: impl Iterator<Item = (String, String)>) -> Vec<(Vec<St
 }
 
 /// Describes a problem that `nodes` share, for example "b does not vote: disk full (also c)".
-fn describe_shared(nodes: &[String], text: &str) -> String {
+fn describe_shared(nodes: &[String], text: Message) -> Message {
     match nodes {
-        [] => text.to_string(),
-        [only] => format!("{only} {text}"),
-        [first, rest @ ..] => format!("{first} {text} (also {})", rest.join(", ")),
+        [] => text,
+        [only] => public!("{only} ") + text,
+        [first, rest @ ..] => public!("{first} ") + text + public!(" (also {})", rest.join(", ")),
     }
 }
 
@@ -264,14 +267,14 @@ fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
     let (node, paused) = detail.pause.as_ref()?;
     let left = paused.left.map(|left| format!("for another {} s", left.as_secs()));
     let until = left.unwrap_or_else(|| "until it is resumed".to_string());
-    Some(StatusProblem::new(false, format!("paused by {} on {node} {until}", paused.by)))
+    Some(StatusProblem::new(false, public!("paused by {} on {node} {until}", paused.by)))
 }
 
 /// Reports a standby that this primary has failed to fence.
-fn fence_failure(supervisor: &Supervisor) -> Option<String> {
+fn fence_failure(supervisor: &Supervisor) -> Option<Message> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
     let name = &supervisor.settings().name;
-    Some(format!("fencing of {node} failed; retrying (hastmonctl history --resource {name})"))
+    Some(public!("fencing of {node} failed; retrying (hastmonctl history --resource {name})"))
 }
 
 /// Reports the fence agents that failed their latest test.
@@ -279,7 +282,7 @@ fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> 
     let faults = supervisor.inbound().fence.agent_faults.iter();
     faults
         .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
-        .map(|(node, why)| format!("the fence agent for {node} does not work: {why}"))
+        .map(|(node, why)| public!("the fence agent for {node} does not work: ") + why.clone())
         .map(|text| StatusProblem { is_severe: false, kind: TroubleKind::FenceAgent, text })
 }
 
@@ -295,12 +298,12 @@ pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// Reports the consequence of a failed `stop` on this node.
-fn stop_failure(supervisor: &Supervisor) -> Option<String> {
+fn stop_failure(supervisor: &Supervisor) -> Option<Message> {
     if supervisor.may_still_run() {
-        return Some("stop has failed, it may still run here".to_string());
+        return Some("stop has failed, it may still run here".into());
     }
     let is_old = "so the previous script or parts stay in use: fix `stop`, then run hastmonctl reload again";
-    supervisor.is_stuck_on_old_program().then(|| format!("stop has failed, {is_old}"))
+    supervisor.is_stuck_on_old_program().then(|| public!("stop has failed, {is_old}"))
 }
 
 /// Returns all problems, each once: a pause first, then the severe ones, then the rest.
@@ -319,9 +322,9 @@ fn collect_problems(
     }));
     if supervisor.keeps_lease() {
         let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
-        problems.push(StatusProblem::new(true, text.to_string()));
+        problems.push(StatusProblem::new(true, text));
     }
-    let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, format!("stopped {stop}")));
+    let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused.into_iter().chain(problems).chain(stopped).collect();
     }
@@ -331,42 +334,42 @@ fn collect_problems(
     problems.extend(replication::problems(supervisor, detail));
     problems.extend(location_problems(now, supervisor, detail, location));
     problems.extend(agent_faults(supervisor));
-    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     if let Some(times) = detail.recent_exits {
-        add(true, format!("keeps exiting: {times} times in the last 10 minutes"));
+        add(true, public!("keeps exiting: {times} times in the last 10 minutes"));
     }
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
-        add(true, format!("this host is cut off: {why}"));
+        add(true, public!("this host is cut off: {why}"));
     }
     for StatusProblem { is_severe, text, .. } in redundancy_problems(now, supervisor, detail, !failed_starts.is_empty())
     {
         add(is_severe, text);
     }
     if let Some(silent_for) = supervisor.stuck_for(now) {
-        add(true, format!("worker silent for {} s", silent_for.as_secs()));
+        add(true, public!("worker silent for {} s", silent_for.as_secs()));
     }
     if detail.why_no_votes.is_some() {
-        add(false, "this node does not vote".to_string());
+        add(false, "this node does not vote".into());
     }
-    move_advice(supervisor).into_iter().for_each(|move_it| add(false, move_it));
+    move_advice(supervisor).into_iter().for_each(|move_it| add(false, Message::public(move_it)));
     if detail.is_forced {
-        add(true, "forced by an operator".to_string());
+        add(true, "forced by an operator".into());
     }
     let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
     for (nodes, text) in group_by_text(differences) {
-        add(false, format!("{text} on {}", nodes.join(", ")));
+        add(false, text + public!(" on {}", nodes.join(", ")));
     }
     // Complaints only result from an outage, so they add nothing to a severe problem.
     let complaints = supervisor.complaints(now);
     if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe) {
-        let text = format!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
+        let text = public!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
         problems.push(StatusProblem::new(false, text));
     }
     problems.sort_by_key(|problem| !problem.is_severe);
     let mut seen = BTreeSet::new();
-    problems.retain(|problem| seen.insert(problem.text.clone()));
+    problems.retain(|problem| seen.insert(problem.text.to_string()));
     paused.into_iter().chain(problems).collect()
 }
 
@@ -388,26 +391,26 @@ fn location_problems(
         // `describe_votes` states both the cause and the effect.
         return problems;
     }
-    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let is_primary = supervisor.role() == Role::Primary;
     let start_failed = supervisor.failures(now).any(|failure| failure.hook == Hook::Start);
     if detail.runs_on.is_none() && is_primary && !start_failed {
-        add(true, format!("primary, state {}", supervisor.state().unwrap_or(State::Unknown)));
+        add(true, public!("primary, state {}", supervisor.state().unwrap_or(State::Unknown)));
     }
     match location {
         _ if witness_sees_primary(supervisor) => {}
         Location::Running(_) => {}
         // The primary's own report of the failed stop says more.
         Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
-        Location::NotRunning(node, state) => add(true, format!("primary {node}, state {state}")),
-        Location::LeftPaused(node) => add(false, format!("may still run on {node}, where hastmon is off")),
-        Location::MayRun(node) => add(true, format!("may run on {node}, which last held the lease and is now silent")),
-        Location::Unknown => add(true, "may be running elsewhere".to_string()),
+        Location::NotRunning(node, state) => add(true, public!("primary {node}, state {state}")),
+        Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
+        Location::MayRun(node) => add(true, public!("may run on {node}, which last held the lease and is now silent")),
+        Location::Unknown => add(true, "may be running elsewhere".into()),
         Location::Nowhere if is_primary => {}
         Location::Nowhere if !supervisor.settings().auto_takeover && detail.voters > 0 => {
-            add(true, "no primary: auto_takeover is off, an operator has to take over".to_string());
+            add(true, "no primary: auto_takeover is off, an operator has to take over".into());
         }
-        Location::Nowhere => add(true, "no primary".to_string()),
+        Location::Nowhere => add(true, "no primary".into()),
     }
     problems
 }
@@ -420,7 +423,7 @@ fn redundancy_problems(
     has_failed_starts: bool,
 ) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
-    let mut add = |is_severe: bool, text: String| problems.push(StatusProblem::new(is_severe, text));
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let standby = outlook::takeover_outlook(now, supervisor);
     let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
     if matches!(obstacle, Some(NoTakeover::NotReady | NoTakeover::Data)) && detail.runs_on.is_none() {
@@ -448,7 +451,7 @@ fn redundancy_problems(
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
         for (nodes, text) in group_by_text(others.map(|of| (of.node.clone(), of.describe()))) {
-            add(false, describe_shared(&nodes, &text));
+            add(false, describe_shared(&nodes, text));
         }
     }
     unknown_standbys(now, supervisor, detail).into_iter().for_each(|unknown| add(false, unknown));
@@ -456,7 +459,7 @@ fn redundancy_problems(
 }
 
 /// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".
-fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, reachable: u32) -> String {
+fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, reachable: u32) -> Message {
     let redundancy = redundancy(now, supervisor).unwrap_or_default();
     let away = redundancy
         .problems
@@ -475,8 +478,8 @@ fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, 
         _ => "",
     };
     match redundancy::offline_peer(supervisor) {
-        Some(off) => format!("without {off}, which is off{follows}"),
-        None => format!("{reachable} of {} votes{without}{follows}{advice}", detail.voters),
+        Some(off) => public!("without {off}, which is off{follows}"),
+        None => public!("{reachable} of {} votes{without}{follows}{advice}", detail.voters),
     }
 }
 
@@ -514,19 +517,19 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
             None => {}
         }
         if let Some(standby) = &detail.takeover_outlook {
-            line("standby", standby.clone());
+            line("standby", standby.to_string());
         }
         peer_problems(detail).for_each(|problem| line("lacks", problem));
     }
     if let Some(why) = &detail.waiting_for {
-        line("waits", why.clone());
+        line("waits", why.to_string());
     }
     if let Some(data) = &detail.replication {
         data.copies.iter().for_each(|copy| line("copy", copy.describe(data.is_synchronous)));
         data.copies.iter().flat_map(|copy| copy.describe_kept()).for_each(|kept| line("kept", kept));
     }
     detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
-    detail.script_failures.iter().for_each(|failure| line("script", failure.clone()));
+    detail.script_failures.iter().for_each(|failure| line("script", failure.to_string()));
     if let Some(worst) = detail.lateness.filter(|_| !is_legacy) {
         line("lateness", format!("{} ms at worst in the last minute", worst.as_millis()));
     }

@@ -120,7 +120,9 @@ impl Supervisor {
         let is_check = keyword == ProbeKind::Check;
         if state == ProbeState::Failing {
             self.health.owes_recovery_event |= is_check;
-            self.event(cx, Event::ProbeFailed { keyword, probe, error: error.unwrap_or_default() });
+            let error = error.unwrap_or_default();
+            let is_public = error == error.public_form();
+            self.event(cx, Event::ProbeFailed { keyword, probe, error: error.as_str().into(), is_public });
         } else if state == ProbeState::Passing
             && (before == Some(ProbeState::Failing) || (is_check && self.health.owes_recovery_event))
         {

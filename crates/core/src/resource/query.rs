@@ -1,9 +1,8 @@
 //! Read-only queries about the resource on this node, for decisions and for reports.
 
-use alloc::string::String;
-
 use super::Supervisor;
-use crate::hooks::failures::Failure;
+use crate::hooks::failures::{Failure, part_message};
+use crate::reason::message::Message;
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -90,7 +89,7 @@ impl Supervisor {
     }
 
     /// The problems that working parts report about their environment.
-    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = &str> {
-        self.failures(now).flat_map(Failure::warnings).map(String::as_str)
+    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = Message> {
+        self.failures(now).flat_map(Failure::warnings).map(|line| part_message(self.program(), line))
     }
 }

@@ -4,7 +4,7 @@
 
 use alloc::borrow::ToOwned;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -14,6 +14,7 @@ use super::replication;
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
+use crate::reason::message::Message;
 use crate::replication::ReplicationDetail;
 use crate::restriction::Restrictions;
 use crate::types::{Role, State};
@@ -55,7 +56,7 @@ pub struct StatusProblem {
     /// The only part that a decision may depend on.
     pub kind: TroubleKind,
     /// A short description.
-    pub text: String,
+    pub text: Message,
 }
 
 /// The troubles that hastmonctl treats specially.
@@ -71,8 +72,8 @@ pub enum TroubleKind {
 
 impl StatusProblem {
     /// A trouble that is only displayed.
-    pub const fn new(is_severe: bool, text: String) -> Self {
-        Self { is_severe, kind: TroubleKind::Other, text }
+    pub fn new(is_severe: bool, text: impl Into<Message>) -> Self {
+        Self { is_severe, kind: TroubleKind::Other, text: text.into() }
     }
 }
 
@@ -157,16 +158,16 @@ pub struct StatusDetail {
     /// For a secondary that can take over: the approximate failover time.
     pub takeover_time: Option<Duration>,
     /// For a secondary: a description of what it would do if the primary failed now, or why it could not take over.
-    pub takeover_outlook: Option<String>,
+    pub takeover_outlook: Option<Message>,
     /// Why this node does not vote.
     pub why_no_votes: Option<String>,
     /// What a primary, or a secondary that wants to take over, is waiting for.
-    pub waiting_for: Option<String>,
+    pub waiting_for: Option<Message>,
     /// The failed hooks that are still relevant, each with its last line of output.
-    pub script_failures: Vec<String>,
+    pub script_failures: Vec<Message>,
     /// Problems of the running resource, here or on the named node: for example, clients may not reach it, or it cannot
     /// write.
-    pub part_problems: Vec<String>,
+    pub part_problems: Vec<Message>,
     /// The worst wake-up delay in the last minute.
     pub lateness: Option<Duration>,
     /// If the resource is paused: the node on which the pause was requested, by whom, since when and for how long.
@@ -200,7 +201,7 @@ pub struct StatusDetail {
     /// How many nodes may fail now while the resource keeps running or fails over; `None` if this node does not know.
     pub may_fail: Option<u32>,
     /// The nodes that currently do not contribute to redundancy, each with a description of its problem.
-    pub node_problems: Vec<(String, String)>,
+    pub node_problems: Vec<(String, Message)>,
     /// Those of `node_problems` whose host is up while nothing listens on the daemon's port.
     pub not_listening: Vec<String>,
     /// The number of recent unexpected exits, if the resource is in a crash loop on this node.
@@ -274,14 +275,15 @@ impl StatusDetail {
             ("runs_on", self.runs_on.as_ref()),
             ("no_votes", self.why_no_votes.as_ref()),
             ("renames_first", self.renames_first.as_ref()),
-            ("waits", self.waiting_for.as_ref()),
-            ("standby_told", self.takeover_outlook.as_ref()),
             ("kept_for", self.pinned_votes.as_ref().map(|(node, _)| node)),
             ("paused_on", self.pause.as_ref().map(|(node, _)| node)),
             ("paused_by", self.pause.as_ref().map(|(_, paused)| &paused.by)),
             ("no_reset", self.hardware_watchdog.as_ref().and_then(|armed| armed.as_ref().err())),
         ] {
             list = list.with_some(text, |list, text| list.with_str(&name(field), text));
+        }
+        for (field, text) in [("waits", &self.waiting_for), ("standby_told", &self.takeover_outlook)] {
+            list = list.with_some(text.as_ref(), |list, text| list.with_message(&name(field), text));
         }
         if !self.restrictions.is_empty() {
             list = list.with_str(&name("restrictions"), &self.restrictions.to_text());
@@ -303,28 +305,33 @@ impl StatusDetail {
 
     fn append_lists(&self, mut list: List, i: usize) -> List {
         for (j, failure) in self.script_failures.iter().enumerate() {
-            list = list.with_str(&format!("script{i}.{j}"), failure);
+            list = list.with_message(&format!("script{i}.{j}"), failure);
         }
         for (j, problem) in self.part_problems.iter().enumerate() {
-            list = list.with_str(&format!("around{i}.{j}"), problem);
+            list = list.with_message(&format!("around{i}.{j}"), problem);
         }
         for (j, (node, what)) in self.node_problems.iter().enumerate() {
             // A node's first entry says why it is not reached.
             let is_first = self.node_problems.iter().position(|(other, _)| other == node) == Some(j);
-            let what =
-                if is_first && self.not_listening.contains(node) { NOT_LISTENING.add_to(what) } else { what.clone() };
+            list = list.with_public_form(&format!("lacks{i}.{j}"), what);
+            let what = if is_first && self.not_listening.contains(node) {
+                NOT_LISTENING.add_to(what)
+            } else {
+                what.to_string()
+            };
             list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), &what);
         }
         for (j, problem) in self.problems.iter().enumerate() {
             let text = match problem.kind {
                 TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
-                TroubleKind::FenceAgent | TroubleKind::Other => problem.text.clone(),
+                TroubleKind::FenceAgent | TroubleKind::Other => problem.text.to_string(),
             };
             if problem.kind == TroubleKind::FenceAgent {
                 list = list.with_u8(&format!("of_fence_agent{i}.{j}"), 1);
             }
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
+                .with_public_form(&format!("trouble{i}.{j}"), &problem.text)
                 .with_u8(&format!("is_grave{i}.{j}"), u8::from(problem.is_severe));
         }
         for (j, node) in self.nodes.iter().enumerate() {
@@ -385,8 +392,8 @@ impl StatusDetail {
             takeover_time: span("standby_us"),
             why_no_votes: text("no_votes"),
             renames_first: text("renames_first"),
-            waiting_for: text("waits"),
-            takeover_outlook: text("standby_told"),
+            waiting_for: fields.message(&name("waits")),
+            takeover_outlook: fields.message(&name("standby_told")),
             lateness: span("lateness_us"),
             pause: text("paused_on").zip(text("paused_by")).map(|(node, by)| {
                 let since_unix_s = fields.u64(&name("paused_since")).unwrap_or_default();
@@ -404,8 +411,8 @@ impl StatusDetail {
             replication: replication::detail(fields, i),
             node_problems,
             not_listening,
-            script_failures: (0..MAX_ITEMS).map_while(|j| item("script", j)).collect(),
-            part_problems: (0..MAX_ITEMS).map_while(|j| item("around", j)).collect(),
+            script_failures: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("script{i}.{j}"))).collect(),
+            part_problems: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("around{i}.{j}"))).collect(),
             problems: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
             probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
@@ -434,13 +441,13 @@ impl StatusDetail {
 }
 
 /// `node_problems` and `not_listening` of resource number `i`.
-fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, String)>, Vec<String>) {
+fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, Message)>, Vec<String>) {
     let item = |j: usize| fields.str(&format!("lacking{i}.{j}")).zip(fields.str(&format!("lacks{i}.{j}")));
     let (mut problems, mut not_listening) = (Vec::new(), Vec::new());
-    for (node, what) in (0..MAX_ITEMS).map_while(item) {
+    for (j, (node, what)) in (0..MAX_ITEMS).map_while(item).enumerate() {
         let (is_marked, what) = NOT_LISTENING.read(what);
         not_listening.extend(is_marked.then(|| node.to_owned()));
-        problems.push((node.to_owned(), what.to_owned()));
+        problems.push((node.to_owned(), fields.message_of(&format!("lacks{i}.{j}"), what)));
     }
     (problems, not_listening)
 }
@@ -454,7 +461,7 @@ fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProble
         Some(_) => TroubleKind::FenceAgent,
         None => TroubleKind::Other,
     };
-    Some(StatusProblem { is_severe, kind, text: text.to_owned() })
+    Some(StatusProblem { is_severe, kind, text: fields.message_of(&format!("trouble{i}.{j}"), text) })
 }
 
 fn micros(span: Duration) -> u64 {
@@ -507,8 +514,13 @@ mod tests {
         let nodes = (many(node(), 0..4), many(path, 0..4));
         let lists = (many(problem, 0..4), many(difference, 0..4), option::of(span()), option::of(span()), nodes);
         let reset = option::of(prop_oneof![span().prop_map(Ok), text().prop_map(Err)]);
-        let health =
-            (option::of(any::<u32>()), many((text(), text()), 0..4), any::<bool>(), reset, option::of(any::<u32>()));
+        let health = (
+            option::of(any::<u32>()),
+            many((text(), text().prop_map(Message::from)), 0..4),
+            any::<bool>(),
+            reset,
+            option::of(any::<u32>()),
+        );
         let paused = (text(), any::<u64>(), option::of(span()));
         let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
         let pause = (option::of((text(), paused)), option::of((text(), any::<u32>())), any::<bool>(), any::<bool>());
@@ -547,12 +559,12 @@ mod tests {
                 node: texts.0,
                 protection: texts.1,
                 runs_on: texts.2[0].clone(),
-                waiting_for: texts.2[1].clone(),
+                waiting_for: texts.2[1].clone().map(Message::from),
                 why_no_votes: texts.2[2].clone(),
                 renames_first: texts.2[0].clone().or_else(|| texts.2[1].clone()),
-                takeover_outlook: texts.2[3].clone(),
-                script_failures: texts.2.iter().flatten().cloned().collect(),
-                part_problems: texts.2.iter().flatten().rev().cloned().collect(),
+                takeover_outlook: texts.2[3].clone().map(Message::public),
+                script_failures: texts.2.iter().flatten().map(Message::public).collect(),
+                part_problems: texts.2.iter().flatten().rev().map(Message::public).collect(),
                 problems: lists.0,
                 differences: lists.1,
                 takeover_time: lists.2,

@@ -14,6 +14,7 @@
 pub mod bundle;
 pub mod detail;
 pub mod frame;
+mod message;
 pub mod nv;
 pub mod operation;
 pub mod peer;

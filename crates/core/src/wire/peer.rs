@@ -429,35 +429,33 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .zip(&reasons.probes)
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
-    let texts = [
-        ("no_vote", &vote),
-        ("no_takeover", &takeover),
-        ("script", &reasons.script),
-        ("parts", &reasons.parts),
-        ("trouble", &reasons.trouble),
-    ];
-    texts
+    let list = list
+        .with_some(vote, |list, text| list.with_str("no_vote", &text))
+        .with_some(takeover, |list, text| list.with_str("no_takeover", &text))
+        .with_some(reasons.takeover.as_ref(), |list, why| list.with_public_form("no_takeover", &why.detail));
+    [("script", &reasons.script), ("parts", &reasons.parts), ("trouble", &reasons.trouble)]
         .into_iter()
-        .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_str(name, text)))
+        .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_message(name, text)))
 }
 
 /// The texts end up in logs and on terminals, so they are cleaned here.
 fn decode_readiness(list: &List) -> Readiness {
-    fn cleaned<K>(why: Reason<K>) -> Reason<K> {
-        Reason::new(why.kind, sanitize(&why.detail))
-    }
+    let cleaned = |name, text: &str| list.fields().message_of(name, text).map(sanitize);
+    let message = |name| list.str(name).map(|text| cleaned(name, text));
+    let vote = list.str("no_vote").map(|text| sentences::decode(NO_VOTE, text));
+    let takeover = list.str("no_takeover").map(|text| sentences::decode(NO_TAKEOVER, text));
     Readiness {
-        vote: list.str("no_vote").map(|text| cleaned(sentences::decode(NO_VOTE, text))),
-        takeover: list.str("no_takeover").map(|text| cleaned(sentences::decode(NO_TAKEOVER, text))),
+        vote: vote.map(|why| Reason::new(why.kind, sanitize(&why.detail))),
+        takeover: takeover.map(|why| Reason::new(why.kind, cleaned("no_takeover", &why.detail))),
         needs_primary: list.flag("needs_primary"),
         is_unstopped: list.flag("unstopped"),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
         recorded_restrictions: list.u64("recorded"),
         check_failed: list.flag("check_failed"),
-        script: list.str("script").map(sanitize),
-        parts: list.str("parts").map(sanitize),
-        trouble: list.str("trouble").map(sanitize),
+        script: message("script"),
+        parts: message("parts"),
+        trouble: message("trouble"),
         replica: replication::status(list),
     }
 }

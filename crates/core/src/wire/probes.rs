@@ -12,7 +12,7 @@ pub(super) fn with_probe(list: List, suffix: &str, report: &ProbeReport) -> List
         .with_str(&format!("probe_kind{suffix}"), report.kind.into())
         .with_str(&format!("probe_state{suffix}"), report.state.into())
         .with_flag(&format!("probe_failed{suffix}"), report.last_attempt_failed)
-        .with_some(report.error.as_ref(), |list, error| list.with_str(&format!("probe_error{suffix}"), error))
+        .with_some(report.error.as_ref(), |list, error| list.with_message(&format!("probe_error{suffix}"), error))
 }
 
 /// Reads a report. The texts end up in logs and on terminals, so they are sanitized.
@@ -22,6 +22,6 @@ pub(super) fn probe(fields: Fields<'_>, suffix: &str) -> Option<ProbeReport> {
         kind: fields.str(&format!("probe_kind{suffix}"))?.parse().ok()?,
         state: fields.str(&format!("probe_state{suffix}"))?.parse().ok()?,
         last_attempt_failed: fields.flag(&format!("probe_failed{suffix}")),
-        error: fields.str(&format!("probe_error{suffix}")).map(sanitize),
+        error: fields.message(&format!("probe_error{suffix}")).map(|error| error.map(sanitize)),
     })
 }

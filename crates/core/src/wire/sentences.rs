@@ -70,9 +70,9 @@ pub(super) fn decode<K: Kind>(table: &[Sentence<K>], text: &str) -> Reason<K> {
     let read = |row: &Sentence<K>| {
         let rest = text.strip_prefix(row.head)?;
         let detail = if rest.is_empty() { rest } else { rest.strip_prefix(row.open)?.strip_suffix(row.close)? };
-        Some(Reason::new(row.kind, detail))
+        Some(Reason::new(row.kind, detail.to_string()))
     };
-    table.iter().find_map(read).unwrap_or_else(|| text.into())
+    table.iter().find_map(read).unwrap_or_else(|| text.to_string().into())
 }
 
 /// Words that a released program looks for in a text that it otherwise only displays.
@@ -113,7 +113,7 @@ mod tests {
     use crate::wire::reply::ReloadReply;
 
     #[track_caller]
-    fn assert_pinned<K: Kind + core::fmt::Debug>(table: &[Sentence<K>], kind: K, detail: &str, sentence: &str) {
+    fn assert_pinned<K: Kind + core::fmt::Debug>(table: &[Sentence<K>], kind: K, detail: &'static str, sentence: &str) {
         assert_eq!(encode(table, &Reason::new(kind, detail)), sentence);
         assert_eq!(decode(table, sentence), Reason::new(kind, detail));
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Host, Part, Program, SharedSettings};
+use hastmon_core::config::{Address, Host, Program, SharedSettings};
+use hastmon_core::hooks::failures::public_name;
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
@@ -85,14 +86,7 @@ impl NodeReport {
     }
 }
 
-/// Names the parts without their arguments, which may be confidential.
 fn parts_of(program: &Program) -> Vec<String> {
     let Program::Parts(parts) = program else { return Vec::new() };
-    let name = |part: &Part| match part {
-        Part::Address { .. } | Part::Unit(_) => part.to_string(),
-        Part::Filesystem { directory, .. } => format!("filesystem {directory}"),
-        Part::Ocf { agent, .. } => format!("ocf {agent}"),
-        _ => part.to_string().split(' ').next().unwrap_or_default().to_string(),
-    };
-    parts.iter().map(name).collect()
+    parts.iter().map(public_name).collect()
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_core::health::ProbeReport;
+use hastmon_core::reason::message::{HIDDEN, Message};
 use hastmon_core::replication::{CopyState, ReplicationDetail};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
@@ -22,10 +23,31 @@ pub(crate) fn runs(status: &ResourceStatus) -> bool {
     is_known || status.worker.as_ref().is_some_and(is_run)
 }
 
+/// Reduces the statuses to what may be served without authentication. Fields that are not named here hold only names,
+/// numbers, and errors of hastmon's own connections and files.
+pub(crate) fn hide(entries: &mut [Entry<ResourceStatus>]) {
+    for status in entries.iter_mut().flat_map(|entry| &mut entry.outcome) {
+        (status.exec, status.lines) = (HIDDEN.into(), Vec::new());
+        let Some(detail) = &mut status.detail else { continue };
+        let problems = detail.problems.iter_mut().map(|problem| &mut problem.text);
+        problems
+            .chain(detail.node_problems.iter_mut().map(|(_, text)| text))
+            .chain(detail.probes.iter_mut().flat_map(|(_, report)| &mut report.error))
+            .chain(&mut detail.script_failures)
+            .chain(&mut detail.part_problems)
+            .chain(&mut detail.takeover_outlook)
+            .chain(&mut detail.waiting_for)
+            .for_each(Message::hide);
+        let values = detail.differences.iter_mut().flat_map(|other| [&mut other.here, &mut other.there]);
+        let copies = detail.replication.iter_mut().flat_map(|data| &mut data.copies);
+        values.chain(copies.flat_map(|copy| &mut copy.detail)).for_each(|text| *text = HIDDEN.into());
+    }
+}
+
 /// The status as JSON.
-pub(crate) fn json(entries: &[Entry<ResourceStatus>]) -> String {
+pub(crate) fn json(entries: &[Entry<ResourceStatus>]) -> Value {
     let resources: Vec<Value> = entries.iter().map(json_of).collect();
-    format!("{:#}\n", json!({ "schema": SCHEMA, "resources": resources }))
+    json!({ "schema": SCHEMA, "resources": resources })
 }
 
 pub(crate) fn json_of(entry: &Entry<ResourceStatus>) -> Value {
@@ -63,7 +85,7 @@ pub(crate) fn json_of(entry: &Entry<ResourceStatus>) -> Value {
 
 fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
     let seconds = |span: &Option<Duration>| span.as_ref().map(Duration::as_secs_f64);
-    let problems = |problem: &StatusProblem| json!({ "grave": problem.is_severe, "text": problem.text });
+    let problems = |problem: &StatusProblem| json!({ "grave": problem.is_severe, "text": problem.text.as_str() });
     let differences = detail
         .differences
         .iter()
@@ -95,7 +117,7 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
             "seconds_left": seconds(&paused.left),
         })
     });
-    let lacking = detail.node_problems.iter().map(|(node, lacks)| json!({ "node": node, "lacks": lacks }));
+    let lacking = detail.node_problems.iter().map(|(node, lacks)| json!({ "node": node, "lacks": lacks.as_str() }));
     let reset = detail.hardware_watchdog.as_ref().and_then(|armed| armed.as_ref().ok()).copied();
     let pinned = detail.pinned_votes.as_ref().map(|(node, votes)| json!({ "node": node, "votes": votes }));
     let fields = [
@@ -118,11 +140,11 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
         ("lacking", lacking.collect()),
         ("vote_bound_to", json!(bound)),
         ("standby_seconds", json!(seconds(&detail.takeover_time))),
-        ("standby", json!(detail.takeover_outlook)),
+        ("standby", json!(detail.takeover_outlook.as_deref())),
         ("gives_no_votes", json!(detail.why_no_votes)),
         ("ended_by_itself", json!(detail.recent_exits)),
-        ("waits_for", json!(detail.waiting_for)),
-        ("script", json!(detail.script_failures)),
+        ("waits_for", json!(detail.waiting_for.as_deref())),
+        ("script", detail.script_failures.iter().map(Message::as_str).collect()),
         ("lateness_seconds", json!(seconds(&detail.lateness))),
         ("troubles", detail.problems.iter().map(problems).collect()),
         ("nodes", nodes.collect()),
@@ -150,5 +172,5 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
 
 fn probe_json((node, report): &(String, ProbeReport)) -> Value {
     let (keyword, state) = (report.kind.to_string(), report.state.to_string());
-    json!({ "node": node, "keyword": keyword, "probe": report.name, "state": state, "last_error": report.error })
+    json!({ "node": node, "keyword": keyword, "probe": report.name, "state": state, "last_error": report.error.as_deref() })
 }

@@ -9,6 +9,7 @@ use super::call::{self, CallError};
 use super::merge::{Unasked, merge};
 use super::peer::{Peer, ask_all};
 use super::report::NodeReport;
+use super::status;
 use super::view::ClusterView;
 use crate::net::resolver::Resolver;
 use crate::os::clock;
@@ -39,7 +40,17 @@ impl Survey {
 }
 
 impl Replies {
+    /// The view for an operator.
     pub(crate) fn view(self) -> ClusterView {
+        self.merged(|_| {})
+    }
+
+    /// The view that may be served without authentication.
+    pub(crate) fn public_view(self) -> ClusterView {
+        self.merged(|report| status::hide(&mut report.statuses))
+    }
+
+    fn merged(mut self, prepare: fn(&mut NodeReport)) -> ClusterView {
         let (mut reports, mut unasked) = (Vec::new(), Vec::new());
         for (peer, reply) in self.others {
             match reply.and_then(|reply| NodeReport::decode(&reply)) {
@@ -50,6 +61,7 @@ impl Replies {
                 }
             }
         }
+        reports.iter_mut().chain([&mut self.own]).for_each(prepare);
         merge(clock::unix_time_ms(clock::now()), &self.own, &reports, &unasked)
     }
 }

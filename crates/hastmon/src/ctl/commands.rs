@@ -178,7 +178,7 @@ fn report_waiting(control: &Path, names: &[String]) {
             let status = entry.outcome.as_ref().ok()?;
             let begins =
                 |worker: &WorkerStatus| !matches!(worker.state, State::Stopped | State::Unknown | State::Ready);
-            let why = status.detail.as_ref()?.waiting_for.clone();
+            let why = status.detail.as_ref()?.waiting_for.as_deref().map(String::from);
             // A node that may not run the resource stays secondary.
             let is_pending = status.role == Role::Primary || why.is_some();
             (is_pending && !status.worker.as_ref().is_some_and(begins)).then(|| (entry.resource.clone(), why))
@@ -204,7 +204,7 @@ fn show_resources(args: &CtlArgs, names: &[String], json: bool) -> Result<u8, Co
     let reply = query(&control, &request, StatusReply::decode)?;
     let code = match &reply {
         Reply::Entries(entries) if json => {
-            print(&crate::cluster::status::json(entries))?;
+            print(&format!("{:#}\n", crate::cluster::status::json(entries)))?;
             exit_code_of(entries)
         }
         reply => show_status_reply(reply)?,

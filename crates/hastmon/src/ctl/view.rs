@@ -256,7 +256,7 @@ pub(crate) mod tests {
 
     /// A check that fails on a, and a requirement that passes on b.
     pub(crate) fn probes() -> Vec<(String, ProbeReport)> {
-        let report = |kind, name: &str, state, error: &str| ProbeReport {
+        let report = |kind, name: &str, state, error: &'static str| ProbeReport {
             kind,
             name: name.into(),
             state,

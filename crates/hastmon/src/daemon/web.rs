@@ -9,7 +9,6 @@ mod clients;
 mod collector;
 mod hosts;
 pub(super) mod metrics_port;
-mod redact;
 mod response;
 mod routes;
 mod server;

@@ -104,7 +104,7 @@ fn status_json_has_the_released_keys_and_values() {
     assert_rewritten("status_json.txt", |number, _| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => Ok(serde_json::from_str(&crate::cluster::status::json(&entries)).unwrap()),
+            Ok(Reply::Entries(entries)) => Ok(crate::cluster::status::json(&entries)),
             other => Err(format!("{other:?}")),
         }
     });

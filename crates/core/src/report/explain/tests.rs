@@ -250,12 +250,12 @@ fn resource_left_running_during_a_pause_is_not_reported_as_down() {
         troubles.into_iter().map(|trouble| (trouble.is_severe, trouble.text)).collect::<Vec<_>>()
     };
     let off = message(&mut bench, crate::node::LinkError::NotListening("any wording".into()));
-    assert!(off.contains(&(false, "may still run on b, where hastmon is off".to_string())), "{off:?}");
+    assert!(off.contains(&(false, "may still run on b, where hastmon is off".into())), "{off:?}");
     assert!(off.iter().all(|(is_grave, _)| !is_grave), "{off:?}");
     assert_contains(&explained(&bench).why, "r may still run on b: it was paused there, and hastmon is off there now");
     let dead = message(&mut bench, crate::node::LinkError::Failed("hastmon does not run there".into()));
     let may_run = "may run on b, which last held the lease and is now silent";
-    assert!(dead.contains(&(true, may_run.to_string())), "{dead:?}");
+    assert!(dead.contains(&(true, may_run.into())), "{dead:?}");
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn resume_warns_about_fencing_only_if_a_fence_script_is_set() {
 /// Returns whether the resource may be running unseen, and the problems that `status` reports.
 fn status_problems(bench: &DaemonBench) -> (bool, Vec<String>) {
     let detail = bench.detail();
-    (detail.is_location_uncertain, detail.problems.into_iter().map(|trouble| trouble.text).collect())
+    (detail.is_location_uncertain, detail.problems.into_iter().map(|trouble| trouble.text.to_string()).collect())
 }
 
 #[test]

@@ -294,18 +294,18 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
     let mut bench = DaemonBench::made_of("address 192.0.2.7/24").in_role(Role::Primary);
     bench.answers(Hook::Status, Exit::Code(0), &[message]);
     bench.wait(s(1));
-    assert_eq!(troubles(&bench), (Vec::from([message.to_string()]), Some(message.to_string())));
+    assert_eq!(troubles(&bench), (Vec::from([message.into()]), Some(message.into())));
     let readiness = crate::resource::failover::outlook::readiness(bench.now, &bench.daemon.resources()[0]);
     assert_eq!(
         readiness,
-        Readiness { trouble: Some(message.to_string()), recorded_restrictions: Some(0), ..Readiness::default() }
+        Readiness { trouble: Some(message.into()), recorded_restrictions: Some(0), ..Readiness::default() }
     );
 
     let mut bench = bench_in(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.on("b", |b| b.reply.readiness = readiness.clone());
     let elsewhere = format!("on b: {message}");
-    assert_eq!(troubles(&bench), (Vec::from([elsewhere.clone()]), Some(elsewhere)));
+    assert_eq!(troubles(&bench), (Vec::from([elsewhere.clone().into()]), Some(elsewhere.into())));
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn standby_that_cannot_take_over_is_a_problem_with_all_nodes_up() {
     let troubles = |bench: &DaemonBench| bench.detail().problems;
     assert_eq!(troubles(&bench), []);
     bench.give(crate::node::Input::StateDirWritable(Err("no room".to_string())));
-    let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text).collect();
+    let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text.to_string()).collect();
     assert!(troubles.iter().any(|text| text.starts_with("cannot take over: 1 of 3 votes")), "{troubles:?}");
 }
 
@@ -352,7 +352,8 @@ fn start_failure_shared_by_several_nodes_is_listed_once() {
 #[test]
 fn nodes_with_the_same_problem_share_a_line() {
     let reports = [("b", "is late"), ("c", "is off"), ("d", "is late")];
-    let groups = group_by_text(reports.into_iter().map(|(node, text)| (node.to_string(), text.to_string())));
-    let lines: Vec<String> = groups.iter().map(|(nodes, text)| describe_shared(nodes, text)).collect();
+    let groups = group_by_text(reports.into_iter().map(|(node, text)| (node.to_string(), text.into())));
+    let lines: Vec<String> =
+        groups.iter().map(|(nodes, text)| describe_shared(nodes, text.clone()).to_string()).collect();
     assert_eq!(lines, ["b is late (also d)", "c is off"]);
 }

@@ -1,6 +1,6 @@
 //! Decides whether a secondary takes over, based on complaints and silence, and what prevents it.
 
-use alloc::string::{String, ToString};
+use alloc::string::String;
 
 use crate::config::Program;
 use crate::eligibility::{self, Eligibility, HostFacts};
@@ -112,9 +112,9 @@ impl Supervisor {
         let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
         HostFacts {
             restriction: self.why_barred(),
-            parts: self.parts_fault.clone(),
+            parts: self.parts_fault(),
             network: self.carryover.network.fault.clone(),
-            requirement: self.unmet_requirement().map(|unmet| unmet.to_string()),
+            requirement: self.unmet_requirement().map(|unmet| unmet.failure()),
             awaits_requirements: self.awaits_requirements(now),
             is_checking: awaits_parts
                 || (self.settings.replication.is_some() && self.copy_report().is_none())

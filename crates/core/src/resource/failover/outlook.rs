@@ -14,6 +14,7 @@ use crate::lease::timing;
 use crate::lease::two_node::{is_fenced_pair, pins_votes};
 use crate::readiness::{NoTakeover, NoVote, Readiness};
 use crate::reason::Reason;
+use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::role::Quorum;
 use crate::time::{Duration, Instant};
@@ -41,15 +42,17 @@ pub(crate) enum TakeoverOutlook {
 
 impl TakeoverOutlook {
     /// The text for `status`.
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> Message {
         match self {
-            Self::TakesOver(after) => format!("would take over in about {:.1} s", after.as_secs_f64()),
+            Self::TakesOver(after) => public!("would take over in about {:.1} s", after.as_secs_f64()),
             Self::Fencing(node, since) => {
-                format!("takes over as soon as {node} is off; the fence script has run for {} s", since.as_secs())
+                public!("takes over as soon as {node} is off; the fence script has run for {} s", since.as_secs())
             }
-            Self::Paused => "takes nothing over: paused".to_string(),
-            Self::HoldsOff(left, why) => format!("takes nothing over for another {} s: {why}", left.as_secs().max(1)),
-            Self::LacksVotes(why) | Self::Cannot(why) => format!("cannot take over: {why}"),
+            Self::Paused => "takes nothing over: paused".into(),
+            Self::HoldsOff(left, why) => {
+                public!("takes nothing over for another {} s: ", left.as_secs().max(1)) + why.message()
+            }
+            Self::LacksVotes(why) | Self::Cannot(why) => public!("cannot take over: ") + why.message(),
         }
     }
 
@@ -71,23 +74,25 @@ impl TakeoverOutlook {
 /// The readiness that this node reports to its peers.
 pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let script = supervisor.current_failures();
-    let not_stopped = supervisor.may_still_run().then_some(NOT_STOPPED);
-    let troubles: Vec<&str> = not_stopped.into_iter().chain(supervisor.part_problems(now)).collect();
+    let not_stopped = supervisor.may_still_run().then(|| NOT_STOPPED.into());
     let outlook = takeover_outlook(now, supervisor);
-    let fault = supervisor.parts_fault().or(supervisor.network_fault()).map(ToString::to_string);
+    let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
         vote: supervisor.inbound().why_no_vote(now, true),
         needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
             && takes_over_after_release(now, supervisor),
         takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
-        script: script.filter(|failure| failure.is_status_unknown()).map(ToString::to_string).next(),
-        parts: fault.or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.to_string())),
+        script: script
+            .filter(|failure| failure.is_status_unknown())
+            .map(|failure| failure.message(supervisor.program()))
+            .next(),
+        parts: fault.or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.failure())),
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
         is_unstopped: supervisor.owes_stop(),
         reaches_network: supervisor.carryover.network.is_reached,
-        trouble: (!troubles.is_empty()).then(|| troubles.join("; ")),
+        trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now))),
         replica: supervisor.replica_status(now),
     }
 }
@@ -122,16 +127,16 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
         return Some(TakeoverOutlook::Cannot(why.into()));
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
-        return Some(TakeoverOutlook::LacksVotes(why.into()));
+        return Some(TakeoverOutlook::LacksVotes(Message::public(why).into()));
     }
     let (fence, settings) = (&supervisor.inbound().fence, supervisor.settings());
     if let Some(why) = &fence.cut_off {
-        return Some(TakeoverOutlook::Cannot(format!("this host is the one that is cut off: {why}").into()));
+        return Some(TakeoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into()));
     }
     let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
     if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
         return Some(TakeoverOutlook::Cannot(
-            format!(
+            public!(
                 "{node} has to be fenced first, and fencing failed; retrying (hastmonctl history --resource {name})"
             )
             .into(),
@@ -139,7 +144,7 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
         return Some(TakeoverOutlook::Cannot(
-            format!("stop has failed on {node}, which blocks a takeover until the resource is stopped there or {node} is off").into(),
+            public!("stop has failed on {node}, which blocks a takeover until the resource is stopped there or {node} is off").into(),
         ));
     }
     if !supervisor.takes_over_automatically() {
@@ -175,12 +180,12 @@ fn holder_with_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str
 fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
     let me = supervisor.inbound().me();
     match supervisor.role_since() {
-        Some((_, RoleReason::GaveUp(why @ GiveUpReason::EndsOften { .. }))) => format!("{why} on {me}").into(),
+        Some((_, RoleReason::GaveUp(why @ GiveUpReason::EndsOften { .. }))) => public!("{why} on {me}").into(),
         Some((_, RoleReason::GaveUp(GiveUpReason::ScriptFails(_) | GiveUpReason::NotStopped { .. }))) => {
-            format!("its script could not be started on {me} a moment ago").into()
+            public!("its script could not be started on {me} a moment ago").into()
         }
         _ => {
-            let failed = supervisor.failures(now).next().map(ToString::to_string);
+            let failed = supervisor.failures(now).next().map(|failure| failure.message(supervisor.program()));
             Reason::new(NoTakeover::StartsFailed, failed.unwrap_or_default())
         }
     }

@@ -3,12 +3,14 @@
 use alloc::string::String;
 
 use crate::event::Event;
+use crate::hooks::failures::part_message;
+use crate::reason::message::Message;
 use crate::resource::{Context, Supervisor};
 
 impl Supervisor {
     /// Why the parts cannot work on this node, according to the latest check.
-    pub(crate) fn parts_fault(&self) -> Option<&str> {
-        self.parts_fault.as_deref()
+    pub(crate) fn parts_fault(&self) -> Option<Message> {
+        self.parts_fault.as_ref().map(|line| part_message(self.program(), line))
     }
 
     /// Handles the result of a check, and logs it if it has changed.

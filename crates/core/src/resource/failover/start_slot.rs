@@ -13,6 +13,7 @@ use crate::eligibility::Eligibility;
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::timing;
 use crate::lease::voter::Voter;
+use crate::reason::message::{Message, public};
 use crate::resource::{Context, Supervisor};
 use crate::role::Quorum;
 use crate::scheduler::start_queue::{QueueRank, QueueState};
@@ -108,7 +109,9 @@ impl Supervisor {
             return;
         }
         self.start_slot.primary = Some(PendingPrimary { reason, before: self.role, not_before: None });
-        self.why_primary_deferred(cx.now).into_iter().for_each(|why| self.event(cx, Event::StartWaits { why }));
+        self.why_primary_deferred(cx.now)
+            .into_iter()
+            .for_each(|why| self.event(cx, Event::StartWaits { why: why.as_str().into() }));
         self.check_start_slot(cx.now);
     }
 
@@ -126,7 +129,7 @@ impl Supervisor {
     }
 
     /// Why a standby that was given the role primary does not take it up yet.
-    pub(crate) fn why_primary_deferred(&self, now: Instant) -> Option<String> {
+    pub(crate) fn why_primary_deferred(&self, now: Instant) -> Option<Message> {
         let next = self.start_slot.primary.as_ref().filter(|_| self.role == Role::Secondary)?;
         let eligibility = self.eligibility(now);
         let is_early = next.not_before.is_some_and(|at| now < at || eligibility == Eligibility::Pending);
@@ -137,7 +140,7 @@ impl Supervisor {
             is_held || self.keeps_lease() || self.quorum().is_some_and(Quorum::has_alternative)
         };
         match eligibility.veto(has_alternative) {
-            Some(why) => Some(alloc::format!("this node is not eligible: {why}")),
+            Some(why) => Some(public!("this node is not eligible: ") + why.message()),
             None => is_early.then(|| "this node was not eligible a moment ago".into()),
         }
     }

@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::config::Program;
 use crate::config::Resource;
 use crate::hooks::failures::Failure;
 use crate::io::action::Action;
@@ -173,7 +174,7 @@ impl Progress {
     /// The reply after `stop` failed on this node, which is not the target's fault. `last` is the last failure.
     pub(super) fn not_stopped(&mut self, now: Instant, here: &str, last: Option<&Failure>) -> Action {
         self.add_step(now, "stop has failed here".to_string());
-        let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line()));
+        let last = last.map_or(String::new(), |failure| format!(" ({})", failure.with_last_line(&Program::default())));
         self.reply(Err(stop_failed(here, &last)))
     }
 

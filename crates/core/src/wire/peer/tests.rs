@@ -152,6 +152,7 @@ fn any_heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
                 readiness: {
                     let [vote, takeover, script, parts, trouble] = unfit.map(|text| text.as_deref().map(sanitize));
                     let (vote, takeover) = (vote.map(Into::into), takeover.map(Into::into));
+                    let [script, parts, trouble] = [script, parts, trouble].map(|text| text.map(Into::into));
                     Readiness { vote, takeover, script, parts, trouble, ..Readiness::default() }
                 },
             }

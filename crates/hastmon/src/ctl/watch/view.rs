@@ -514,7 +514,7 @@ j/k select  s switch over  p pause  u resume  c cluster  ? help  q quit";
         let detail = status.detail.as_mut().unwrap();
         detail.pause = Some(("a".to_string(), by_root));
         detail.problems.insert(0, StatusProblem::new(false, "paused by root on a".to_string()));
-        detail.waiting_for = Some("for votes".to_string());
+        detail.waiting_for = Some("for votes".into());
         let found = screen(&answered(vec![paused]), at(0), (120, 40));
         for part in [
             "\n>!storage",
@@ -677,9 +677,9 @@ j/k select  s switch";
             .for_each(|remote| (remote.addr, remote.state) = (EVIL.to_string(), Some(EVIL.to_string())));
         let detail = status.detail.as_mut().unwrap();
         detail.nodes.iter_mut().for_each(|node| (node.node, node.role) = (EVIL.to_string(), Some(Role::Secondary)));
-        detail.problems.iter_mut().for_each(|problem| problem.text = EVIL.to_string());
+        detail.problems.iter_mut().for_each(|problem| problem.text = EVIL.into());
         (detail.node, detail.runs_on, detail.waiting_for) =
-            (EVIL.to_string(), Some(EVIL.to_string()), Some(EVIL.to_string()));
+            (EVIL.to_string(), Some(EVIL.to_string()), Some(EVIL.into()));
         detail.bound = Some((EVIL.to_string(), Duration::from_secs(1)));
         status.role = Role::Primary;
         for keys in [&[][..], &[Key::Char('s')], &[Key::Char('s'), Key::Enter], &[Key::Char('p'), Key::Char('y')]] {

@@ -12,9 +12,9 @@ use serde::Serialize;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::redact;
 use super::timeline::Timeline;
 use crate::cluster::history::HistorySurvey;
+use crate::cluster::status;
 use crate::cluster::survey::Survey;
 use crate::cluster::view::ClusterView;
 use crate::daemon::events::EventSink;
@@ -154,10 +154,9 @@ impl Collector {
         match document {
             Document::Metrics => self.ask(Query::Metrics).await,
             Document::Status => {
-                let mut status =
-                    serde_json::from_str(&crate::cluster::status::json(&self.ask(Query::Status).await?)).ok()?;
-                redact::status("", &mut status);
-                Some(json_line(&status))
+                let mut entries = self.ask(Query::Status).await?;
+                status::hide(&mut entries);
+                Some(json_line(&status::json(&entries)))
             }
             Document::Cluster => {
                 let view = self.survey().await?;
@@ -170,12 +169,11 @@ impl Collector {
 
     async fn survey(&self) -> Option<ClusterView> {
         loop {
-            let mut view = self.ask(Query::Cluster).await?.ask(&self.resolver, self.wait.get()).await.view();
+            let view = self.ask(Query::Cluster).await?.ask(&self.resolver, self.wait.get()).await.public_view();
             let has_slow_node = view.nodes.iter().any(|node| node.up && node.error.is_some());
             let may_hurry = !has_slow_node && view.nodes.iter().any(|node| !node.up);
             let waited = self.wait.replace(if may_hurry { SHORT_WAIT } else { LONG_WAIT });
             if !has_slow_node || waited == LONG_WAIT {
-                redact::cluster(&mut view);
                 return Some(view);
             }
         }

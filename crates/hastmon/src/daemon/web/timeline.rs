@@ -1,10 +1,10 @@
 //! Selects the events from which the page draws its timeline. Only the listed fields of the listed events are served.
 
-use hastmon_core::event::{Event, RoleReason};
+use hastmon_core::event::{Event, GiveUpReason, RoleReason};
+use hastmon_core::reason::message::HIDDEN;
 use hastmon_core::types::{Role, State};
 use serde::Serialize;
 
-use super::redact;
 use crate::cluster::history::{HistoryQuery, MergedHistory};
 use crate::history::HistoryLine;
 
@@ -80,21 +80,74 @@ impl Entry {
 }
 
 impl Detail {
-    fn of(event: Event) -> Option<Self> {
-        let text = |message: &dyn ToString| redact::sentence(&message.to_string());
+    fn of(mut event: Event) -> Option<Self> {
+        match &mut event {
+            Event::ProbeFailed { error, is_public: false, .. } => *error = HIDDEN.into(),
+            Event::GivingUp(why) | Event::RoleChanged { reason: RoleReason::GaveUp(why), .. } => hide(why),
+            _ => {}
+        }
         Some(match event {
             Event::StateChanged { old: State::Stopped | State::Stopping, new } if new != State::Run => return None,
             Event::StateChanged { old, new } => Self::State { old: old.as_str(), new: new.as_str() },
             Event::VoteGiven { to: peer, .. } | Event::VoteFreed { holder: peer, .. } => Self::Vote { peer },
             Event::RoleChanged { reason: reason @ RoleReason::NoPrimary { silent_for, .. }, .. } => {
-                Self::Takeover { text: text(&reason), silent_ms: silent_for.as_millis().try_into().ok()? }
+                Self::Takeover { text: reason.to_string(), silent_ms: silent_for.as_millis().try_into().ok()? }
             }
             Event::RoleChanged { reason, .. } if reason.is_takeover() => {
-                Self::Takeover { text: text(&reason), silent_ms: 0 }
+                Self::Takeover { text: reason.to_string(), silent_ms: 0 }
             }
-            Event::RoleChanged { old: Role::Primary, reason, .. } => Self::Reason { text: text(&reason) },
-            Event::RoleChanged { .. } => return None,
-            other => Self::Reason { text: text(&other) },
+            Event::RoleChanged { old: Role::Primary, reason, .. } => Self::Reason { text: reason.to_string() },
+            Event::Commanded { .. }
+            | Event::GivingUp(_)
+            | Event::LeaseLost { .. }
+            | Event::ProbeFailed { .. }
+            | Event::StartsInVain { .. } => Self::Reason { text: event.to_string() },
+            _ => return None,
         })
+    }
+}
+
+/// Replaces the text that may quote a program. The history has only its full form.
+fn hide(reason: &mut GiveUpReason) {
+    match reason {
+        GiveUpReason::Ineligible(why) => *why = HIDDEN.into(),
+        GiveUpReason::CopyFailed(why) => *why = "the writable copy of the data has failed".into(),
+        GiveUpReason::CheckFailed { why, .. } => *why = "a check fails".into(),
+        GiveUpReason::RequirementFailed { why, .. } => *why = "a requirement fails".into(),
+        GiveUpReason::StartsFailed(_)
+        | GiveUpReason::EndsOften { .. }
+        | GiveUpReason::ScriptFails(_)
+        | GiveUpReason::NetworkLost(_)
+        | GiveUpReason::Isolated(_)
+        | GiveUpReason::LeaseLost { .. }
+        | GiveUpReason::HandedOver { .. }
+        | GiveUpReason::NotStopped { .. }
+        | GiveUpReason::Outranked { .. }
+        | GiveUpReason::Forced { .. } => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_for_giving_up_are_served_without_output() {
+        let why = || "hunter2".to_string();
+        for reason in [
+            GiveUpReason::Ineligible(why()),
+            GiveUpReason::CopyFailed(why()),
+            GiveUpReason::CheckFailed { why: why(), to: "b".into() },
+            GiveUpReason::RequirementFailed { why: why(), to: "b".into() },
+        ] {
+            let changed = Event::RoleChanged {
+                old: Role::Primary,
+                new: Role::Secondary,
+                reason: RoleReason::GaveUp(reason.clone()),
+            };
+            for event in [changed, Event::GivingUp(reason)] {
+                assert!(matches!(Detail::of(event), Some(Detail::Reason { text }) if !text.contains("hunter2")));
+            }
+        }
     }
 }

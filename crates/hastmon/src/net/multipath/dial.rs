@@ -179,7 +179,7 @@ impl MultipathDialer {
         let kind = if is_up { NoContact::NotListening } else { NoContact::Other };
         let reasons: Vec<(usize, String)> = failed.iter().map(|(at, error)| (*at, error.to_string())).collect();
         if let Some((_, first)) = reasons.first().filter(|(_, first)| reasons.iter().all(|(_, why)| why == first)) {
-            return DialError::AllPathsFailed(Reason::new(kind, first));
+            return DialError::AllPathsFailed(Reason::new(kind, first.clone()));
         }
         let reasons = reasons.iter().filter_map(|(at, why)| Some(format!("{}: {why}", self.path_address(*at)?)));
         DialError::AllPathsFailed(Reason::new(kind, reasons.collect::<Vec<_>>().join("; ")))

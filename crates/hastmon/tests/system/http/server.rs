@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use serde_json::Value;
 
-use super::{address, config_with_http, get, send, start, three_nodes, wait_reply};
+use super::{address, config_with_http, configure, get, send, start, three_nodes, wait_reply};
 use crate::support::lab::Lab;
 use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
 use crate::support::web::write_script;
@@ -59,6 +59,51 @@ fn documents_are_served_only_under_known_host_names() {
     }
 }
 
+/// Waits until hastmonctl shows `output` on `node`, then checks that no route of any node serves the word "Hidden".
+fn assert_hidden(lab: &Lab, node: &str, output: &str) {
+    wait_for(output, || lab.ctl(node, &["status", "--json"]).stdout.contains(output));
+    for node in lab.nodes() {
+        // On an overloaded machine, a stream can time out before its first event.
+        let history = wait_some("the history arrives", || {
+            let events = BufReader::new(connect(lab, node, "GET /events HTTP/1.0\r\n\r\n")).lines();
+            let lines = events.map_while(Result::ok).inspect(|line| assert!(!line.contains("Hidden"), "{line}"));
+            lines.skip_while(|line| line != "event: history").nth(1)
+        });
+        assert!(history.contains("\"events\""), "{history}");
+        for path in ["/status.json", "/cluster.json", "/metrics", "/health", "/primary/res", "/replica/res"] {
+            let text = get(lab, node, path).body;
+            assert!(!text.is_empty() && !text.contains("Hidden"), "{path}: {text}");
+        }
+    }
+}
+
+#[test]
+fn failing_parts_are_served_by_name_only() {
+    if crate::support::hosts::are_skipped() {
+        return;
+    }
+    let lab = three_nodes().loopback();
+    let parts = [
+        ("process", "/Hidden/program Hidden"),
+        ("ocf", "heartbeat:none pin=Hidden"),
+        ("filesystem", "/dev/Hidden /nonexistent ext4 pin=Hidden"),
+        ("postgresql", "/dev/null/Hidden"),
+        ("redis", "/dev/null/Hidden.conf"),
+    ];
+    let name = lab.dir().file_name().unwrap().to_str().unwrap();
+    configure(&lab, &parts.map(|(part, words)| format!("resource {name}-{part} {{\n{part} {words}\n}}\n")).concat());
+    lab.start_all();
+    for part in ["process", "ocf heartbeat:none", "filesystem /nonexistent"] {
+        wait_reply(&lab, "w", "/status.json", 200, &format!("{part}: […]"));
+    }
+    ["postgresql", "redis"].map(|part| format!("{name}-{part}")).iter().for_each(|resource| {
+        wait_for("the copy has failed", || lab.ctl("w", &["status", "--json", resource]).stdout.contains("has failed"));
+    });
+    assert_hidden(&lab, "w", "Hidden");
+    lab.nodes().for_each(|node| lab.power_off(node));
+    parts.iter().for_each(|(part, _)| _ = std::fs::remove_dir_all(format!("/run/hastmon/resource-{name}-{part}")));
+}
+
 #[test]
 fn output_and_arguments_of_programs_are_not_served() {
     let lab = three_nodes().set("on_check_failure", "log").in_resource("check command @PROBE@ Hidden").loopback();
@@ -69,22 +114,10 @@ fn output_and_arguments_of_programs_are_not_served() {
         config_with_http(&lab).replace("@PROBE@", probe.to_str().unwrap())
     ));
     lab.run_standard();
-    let check = |node: &str, output: &str| {
-        wait_for(output, || lab.ctl(node, &["status", "--json"]).stdout.contains(output));
-        for node in lab.nodes() {
-            // On an overloaded machine, a stream can time out before its first event.
-            let history = wait_some("the history arrives", || {
-                let events = BufReader::new(connect(&lab, node, "GET /events HTTP/1.0\r\n\r\n")).lines();
-                events.map_while(Result::ok).skip_while(|line| line != "event: history").nth(1)
-            });
-            let documents = ["/status.json", "/cluster.json", "/metrics"].map(|path| get(&lab, node, path).body);
-            for text in documents.into_iter().chain([history]) {
-                assert!(text.contains("\"res\"") && !text.contains("Hidden"), "{text}");
-            }
-        }
-    };
+    let check = |node, output| assert_hidden(&lab, node, output);
     wait_for("the check has failed", || lab.log_text("a").contains(" fails: "));
     check("a", "Hidden by the probe");
+    wait_reply(&lab, "w", "/cluster.json", 200, "/probe fails: […]");
     lab.before_hook("b", "status", "echo 'not ready: Hidden by status'");
     check("b", "Hidden by status");
     lab.before_hook("a", "start", "echo Hidden by start; exit 1");

@@ -254,7 +254,7 @@ fn pause_is_shown_but_not_reported_as_a_problem() {
 fn peer_text_is_stripped_of_control_characters_and_truncated() {
     let long = "x".repeat(2 * MAX_REASON_CHARS);
     let (mut bench, _) = healthy();
-    let said = Readiness { vote: Some("a\u{1b}[2J\nb".into()), script: Some(long), ..Readiness::default() };
+    let said = Readiness { vote: Some("a\u{1b}[2J\nb".into()), script: Some(long.into()), ..Readiness::default() };
     bench.on("c", |c| c.reply.readiness = said.clone());
     let shown = bench.daemon.resources()[0].quorum().unwrap().reply_of("c").unwrap().readiness.clone();
     assert_eq!((shown.vote, shown.takeover), (Some("a[2Jb".into()), None));

@@ -1,0 +1,40 @@
+//! The encoding of a [`Message`]. The full form is a string field. The public form is an optional second field, without
+//! which the whole text is hidden.
+
+use alloc::format;
+use alloc::string::ToString as _;
+
+use super::nv::{Fields, List};
+use crate::reason::message::{HIDDEN, Message};
+
+impl List {
+    /// Appends both forms of a message.
+    pub(crate) fn with_message(self, name: &str, message: &Message) -> Self {
+        self.with_str(name, message).with_public_form(name, message)
+    }
+
+    /// Appends only the public form, for a field with its own encoding. Most messages are wholly public, and need only
+    /// a flag.
+    pub(super) fn with_public_form(self, name: &str, message: &Message) -> Self {
+        match message.public_form() {
+            "" | HIDDEN => self,
+            public if public == message.as_str() => self.with_flag(&format!("is_public_{name}"), true),
+            public => self.with_str(&format!("public_{name}"), public),
+        }
+    }
+}
+
+impl Fields<'_> {
+    pub(crate) fn message(self, name: &str) -> Option<Message> {
+        Some(self.message_of(name, self.str(name)?))
+    }
+
+    /// Adds the public form to the text that was decoded from the field `name`.
+    pub(super) fn message_of(self, name: &str, full: &str) -> Message {
+        match self.str(&format!("public_{name}")) {
+            Some(public) => Message::new(full, public),
+            None if self.flag(&format!("is_public_{name}")) => Message::public(full),
+            None => full.to_string().into(),
+        }
+    }
+}
