@@ -204,8 +204,8 @@ pub fn has_children_of_this_program() -> bool {
 pub struct MarkedProcess {
     /// The process ID.
     pub process: Pid,
-    /// The process group ID.
-    pub group: Pid,
+    /// The process group ID. `None` if the group's leader is outside this PID namespace.
+    pub group: Option<Pid>,
 }
 
 /// The live processes whose environment has one of these entries (`NAME=value`), optionally only in one session. May
@@ -221,7 +221,7 @@ pub fn marked(entries: &[String], session: Option<i32>) -> io::Result<Vec<Marked
     for process in proc::all()? {
         let process = process?;
         let stat = proc::stat(process)?.filter(|stat| session.is_none_or(|session| session == stat.session));
-        let Some(group) = stat.and_then(|stat| Pid::from_raw(stat.group)) else { continue };
+        let Some(group) = stat.map(|stat| Pid::from_raw(stat.group)) else { continue };
         let environment = proc::read(process, "environ")?.unwrap_or_default();
         if environment.split(|byte| *byte == 0).any(is_wanted) {
             found.push(MarkedProcess { process, group });
@@ -283,7 +283,7 @@ mod tests {
             assert!(child.try_wait().unwrap().is_none());
             std::thread::yield_now();
         }
-        assert_eq!(found(&mark, session), [MarkedProcess { process: pid, group: pid }]);
+        assert_eq!(found(&mark, session), [MarkedProcess { process: pid, group: Some(pid) }]);
         assert_eq!(marked(&["ANOTHER=1".to_string(), mark.clone()], None).unwrap().len(), 1);
         assert!(found("A_MARK_OF_OURS=1-", session).is_empty());
         assert!(found(&mark, session + 1).is_empty());

@@ -157,7 +157,7 @@ impl HookRunFile {
         let mut logged = None;
         loop {
             let groups: HashSet<_> = match process::marked(&entry, Some(orphan.session)) {
-                Ok(found) => found.into_iter().map(|marked| marked.group).collect(),
+                Ok(found) => found.into_iter().filter_map(|marked| marked.group).collect(),
                 Err(error) => {
                     log::error!(
                         target: resource,
