@@ -110,6 +110,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The maximum number of start attempts. After that, an operator must check the configuration, disk or addresses.
 const MAX_START_ATTEMPTS: u32 = 12;
 
+/// The number of early deaths in a row, including this one, and whether the restart is delayed.
+fn count_death(before: u32, lived: Duration) -> (u32, bool) {
+    let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
+    (deaths, deaths > MAX_QUICK_RESTARTS)
+}
+
 /// Logs the daemon's death and starts the next daemon, unless the service manager does.
 fn restart_daemon(end: &ServeEnd, pidfile: &Path, restart: &[OsString], lived: Duration) -> ExitCode {
     log::init(0);
@@ -125,8 +131,8 @@ fn restart_daemon(end: &ServeEnd, pidfile: &Path, restart: &[OsString], lived: D
 fn try_to_start(pidfile: &Path, restart: &[OsString], lived: Duration) -> u8 {
     let [deaths, directory, name, args @ ..] = restart else { return sysexits::SOFTWARE };
     let before: u32 = deaths.to_str().and_then(|deaths| deaths.parse().ok()).unwrap_or_default();
-    let deaths = if lived < SHORT_LIFE { before.saturating_add(1) } else { 0 };
-    if deaths > MAX_QUICK_RESTARTS {
+    let (deaths, is_delayed) = count_death(before, lived);
+    if is_delayed {
         ::log::error!(
             "hastmon has died {} after its start; it is started again in {RESTART_DELAY:?}",
             HumanDuration(lived)
@@ -229,4 +235,15 @@ fn exit_status(process: i32) -> io::Result<ExitReply> {
     // Without a pid, `waitpid` would reap any worker.
     let process = Pid::from_raw(process).ok_or(io::ErrorKind::InvalidData)?;
     Ok(waitpid(Some(process), WaitOptions::NOHANG)?.map(|(_, status)| exit_of(ExitStatus::from_raw(status.as_raw()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restart_is_delayed_only_after_repeated_early_deaths() {
+        assert_eq!([0, 4, 5].map(|before| count_death(before, Duration::ZERO)), [(1, false), (5, false), (6, true)]);
+        assert_eq!(count_death(9, SHORT_LIFE), (0, false));
+    }
 }

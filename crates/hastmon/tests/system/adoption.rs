@@ -270,17 +270,14 @@ fn hung_foreground_daemon_is_killed_only_under_systemd() {
 }
 
 #[test]
-fn daemon_restart_is_delayed_only_after_repeated_deaths() {
+fn resource_keeps_running_through_repeated_deaths_of_the_daemon() {
     let lab = in_background(plan().set("lease", "20"));
     let (mut daemon, worker) = (daemon_after(&lab, None), worker(&lab));
-    for death in 1..=6 {
+    for _ in 1..=6 {
         let is_fork_server = |pid: &i32| process::title(*pid).as_deref() == Some(FORK_SERVER_TITLE);
         wait_some("the daemon has a fork server", || process::children(daemon).into_iter().find(is_fork_server));
-        let killed_at = now_ns();
         process::signal(daemon, Signal::KILL);
         daemon = daemon_after(&lab, Some(daemon));
-        let took = Duration::from_nanos(now_ns() - killed_at);
-        assert_eq!(took >= Duration::from_secs(1), death == 6, "{death}: {took:?}");
     }
     assert_keeps_running(&lab, worker);
 }
