@@ -33,6 +33,11 @@ impl Daemon {
         self.leave_requested_at.take_if(is_over).is_some() && !self.common.stopping
     }
 
+    /// Whether the stop of every remaining resource has failed, so that a shutdown may never finish.
+    pub fn has_only_failed_stops(&self) -> bool {
+        self.resources.iter().all(Supervisor::may_still_run)
+    }
+
     pub(super) fn on_stop(&mut self, step: &mut DaemonStep<'_>) {
         step.log_command(None, "stop hastmon", &"a signal");
         self.common.stopping = true;

@@ -223,7 +223,7 @@ impl Shell {
         while !ended {
             let now = clock::now();
             if stopping {
-                self.manager.extend_stop(now);
+                self.manager.extend_stop(now, || daemon.has_only_failed_stops());
             }
             self.manager.keepalive(now, || headline(daemon.resources()));
             self.workers.send_keepalive(&daemon, stopping);

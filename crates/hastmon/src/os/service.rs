@@ -5,11 +5,14 @@
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
 
-use crate::os::clock;
+use crate::os::{clock, thread};
 
 /// The environment variables with the manager's socket and watchdog settings. Child processes do not inherit them
 /// ([`crate::os::realtime::Starter`]), or they could notify in our name.
@@ -34,6 +37,8 @@ pub struct ServiceManager {
     every: Duration,
     due: Instant,
     status: String,
+    /// Whether the whole host is known to be shutting down. A thread that is finding out holds a clone.
+    is_host_stopping: Arc<AtomicBool>,
 }
 
 impl ServiceManager {
@@ -50,7 +55,14 @@ impl ServiceManager {
         let limit = std::env::var(WATCHDOG_US).ok().and_then(|us| us.parse().ok()).filter(|us| *us > 0);
         let limit = limit.map(Duration::from_micros);
         let every = limit.map_or(STATUS_INTERVAL, |limit| STATUS_INTERVAL.min(limit / KEEPALIVES_PER_PERIOD));
-        Self { socket, is_watched: limit.is_some(), every, due: clock::now(), status: String::new() }
+        Self {
+            socket,
+            is_watched: limit.is_some(),
+            every,
+            due: clock::now(),
+            status: String::new(),
+            is_host_stopping: Arc::default(),
+        }
     }
 
     /// Whether this process is a systemd service, whose unit restarts it when it is killed.
@@ -92,10 +104,27 @@ impl ServiceManager {
 
     /// Asks for more time to stop, if a call of [`keepalive`](Self::keepalive) is due; call this first. A clean stop of
     /// a database may outlast `TimeoutStopSec=`, and the daemon must renew the lease until it is done.
-    pub fn extend_stop(&self, now: Instant) {
-        if self.due().is_some_and(|due| now >= due) {
+    ///
+    /// `is_stuck`: only resources whose stop has failed are left. They must not hold up the shutdown of the host, which
+    /// is the remedy, and during which no operator can log in.
+    pub fn extend_stop(&self, now: Instant, is_stuck: impl FnOnce() -> bool) {
+        if self.due().is_some_and(|due| now >= due) && !(is_stuck() && self.poll_host_stopping()) {
             self.send(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));
         }
+    }
+
+    /// Returns systemd's last answer to whether the host is shutting down, and asks again in the background.
+    fn poll_host_stopping(&self) -> bool {
+        let is_stopping = self.is_host_stopping.load(Ordering::Relaxed);
+        if !is_stopping && Arc::strong_count(&self.is_host_stopping) == 1 {
+            let answer = Arc::clone(&self.is_host_stopping);
+            // Without a thread, the next call tries again.
+            let _ = thread::spawn("host state", move || {
+                let state = Command::new("systemctl").arg("is-system-running").env_remove(SOCKET).output();
+                answer.store(state.is_ok_and(|state| state.stdout.trim_ascii() == b"stopping"), Ordering::Relaxed);
+            });
+        }
+        is_stopping
     }
 
     fn send(&self, message: &str) {
@@ -134,6 +163,7 @@ mod tests {
             every,
             due: Instant::from_nanos(0),
             status: String::new(),
+            is_host_stopping: Arc::default(),
         }
     }
 
@@ -142,11 +172,24 @@ mod tests {
         let (ours, theirs) = UnixDatagram::pair().unwrap();
         let (mut manager, now) = (manager(theirs), Instant::from_nanos(0));
         for _ in 0..2 {
-            manager.extend_stop(now);
+            manager.extend_stop(now, || false);
             manager.keepalive(now, String::new);
         }
         manager.ready();
         assert_eq!([(); 3].map(|()| received(&ours)), ["EXTEND_TIMEOUT_USEC=60000000", "WATCHDOG=1", "READY=1"]);
+    }
+
+    #[test]
+    fn failed_stop_gets_more_time_unless_the_host_is_shutting_down() {
+        for (is_host_stopping, is_stuck, is_extended) in [(false, true, true), (true, false, true), (true, true, false)]
+        {
+            let (ours, theirs) = UnixDatagram::pair().unwrap();
+            let answer = Arc::new(AtomicBool::new(is_host_stopping));
+            let manager = ServiceManager { is_host_stopping: Arc::clone(&answer), ..manager(theirs) };
+            manager.extend_stop(Instant::from_nanos(0), || is_stuck);
+            manager.ready();
+            assert_eq!(received(&ours).starts_with("EXTEND"), is_extended);
+        }
     }
 
     fn received(socket: &UnixDatagram) -> String {
