@@ -43,7 +43,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) role_on_start: Role,
     /// The resource runs here, or is starting.
     pub(crate) is_up: bool,
-    /// A stop has failed here.
+    /// A stop has failed here, or has not finished.
     pub(crate) may_still_run: bool,
     pub(crate) is_paused: bool,
     pub(crate) is_legacy: bool,

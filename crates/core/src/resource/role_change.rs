@@ -211,7 +211,7 @@ impl Supervisor {
             role: self.role,
             role_on_start: self.settings.role_on_start,
             is_up: matches!(state, Some(State::Starting | State::Run)),
-            may_still_run: self.role != Role::Witness && self.may_still_run(),
+            may_still_run: self.role != Role::Witness && (self.may_still_run() || self.owes_stop()),
             is_paused: self.is_paused(),
             is_legacy: self.is_legacy(),
             witness_change_pending: self.witness_change_pending,
