@@ -36,6 +36,15 @@ impl Error {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR unknown command") || reply.starts_with("NOPERM"))
     }
 
+    /// Whether the server works, but does not let hastmon in.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.is_full() || self.is_wrong_password()
+    }
+
+    fn is_wrong_password(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("WRONGPASS"))
+    }
+
     /// Whether the server works, but accepts no further client.
     pub(super) fn is_full(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR max number of clients"))
@@ -61,6 +70,9 @@ impl fmt::Display for Error {
             Self::Io(error) => write!(f, "cannot reach the server: {error}"),
             // The server's own text suggests SHUTDOWN NOSAVE.
             Self::Refused(_) if self.is_busy() => f.write_str("the server is busy with a script"),
+            Self::Refused(_) if self.is_wrong_password() => f.write_str(
+                "the server rejects hastmon's password; with an aclfile, that is masterauth in its configuration",
+            ),
             Self::Refused(reply) => write!(f, "the server replies: {}", reply.trim_end_matches('.')),
         }
     }

@@ -52,7 +52,7 @@ impl Redis {
             if let Err(error) = self.demote(limit, drain)
                 && self.0.may_be_writable()
             {
-                if error.is_full() && !drain.is_zero() && self.shut_down(end - within / 4) {
+                if error.is_locked_out() && !drain.is_zero() && self.shut_down(end - within / 4) {
                     eprintln!("the server could not be made read-only and was shut down: {error}");
                 } else {
                     // This ends writes as surely as SIGKILL, and keeps the memory.

@@ -84,7 +84,7 @@ impl RedisReplica {
     /// A slow command cannot be told from a hang. A primary is given up only if a replica can take its place.
     pub(super) fn unanswered(&mut self, goal: &Goal, error: &Error, main: Pid) -> Result<Report, String> {
         let (is_promoted, what) = (self.instance.has(PROMOTED), format!("{error} (process {main})"));
-        let is_hung = now() - self.answered_at >= HUNG_AFTER && !error.is_full();
+        let is_hung = now() - self.answered_at >= HUNG_AFTER && !error.is_locked_out();
         let is_primary = is_promoted && self.last.copy.is_some();
         let state = if is_primary { self.last.state } else { CopyState::Preparing };
         let is_stop = *goal == Goal::Stop && !is_promoted;
