@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::shell::shell_quote;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
@@ -25,8 +26,8 @@ impl CopyDetail {
     /// Describes each piece of kept data, with the command that removes it.
     pub(super) fn describe_kept(&self) -> impl Iterator<Item = String> {
         self.kept.iter().map(|kept| {
-            let (size, path) = (human_bytes(kept.bytes), kept.path.replace('\'', r"'\''"));
-            format!("{}: {}, {size}; to remove it, run there: rm -r '{path}'", self.node, kept.what)
+            let (size, path) = (human_bytes(kept.bytes), shell_quote(&kept.path));
+            format!("{}: {}, {size}; to remove it, run there: rm -r {path}", self.node, kept.what)
         })
     }
 

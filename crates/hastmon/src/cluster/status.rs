@@ -40,7 +40,10 @@ pub(crate) fn hide(entries: &mut [Entry<ResourceStatus>]) {
             .for_each(Message::hide);
         let values = detail.differences.iter_mut().flat_map(|other| [&mut other.here, &mut other.there]);
         let copies = detail.replication.iter_mut().flat_map(|data| &mut data.copies);
-        values.chain(copies.flat_map(|copy| &mut copy.detail)).for_each(|text| *text = HIDDEN.into());
+        let of_copies = copies.flat_map(|copy| {
+            copy.kept.iter_mut().flat_map(|kept| [&mut kept.path, &mut kept.what]).chain(&mut copy.detail)
+        });
+        values.chain(of_copies).for_each(|text| *text = HIDDEN.into());
     }
 }
 
@@ -158,14 +161,19 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
 
 fn replication_json(detail: &ReplicationDetail) -> Value {
     let copies = detail.copies.iter().map(|copy| {
-        json!({
+        let mut value = json!({
             "node": copy.node,
             "state": copy.state.map(CopyState::as_str),
             "detail": copy.detail,
             "in_sync": copy.is_in_sync,
             "lag_bytes": copy.lag,
             "missing_writes_seconds": copy.missing_for.as_ref().map(Duration::as_secs_f64),
-        })
+        });
+        if let Some(fields) = value.as_object_mut() {
+            fields.extend(copy.needs_operator.then(|| ("needs_operator".into(), true.into())));
+            fields.extend((!copy.kept.is_empty()).then(|| ("kept".into(), json!(copy.kept))));
+        }
+        value
     });
     json!({ "synchronous": detail.is_synchronous, "copies": copies.collect::<Value>() })
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -199,7 +200,11 @@ fn hung_primary_is_killed_only_while_a_replica_has_its_data() {
 #[test]
 fn only_copy_that_is_busy_when_the_lease_ends_keeps_its_memory() {
     let Some(cluster) = &redis::cluster(PAIR, "lua-time-limit 100", LEASE) else { return };
-    let (primary, writer) = start(cluster);
+    // `ip netns exec` hides the control groups.
+    let with_groups = ["sh", "-c", r#"host=$4; shift 4; exec nsenter --net="/run/netns/$host" "$@""#, "sh"];
+    cluster.lab.nodes().for_each(|node| cluster.lab.spawn_under(node, &with_groups, &[]));
+    let (primary, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
+    writer.wait_writes(primary);
     cluster.lab.power_off(cluster.other(primary));
     let (writes, pid) = (writer.acknowledged(), server(cluster, primary));
     drop(writer);
@@ -212,11 +217,66 @@ fn only_copy_that_is_busy_when_the_lease_ends_keeps_its_memory() {
     cluster.lab.hosts().isolate(primary);
     client.join().unwrap();
     wait_detail(cluster, primary, "suspended");
-    assert_eq!(call(cluster, primary, "PING"), "");
+    let helper = helper(cluster, primary);
+    process::freeze(helper);
+    process::signal(pid, Signal::CONT);
+    assert_eq!(call(cluster, primary, "PING"), "", "this needs writable control groups of version 2");
+    process::signal(helper, Signal::CONT);
     cluster.lab.hosts().heal();
     Writer::start(cluster, redis::write).wait_writes(primary);
     assert_eq!(server(cluster, primary), pid);
     assert_stored(&writes, &numbers(cluster, primary));
+}
+
+#[test]
+fn hung_only_copy_is_read_only_after_a_stray_sigcont_and_is_killed_on_request() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    cluster.lab.power_off(cluster.other(primary));
+    let (pid, helper) = (server(cluster, primary), helper(cluster, primary));
+    wait_for("the replica is missed", || cluster.copy(primary, cluster.other(primary))["state"].is_null());
+    process::freeze(pid);
+    cluster.lab.hosts().isolate(primary);
+    wait_detail(cluster, primary, "suspended");
+    process::freeze(helper);
+    process::signal(pid, Signal::CONT);
+    wait_for("the server is read-only", || call(cluster, primary, "SET x 1").contains("READONLY"));
+    process::signal(helper, Signal::CONT);
+    cluster.lab.hosts().heal();
+    wait_for("the server is promoted again", || call(cluster, primary, "SADD again 1").contains("\n:"));
+    assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
+    process::freeze(pid);
+    wait_for("a decision is needed", || cluster.copy(primary, primary)["needs_operator"] == true);
+    assert!(process::alive(pid));
+    cluster.ctl(primary, &["replica", "confirm", "--yes"]);
+    wait_for("the server is killed", || !process::alive(pid));
+}
+
+#[test]
+fn pair_with_append_only_files_is_taken_over_only_if_its_snapshots_prove_it_equal() {
+    for is_changed in [false, true] {
+        let settings = format!("appendonly yes\nmasterauth {}\nrepl-ping-replica-period 3600", redis::PASSWORD);
+        let Some(cluster) = &redis::cluster(PAIR, &settings, LEASE) else { return };
+        redis::start_by_hand(cluster, "a", &[]);
+        call(cluster, "a", "SET x 1");
+        redis::start_by_hand(cluster, "b", &["--replicaof", &cluster.lab.ip("a").to_string(), "6379"]);
+        wait_for("b follows", || call(cluster, "b", "INFO").contains("master_link_status:up"));
+        wait_for("b has its file", || info(cluster, "b", "aof_rewrite_in_progress") == 0);
+        wait_for("b has acknowledged", || call(cluster, "a", "SET y 1\r\nWAIT 1 1000").contains(":1"));
+        cluster.data_nodes().for_each(|node| _ = call(cluster, node, "SHUTDOWN SAVE"));
+        if is_changed {
+            redis::start_by_hand(cluster, "b", &[]);
+            call(cluster, "b", "SET x 2\r\nSHUTDOWN");
+        }
+        let data = cluster.data_nodes().map(|node| cluster.lab.node_dir(node).join("data"));
+        assert_eq!(run(Command::new("chown").args(["-R", &redis::SERVER_UID.to_string()]).args(data)).code, 0);
+        cluster.lab.start_all();
+        if is_changed {
+            wait_for("neither copy is chosen", || cluster.ctl("a", &["explain"]).contains("replica rebuild"));
+        } else {
+            assert!(call(cluster, cluster.other(cluster.wait_in_sync()), "EXISTS x y").contains(":2"));
+        }
+    }
 }
 
 #[test]
@@ -283,6 +343,15 @@ fn existing_data_is_replaced_only_on_request() {
     assert_eq!(cluster.wait_in_sync(), "b");
     assert!(call(cluster, "a", "EXISTS own x y").contains(":2"));
     assert!(is_kept(cluster, "a", "own"));
+    let entry = cluster.lab.node_dir("a").join("data/dump.rdb.kept/1");
+    let (path, bytes) = (entry.to_str().unwrap(), fs::metadata(entry.join("data/dump.rdb")).unwrap().len());
+    let kept = serde_json::json!([{ "path": path, "bytes": bytes, "what": "replaced data, 1 keys" }]);
+    wait_for("the other node lists the kept data", || cluster.copy("b", "a")["kept"] == kept);
+    let line = format!("kept: a: replaced data, 1 keys, {bytes} B; to remove it, run there: rm -r {path}\n");
+    assert!(cluster.ctl("b", &["status"]).contains(&line));
+    fs::write(entry.join("about"), "redundant\n0\nold\n").unwrap();
+    let removal = format!("[{}] removed the kept data {path} (old), because it has expired", cluster.name());
+    wait_for("the removal is logged", || cluster.lab.log_text("a").contains(&removal));
     assert_eq!(cluster.lab.ctl("b", &["replica", "rebuild", "--yes", cluster.name()]).code, 1);
     let before = server(cluster, "a");
     cluster.ctl("a", &["replica", "restart"]);
