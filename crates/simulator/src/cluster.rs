@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use hastmon_core::config::{self, Config, NodeName, ReplicationMode};
+use hastmon_core::config::{self, Config, NodeName, Program, ReplicationMode};
 use hastmon_core::types::Role;
 
 use crate::kernel::Kernel;
@@ -17,6 +17,8 @@ use crate::world::World;
 
 /// A store reports at least this often, as its interface demands.
 const MAX_STORE_PERIOD: Duration = Duration::from_secs(1);
+/// The `max_lag` of an asynchronous database, in writes.
+pub(crate) const MAX_LAG: u64 = 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
@@ -53,7 +55,8 @@ pub(crate) struct Cluster {
     pub(crate) uses_node_lines: bool,
     /// The number of identical resources. More than one requires the lease and does not work with `uses_node_lines`.
     pub(crate) resources: usize,
-    /// Set if the resource is a replicated database. It must then be the only one, without `uses_node_lines`.
+    /// Set if the resource is a replicated database. It must then be the only one, without `uses_node_lines`, and
+    /// `resources` is the number of names that it can have.
     pub(crate) replication: Option<ReplicationMode>,
 }
 
@@ -131,6 +134,7 @@ impl Cluster {
         let ms = |duration: Duration| format!("{}ms", duration.as_millis());
         let is_witness = |node: &Node| node.role == Role::Witness;
         let program = match self.replication {
+            Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}"),
             Some(mode) => format!("postgresql /data\n replication {}", mode.as_str()),
             None => format!("exec /bin/{RESOURCE}"),
         };
@@ -181,7 +185,8 @@ impl Cluster {
         }
         text += "}\n";
         let (common, first) = text.split_at(text.find("resource ").unwrap());
-        (0..self.resources).fold(common.to_string(), |text, at| text + &first.replace(RESOURCE, &ResourceId(at).name()))
+        let count = if self.replication.is_some() { 1 } else { self.resources };
+        (0..count).fold(common.to_string(), |text, at| text + &first.replace(RESOURCE, &ResourceId(at).name()))
     }
 
     fn config(&self, text: &str, name: &str) -> Config {
@@ -205,6 +210,13 @@ impl Cluster {
         self.config(&self.text(is_voter), self.nodes[node].name)
     }
 
+    /// The line of the database, and a changed one that needs a restart of the server.
+    pub(crate) fn database_lines(&self) -> [Program; 2] {
+        let text = self.text(|_| true);
+        [text.clone(), text.replace("/data", "/data port=5433")]
+            .map(|text| self.config(&text, self.nodes[0].name).resources.remove(0).exec)
+    }
+
     /// Builds the simulation. All hosts are powered on within the first 100 ms.
     pub(crate) fn build(&self, seed: u64, detail: TraceLevel) -> World {
         let mut rng = Rng::new(seed);
@@ -217,7 +229,13 @@ impl Cluster {
                 1 if self.lease => -self.drift_ppm,
                 _ => i64::try_from(rng.below(span)).unwrap() - self.drift_ppm,
             };
-            Host::new(node.name.to_string(), config, Clock::new(origin, drift_ppm), self.script_profile.clone())
+            Host::new(
+                node.name.to_string(),
+                config,
+                self.resources,
+                Clock::new(origin, drift_ppm),
+                self.script_profile.clone(),
+            )
         });
         let hosts: Vec<_> = hosts.collect();
         let trace = Trace::new(detail);

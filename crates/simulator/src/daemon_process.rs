@@ -130,11 +130,12 @@ impl DaemonProcess {
         match event {
             ProcessEvent::Wake(generation) => self.waker.is_current(generation).then_some(Input::Timer),
             ProcessEvent::Accepted(end) => self.accept(kernel, end),
-            ProcessEvent::Started => kernel
-                .has_store(self.host)
-                .then(|| Input::PartsChecked { resource: ResourceId::FIRST.name(), result: Ok(()) }),
-            ProcessEvent::CopyReport(id, report) => {
-                Some(Input::CopyReport { resource: ResourceId::FIRST.name(), id, report: *report })
+            ProcessEvent::Started => {
+                let resource = self.core.resources().first()?.settings().name.clone();
+                kernel.has_store(self.host).then_some(Input::PartsChecked { resource, result: Ok(()) })
+            }
+            ProcessEvent::CopyReport(of, id, report) => {
+                Some(Input::CopyReport { resource: of.name(), id, report: *report })
             }
             ProcessEvent::Readable(end) | ProcessEvent::Closed(end) => {
                 self.links.handle(kernel, end, &event).or_else(|| self.read_client(kernel, end))
@@ -310,8 +311,8 @@ impl DaemonProcess {
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
-            Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order.id, order.goal),
-            Action::EndCopy(_) => unreachable!("no run removes its database"),
+            Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order),
+            Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),
             Action::StartWorker { id, setup } => self.start_worker(kernel, id, setup),
@@ -340,6 +341,7 @@ impl DaemonProcess {
                 let config = Box::new(kernel.host(self.host).config.clone());
                 kernel.deliver_after(LOAD_TIME, self.pid, ProcessEvent::Loaded(config));
             }
+            Action::CommitConfig if kernel.has_store(self.host) => kernel.deliver_now(self.pid, ProcessEvent::Started),
             // The simulation has no host names and no metrics.
             Action::CommitConfig | Action::SaveDnsCache(_) | Action::CountStatus(..) => {}
             Action::Event(resource, event) => kernel.log(self.host, "daemon", || {

@@ -35,7 +35,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
         Rule::CommitRemoval => removal_cannot_commit,
         Rule::CatchUp => replica_is_lost_while_joining,
         Rule::HeardPeer => peer_leaves_unheard,
-        _ => return None,
+        _ => return crate::gate_scenarios::run_scenario(rule),
     };
     let mut cluster = Cluster::three().with_lease();
     (cluster.replication, cluster.kill_timeout) = (Some(ReplicationMode::Sync), Some(cluster.heartbeat));
@@ -116,8 +116,8 @@ fn replica_is_lost_while_joining(world: &mut World) {
     write(world);
     world.apply(Fault::Store(B, StoreFault::Block(false)));
     world.until(LONG, "b joins", |world| {
-        let goal = &world.kernel.database.stores[&A].goal;
-        matches!(goal, Some((_, _, Goal::Lead { wait_for: Some(copies), .. })) if !copies.is_empty())
+        let mut goals = world.kernel.database.stores[&A].orders.values().map(|(_, order)| &order.goal);
+        goals.any(|goal| matches!(goal, Goal::Lead { wait_for: Some(copies), .. } if !copies.is_empty()))
     });
     world.apply(Fault::Store(B, StoreFault::Block(true)));
     world.try_until(LONG, |world| world.is_member(W, B));

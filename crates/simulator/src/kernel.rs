@@ -87,7 +87,7 @@ pub(crate) enum ProcessEvent {
     /// An attempt of a probe has ended.
     ProbeEnded(ResourceId, u64, ProbeOutcome),
     /// The helper of a copy reports under the goal with this number.
-    CopyReport(u64, Box<hastmon_replica::Report>),
+    CopyReport(ResourceId, u64, Box<hastmon_replica::Report>),
     /// The fence script starts for a node.
     FenceBegins(ResourceId, String),
     /// The fence script has exited.

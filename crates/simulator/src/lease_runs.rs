@@ -16,6 +16,7 @@ use crate::fair_runs;
 use crate::kernel::faults::{Fault, FaultMode};
 use crate::kernel::ids::HostId;
 use crate::operations;
+use crate::operator;
 use crate::probe_faults::ProbeFaults;
 use crate::probe_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
@@ -262,17 +263,25 @@ pub(crate) fn run_one(
         replicated_runs::configure(seed, &mut generator);
     }
     let has_operations = seed & operations::SEED_BIT != 0;
+    let has_operator = has_operations && mode == FaultMode::Replicated;
+    if has_operator {
+        operator::configure(seed, &mut generator);
+    }
     generator.cluster.key |= has_operations;
     let mut world = generator.cluster.build(seed, detail);
     let beat = generator.cluster.heartbeat;
     // A fenced host is powered on again, automatically or by an administrator.
     world.kernel.fences.reboot_after = generator.fences.as_mut().map(|rng| rng.between((beat, beat * 40)));
     world.skips_unsupported_faults = mode != FaultMode::Beyond;
+    if has_operator {
+        operator::begin(seed, &mut world, &generator, beat * FAULT_BEATS);
+    }
     world.run_for(beat * 8);
     if mode == FaultMode::Replicated {
         replicated_runs::plan_faults(seed, &mut world, beat, beat * FAULT_BEATS);
     }
-    if has_operations {
+    // Stops and drains leave little time for writes, so half of the operator's runs do without them.
+    if has_operations && (!has_operator || seed.is_multiple_of(2)) {
         operations::schedule(&mut world, seed, beat, &generator.voters, beat * FAULT_BEATS);
     }
     generator.inject_until(&mut world, beat * FAULT_BEATS);
@@ -290,9 +299,23 @@ pub(crate) fn run_one(
         // Role changes are refused during a pause, so set the roles again.
         world.recover(&roles, &off, beat);
     }
+    if has_operator {
+        operations::lift_all(&mut world, beat);
+    }
     if mode == FaultMode::Replicated {
         return finish_replicated(world, &mut generator);
     }
+    finish(world, generator, (&roles, &off), has_operations)
+}
+
+/// The last phase of a run without replication. The hosts in `off` are no longer voters.
+fn finish(
+    mut world: World,
+    mut generator: FaultGenerator,
+    (roles, off): (&[Role], &[HostId]),
+    has_operations: bool,
+) -> (World, RunOutcome) {
+    let (beat, mode) = (generator.cluster.heartbeat, generator.mode);
     let since = world.now();
     let steady = beat * MIN_UPTIME_BEATS;
     let live = |world: &mut World| {
@@ -304,7 +327,7 @@ pub(crate) fn run_one(
     let mut lives = live(&mut world);
     let needed_reset = !lives && !generator.is_agreed(&world);
     if needed_reset {
-        world.reset_cluster(&roles, &off, beat);
+        world.reset_cluster(roles, off, beat);
         lives = live(&mut world);
     }
     operations::verify(&mut world);

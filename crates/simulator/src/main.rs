@@ -14,6 +14,7 @@
 //! - `lease_runs`: many random runs with the lease. `legacy_runs`: the same with protocol 0, in tests.
 //!   `rule_scenarios`: scripted scenarios for single rules. `probe_runs`: the guarantees of health probes.
 //! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
+//!   `operator`, `gate_scenarios`: the actions that could destroy its data.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
 //! - `operations`: random stops and drains, and their guarantee.
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
@@ -25,6 +26,8 @@ mod event_queue;
 mod failed_stop_runs;
 mod fair_runs;
 #[cfg(any(test, feature = "mutations"))]
+mod gate_scenarios;
+#[cfg(any(test, feature = "mutations"))]
 mod in_sync_scenarios;
 mod kernel;
 mod lease_runs;
@@ -34,6 +37,7 @@ mod legacy_fault_plans;
 mod legacy_runs;
 mod maintenance;
 mod operations;
+mod operator;
 mod probe_faults;
 mod probe_runs;
 mod process;
@@ -94,7 +98,8 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --beyond       add faults outside the lease's guarantee; two primaries are counted but are not a failure
   --replicated   simulate one database with writing clients, and check that no acknowledged write is lost
   --mixed        use only the seeds that combine fencing with wrong configurations (one in 28)
-  --operations   add stop, start, restart, drain and undrain (sets bit 48 of the seeds)
+  --operations   add stop, start, restart, drain and undrain (sets bit 48 of the seeds); with --replicated also
+                 changes, renames, rollbacks, rebuilds and first starts over existing copies
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
   --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;

@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 use crate::cluster::Cluster;
 use crate::event_queue::Time;
 use crate::kernel::faults::{Fault, FaultMode, FreezeTarget};
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, ResourceId};
 use crate::kernel::scripts::{Behaviour, ScriptProfile};
 use crate::probe_faults::ProbeFaults;
 use crate::restarts;
@@ -609,7 +609,7 @@ impl FaultGenerator {
     /// Whether a quorum of the voters has activated the latest voter set.
     pub(crate) fn is_agreed(&self, world: &World) -> bool {
         let names = self.names();
-        world.kernel.resources().all(|resource| {
+        world.kernel.host(self.voters[0]).resource_names().iter().map(|name| ResourceId::of(name)).all(|resource| {
             let agree =
                 self.voters.iter().filter(|host| world.voters_of(**host, resource).as_ref() == Some(&names)).count();
             agree > self.voters.len() / 2

@@ -1,14 +1,15 @@
 //! The additions to a random run whose resource replicates: faults of the database, and the check that writes resume.
-//! `kernel/store.rs` checks that no promoted copy lacks an acknowledged write.
+//! `kernel/store/losses.rs` checks that no acknowledged write is lost.
 
 use std::time::Duration;
 
 use hastmon_core::config::ReplicationMode;
 use hastmon_core::types::Role;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MAX_LAG};
 use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
+use crate::operator::decide_conflicts;
 use crate::random_faults::FaultGenerator;
 use crate::rng::Rng;
 use crate::world::World;
@@ -65,7 +66,14 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
     let limit = beat * RECOVERY_BEATS + RECOVERY_EXTRA;
     let took = world.await_write(limit);
     world.run_for(beat * SETTLE_BEATS);
-    if took.is_none() || world.await_write(limit).is_none() {
+    // Crashes and cuts alone must never need an operator.
+    let may_conflict = has_lost_state(world)
+        || world.kernel.database.has_first_starts
+        || world.faults.contains_key("copies run by hand");
+    if may_conflict {
+        decide_conflicts(world, &voters);
+    }
+    if (took.is_none() && !may_conflict) || world.await_write(limit).is_none() {
         if !generator.is_agreed(world) {
             world.kernel.count("runs that ended with diverged voter sets", 1);
             return Ok(None);
@@ -79,11 +87,37 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
         };
         force(world, best, limit)?;
     }
+    if may_conflict {
+        world.run_for(beat * FAILOVER_BEATS);
+        decide_conflicts(world, &voters);
+    }
     world
         .try_until(limit, |world| world.is_in_sync(&voters) && world.has_run_for(beat * SETTLE_BEATS))
         .ok_or("not all replicas return to the in-sync set")?;
     world.run_for(beat * FAILOVER_BEATS);
+    if generator.cluster.replication == Some(ReplicationMode::Async) && generator.rng.percent(50) {
+        return check_lag(world, generator).map(|()| took);
+    }
     survive_one_fault(world, &mut generator.rng, &generator.cluster, &voters).map(|()| took)
+}
+
+/// Lets the asynchronous replicas fall behind, then fails the primary. Nobody may take over who would lose more than
+/// `max_lag` and the writes of the last three heartbeats.
+fn check_lag(world: &mut World, generator: &mut FaultGenerator) -> Result<(), String> {
+    let beat = generator.cluster.heartbeat;
+    let primary = *world.kernel.exclusion.running().first().ok_or("a healthy primary has stopped")?;
+    let offset = |world: &World, host| world.data(host).map_or(0, |data| data.log.tip().end.offset);
+    generator.voters.iter().for_each(|host| world.apply(Fault::Store(*host, StoreFault::Block(true))));
+    world.run_for(generator.rng.between((Duration::ZERO, beat * 10)));
+    let promised = offset(world, primary).saturating_sub(MAX_LAG);
+    world.run_for(beat * 3);
+    world.kernel.fences.reboot_after = None;
+    world.apply(Fault::PowerLoss(primary));
+    world.try_until(beat * RECOVERY_BEATS, |world| !world.kernel.exclusion.running().is_empty());
+    let Some(&next) = world.kernel.exclusion.running().first() else { return Ok(()) };
+    world.kernel.count("failovers checked against max_lag", 1);
+    // The promotion has added one record.
+    if offset(world, next) > promised { Ok(()) } else { Err(format!("{next:?} loses more than max_lag allows")) }
 }
 
 /// Whether a fault has destroyed data or vote records, or may have removed the only in-sync node.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use hastmon_core::config::Config;
+use hastmon_core::config::{Config, Program};
 use hastmon_core::health::ProbeKind;
+use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::types::Role;
 use hastmon_core::wire::operation::Operation;
 
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, ResourceId};
 use crate::kernel::probes::TargetBehaviour;
 use crate::kernel::scripts::ScriptProfile;
 
@@ -98,6 +99,10 @@ pub(crate) enum Fault {
     Hangup(HostId),
     /// SIGHUP after the configured `exec` and times were changed or restored.
     Reload(HostId),
+    /// SIGHUP after the database got this name and this line.
+    Redefine(HostId, ResourceId, Program),
+    /// `hastmonctl replica`.
+    Replica(HostId, ReplicaCommand),
     Store(HostId, StoreFault),
 }
 
@@ -113,6 +118,18 @@ pub(crate) enum StoreFault {
     Restore,
     /// The last backup replaces the data, and gets a new ID.
     Replace,
+    /// An operator promotes the copy without hastmon, writes to it and stops it.
+    RunByHand,
+    /// The data of another hastmon cluster replaces the copy.
+    OtherDatabase,
+    /// The data disk is missing, so the directory appears empty.
+    Unmount,
+    /// The data disk returns, and hides whatever was cloned into its mount point.
+    Mount,
+    /// The primary has removed the log that this copy needs next.
+    Gap,
+    /// Whether there is no room to keep discarded data.
+    Full(bool),
     /// Whether replication traffic to this host is dropped.
     Block(bool),
     /// Whether the clients of all hosts stop writing.
@@ -164,12 +181,17 @@ impl Fault {
             Self::FillStartSlots(_, is_crowded) => is_crowded.then_some("full start slots"),
             Self::ChangeTimes(_) => Some("timing changes"),
             Self::Reload(_) => Some("reloads"),
+            Self::Redefine(..) => Some("changed or renamed databases"),
+            Self::Replica(..) => Some("replica commands"),
+            Self::Store(_, StoreFault::RunByHand) => Some("copies run by hand"),
+            Self::Store(_, StoreFault::Gap) => Some("expired logs"),
+            Self::Store(_, StoreFault::Full(is_full)) => is_full.then_some("disks without room to keep data"),
             Self::Store(_, StoreFault::Crash) => Some("database crashes"),
-            Self::Store(_, StoreFault::LoseData) => Some("lost copies"),
+            Self::Store(_, StoreFault::LoseData | StoreFault::Unmount) => Some("lost copies"),
             Self::Store(_, StoreFault::Restore) => Some("restored copies"),
-            Self::Store(_, StoreFault::Replace) => Some("replaced copies"),
+            Self::Store(_, StoreFault::Replace | StoreFault::OtherDatabase) => Some("replaced copies"),
             Self::Store(_, StoreFault::Block(is_blocked)) => is_blocked.then_some("blocked replications"),
-            Self::Store(_, StoreFault::BackUp | StoreFault::Idle(_))
+            Self::Store(_, StoreFault::BackUp | StoreFault::Mount | StoreFault::Idle(_))
             | Self::Boot(_)
             | Self::StartDaemon(_)
             | Self::Thaw(_)

@@ -128,11 +128,17 @@ impl Files {
 pub(crate) const LATENESS: Duration = Duration::from_millis(1);
 
 impl Host {
-    pub(crate) fn new(name: String, config: Config, clock: Clock, script_profile: ScriptProfile) -> Self {
+    pub(crate) fn new(
+        name: String,
+        config: Config,
+        resources: usize,
+        clock: Clock,
+        script_profile: ScriptProfile,
+    ) -> Self {
         Self {
             name,
-            sites: vec![SiteState::default(); config.resources.len()],
-            disk: Disk { files: vec![Files::default(); config.resources.len()], ..Disk::default() },
+            sites: vec![SiteState::default(); resources],
+            disk: Disk { files: vec![Files::default(); resources], ..Disk::default() },
             config,
             clock,
             up: false,
@@ -155,6 +161,15 @@ impl Host {
 }
 
 impl Host {
+    /// The first resource of the configuration. It is not [`ResourceId::FIRST`] after a rename.
+    pub(crate) fn first_resource(&self) -> ResourceId {
+        ResourceId::of(&self.config.resources[0].name)
+    }
+
+    pub(crate) fn resource_names(&self) -> Vec<String> {
+        self.config.resources.iter().map(|resource| resource.name.clone()).collect()
+    }
+
     /// Counts down to a scheduled crash. Returns whether the daemon crashes before its next action.
     pub(crate) fn crashes(&mut self) -> bool {
         let Some((left, downtime)) = self.crash else { return false };

@@ -125,7 +125,7 @@ impl Kernel {
         // Without `kill`, a `stop` that does not end is outside the lease's guarantee.
         let is_stuck = call.hook == Hook::Stop
             && self.site_state((host, resource)).is_hung
-            && self.host(host).config.resources[resource.0].kill_timeout.is_some();
+            && self.host(host).config.resources[0].kill_timeout.is_some();
         let behaviour = if is_stuck { Behaviour::Hangs } else { behaviour };
         let id = ScriptId(self.new_id());
         let (hook, since) = (call.hook, self.now);
@@ -238,8 +238,12 @@ impl Kernel {
         if !runs {
             self.end_writes(host);
         }
-        let changed = self.site_state_mut(site);
-        (changed.runs, changed.is_hung) = (runs, false);
+        // A database is one server under all of its names.
+        let has_store = self.has_store(host);
+        for name in self.resources().filter(|name| *name == resource || has_store) {
+            let changed = self.site_state_mut((host, name));
+            (changed.runs, changed.is_hung) = (runs, false);
+        }
         let state = if runs { "RUNS" } else { "does not run" };
         self.log(host, "", || format!("{}==== the resource {state}: {why}", resource.prefix()));
         self.update_exclusions();

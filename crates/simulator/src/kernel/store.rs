@@ -1,16 +1,18 @@
 //! A simulated database that replicates like PostgreSQL. This file has the state of each host's server, and the effect
-//! of hooks and faults on it. It also checks that no promoted copy lacks an acknowledged write.
+//! of hooks and faults on it. [`losses`] checks that hastmon loses no write.
 //!
 //! [`helper`] moves a copy towards its daemon's goal, and [`stream`] carries the clients' writes to the standbys.
 
 mod helper;
 pub(crate) mod log;
+mod losses;
 mod stream;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_replica::{CopyId, Goal, Member};
+use hastmon_core::replication::CopyOrder;
+use hastmon_replica::{CopyId, Member, Origin, Refusal};
 
 use self::log::{Acknowledged, Log};
 use self::stream::Message;
@@ -19,7 +21,7 @@ use crate::kernel::faults::StoreFault;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{Kernel, SimEvent};
 
-/// The database of a cluster. It belongs to the first resource.
+/// The database of a cluster. It belongs to the only resource, under each of its names.
 #[derive(Debug, Default)]
 pub(crate) struct Database {
     /// The store of each data host. Empty if the resource does not replicate.
@@ -27,6 +29,14 @@ pub(crate) struct Database {
     /// The longest time between two steps of a store. All its other times are multiples of this.
     period: Duration,
     pub(crate) acknowledged: Acknowledged,
+    /// The writes that an asynchronous or forced promotion left behind. A rebuild must keep them.
+    given_up: Acknowledged,
+    /// The writes that were made without hastmon, or that a first start could not see. Only an operator discards them.
+    outside: Acknowledged,
+    /// Whether a first start may find existing writes.
+    pub(crate) has_first_starts: bool,
+    /// Whether hastmon destroys a copy by ending its server.
+    pub(crate) is_in_memory: bool,
     /// When the newest acknowledged write was made.
     pub(crate) last_write: Time,
     /// Whether clients have stopped writing.
@@ -46,8 +56,14 @@ pub(crate) struct Store {
     server: Server,
     /// The host that a standby connects to. It is in the server's configuration, and so survives restarts.
     upstream: Option<HostId>,
-    /// The goal, with the daemon that set it and its number there.
-    pub(crate) goal: Option<(Pid, u64, Goal)>,
+    /// The order of the helper process for each name of the resource, and the daemon that sent it.
+    pub(crate) orders: BTreeMap<ResourceId, (Pid, Box<CopyOrder>)>,
+    /// The gate's answer in the last step, if it refused.
+    pub(crate) refused: Option<Refusal>,
+    /// The copy on a disk that is not mounted.
+    unmounted: Option<Data>,
+    /// There is no room to keep discarded data.
+    is_full: bool,
     /// Replication traffic does not reach this host, although hastmon's does.
     is_blocked: bool,
 }
@@ -59,6 +75,13 @@ pub(crate) struct Data {
     /// The log from before a backup was restored, until the copy has all of it again. hastmon detects a restored copy
     /// only if it is behind a floor that the voters know, so the writes in between are outside the guarantee.
     pub(crate) before_restore: Option<Log>,
+    origin: Origin,
+    /// The primary no longer has the log that this copy needs next.
+    has_gap: bool,
+    /// An operator has asked to replace this copy.
+    pub(crate) is_unwanted: bool,
+    /// The copy was out of reach at some time since it last followed a primary, so a first start may have missed it.
+    was_hidden: bool,
 }
 
 #[derive(Debug, Default)]
@@ -104,17 +127,48 @@ impl Kernel {
     pub(crate) fn create_database(&mut self, hosts: &[HostId], period: Duration) {
         self.database.period = period;
         for host in hosts {
-            let data = (*host == hosts[0]).then(|| self.new_copy(Log::new()));
+            let data = (*host == hosts[0]).then(|| self.new_copy(Log::new(0), Origin::OutsidePrimary));
             self.database.stores.insert(*host, Store { data, ..Store::default() });
             self.events.add(self.now, SimEvent::Store(*host, StoreEvent::Tick));
         }
     }
 
-    fn new_copy(&mut self, log: Log) -> Data {
-        Data { id: CopyId(self.new_id()), log, before_restore: None }
+    /// Gives the hosts what years without hastmon leave: the production database on one, and on each other nothing, a
+    /// standby, a copy that was promoted for a test, or another database.
+    pub(crate) fn create_existing_copies(&mut self, hosts: &[HostId]) {
+        let (production, mut log) = (self.rng.pick(hosts), Log::new(0));
+        for &host in hosts.iter().filter(|host| **host != production) {
+            (0..self.rng.below(2)).for_each(|_| log.promote(self.new_id()));
+            (0..self.rng.below(20)).for_each(|_| log.append());
+            self.store(host).data = Some(self.new_copy(log.clone(), Origin::OutsideStandby));
+            let fault = self.rng.pick(&[
+                StoreFault::Crash,
+                StoreFault::LoseData,
+                StoreFault::RunByHand,
+                StoreFault::OtherDatabase,
+            ]);
+            self.apply_store_fault(host, fault);
+        }
+        (0..self.rng.below(20)).for_each(|_| log.append());
+        self.database.acknowledged.record(&log, log.tip().end.offset);
+        self.database.has_first_starts = true;
+        self.store(production).data = Some(self.new_copy(log, Origin::OutsidePrimary));
     }
 
-    fn store(&mut self, host: HostId) -> &mut Store {
+    fn new_copy(&mut self, log: Log, origin: Origin) -> Data {
+        let id = CopyId(self.new_id());
+        Data { id, log, before_restore: None, origin, has_gap: false, is_unwanted: false, was_hidden: false }
+    }
+
+    /// Promotes a copy and writes to it, without this cluster's knowledge.
+    fn write_outside(&mut self, mut data: Data, promotions: u64) -> Data {
+        (0..promotions).for_each(|_| data.log.promote(self.new_id()));
+        (0..=self.rng.below(50)).for_each(|_| data.log.append());
+        self.database.outside.record(&data.log, data.log.tip().end.offset);
+        data
+    }
+
+    pub(crate) fn store(&mut self, host: HostId) -> &mut Store {
         self.database.stores.get_mut(&host).expect("only data hosts use a store")
     }
 
@@ -144,34 +198,19 @@ impl Kernel {
 
     /// The effect of `start`. Returns whether the copy is writable afterwards.
     pub(crate) fn promote(&mut self, host: HostId) -> bool {
-        let (promotion, Database { stores, acknowledged, may_lose_writes, .. }) = (self.new_id(), &mut self.database);
-        let store = stores.get_mut(&host).unwrap();
-        let (Server::Standby { .. }, Some(data)) = (&store.server, &mut store.data) else {
-            return matches!(store.server, Server::Writable(_));
-        };
-        let was_complete = data.before_restore.take().is_some_and(|log| acknowledged.missing_from(&log).is_none());
-        let (missing, is_allowed) = (acknowledged.missing_from(&data.log), *may_lose_writes);
+        if !matches!(self.store(host), Store { server: Server::Standby { .. }, data: Some(_), .. }) {
+            return matches!(self.store(host).server, Server::Writable(_));
+        }
+        self.check_promotion(host);
+        let (promotion, store) = (self.new_id(), self.store(host));
+        let data = store.data.as_mut().unwrap();
         let end = data.log.tip().end;
-        acknowledged.accept_loss(&data.log);
         data.log.promote(promotion);
+        (data.origin, data.before_restore, data.has_gap) = (Origin::Cluster, None, false);
         (store.server, store.upstream) = (Server::Writable(Leader::default()), None);
         self.log(host, "store", || format!("is promoted at {end:?}"));
         self.count("promotions", 1);
-        match missing {
-            None => {}
-            Some(_) if is_allowed => self.count("asynchronous or forced promotions that lost writes", 1),
-            Some(_) if was_complete => self.count("undetected restored backups that lost writes", 1),
-            Some(write) => {
-                self.lose_write(format!("{host:?} is promoted at {end:?} without the acknowledged {write:?}"))
-            }
-        }
         true
-    }
-
-    fn lose_write(&mut self, what: String) {
-        self.trace.log(self.now, "!!!!", || what.clone());
-        self.exclusion.add_violation(self.now, what);
-        self.exclusion.has_lost_writes = true;
     }
 
     /// Ends a writable server, and leaves a standby alone.
@@ -193,16 +232,32 @@ impl Kernel {
             StoreFault::Restore => {
                 let Some(backup) = store.backup.clone() else { return };
                 let before = store.data.take().map(|data| data.before_restore.unwrap_or(data.log));
-                store.data = Some(Data { before_restore: before, ..backup });
+                store.data = Some(Data { before_restore: before, was_hidden: true, ..backup });
             }
             StoreFault::Replace => {
-                store.data = store.backup.clone().map(|backup| Data { id, before_restore: None, ..backup })
+                store.data =
+                    store.backup.clone().map(|backup| Data { id, before_restore: None, was_hidden: true, ..backup })
             }
+            StoreFault::RunByHand => {
+                let Some(data) = store.data.take() else { return };
+                self.store(host).data = Some(self.write_outside(Data { origin: Origin::OutsidePrimary, ..data }, 1));
+            }
+            StoreFault::OtherDatabase => {
+                let (data, promotions) = (self.new_copy(Log::new(id.0), Origin::Cluster), self.rng.below(10));
+                self.store(host).data = Some(self.write_outside(data, promotions));
+            }
+            StoreFault::Unmount if store.unmounted.is_none() => store.unmounted = store.data.take(),
+            StoreFault::Mount if store.unmounted.is_some() => {
+                store.data = store.unmounted.take().map(|data| Data { was_hidden: true, ..data })
+            }
+            StoreFault::Unmount | StoreFault::Mount => return,
+            StoreFault::Gap => return store.data.iter_mut().for_each(|data| data.has_gap = true),
+            StoreFault::Full(is_full) => return store.is_full = is_full,
             StoreFault::BackUp => return store.backup.clone_from(&store.data),
             StoreFault::Block(is_blocked) => return store.is_blocked = is_blocked,
             StoreFault::Idle(is_idle) => return self.database.is_idle = is_idle,
         }
-        store.server = Server::Down;
+        self.store(host).server = Server::Down;
         self.crash_service((host, ResourceId::FIRST));
     }
 

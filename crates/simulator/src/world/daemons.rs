@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hastmon_core::lease::in_sync::voter::InSyncVoter;
 use hastmon_core::resource::recovery::{LeftoverResource, RecoveredState};
 use hastmon_core::wire::request::Request;
 use hastmon_core::worker::{Input, WaitingWorker};
@@ -21,9 +22,22 @@ impl World {
         let Some(found) = self.kernel.host_mut(host).recovered.take() else { return };
         let (pid, found) =
             (Pid(self.kernel.new_id()), RecoveredState { pauses: self.kernel.pauses_found(host), ..found });
+        self.retire_sets(host);
         let daemon = DaemonProcess::start(&mut self.kernel, pid, host, found);
         self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
         self.deliver(pid, ProcessEvent::Started);
+    }
+
+    /// Retires the in-sync set of a name that left the configuration while no daemon was running.
+    fn retire_sets(&mut self, host: HostId) {
+        let configured = self.kernel.host(host).first_resource();
+        for name in self.kernel.resources().filter(|name| *name != configured) {
+            if let Some(record) = &mut self.kernel.host_mut(host).disk.files[name.0].record {
+                let mut voter = InSyncVoter::new(record.in_sync.take());
+                voter.retire();
+                record.in_sync = voter.newest().cloned();
+            }
+        }
     }
 
     /// The first step of a daemon's startup: finds running workers and saved state. Does nothing if no daemon can start

@@ -2,13 +2,14 @@
 
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
+use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::Request;
 
 use super::{Process, World};
 use crate::kernel::ProcessEvent;
 use crate::kernel::faults::{Fault, FreezeTarget, StoreFault};
-use crate::kernel::host::{Files, LATENESS, RESOURCE};
+use crate::kernel::host::{Files, LATENESS};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
@@ -71,12 +72,14 @@ impl World {
             Fault::SetRole(..)
             | Fault::Operate(..)
             | Fault::Force(_)
+            | Fault::Replica(..)
             | Fault::PauseResource(..)
             | Fault::ResumeResource(_)
             | Fault::Switchover(..) => self.send_command(fault),
             Fault::Hangup(_)
             | Fault::FillStartSlots(..)
             | Fault::ChangeTimes(_)
+            | Fault::Redefine(..)
             | Fault::Voters(..)
             | Fault::TryVoters(..)
             | Fault::Reload(_) => self.change_config(fault),
@@ -87,30 +90,37 @@ impl World {
     fn send_command(&mut self, fault: Fault) {
         match fault {
             Fault::SetRole(host, role) => {
-                let resources = self.kernel.resources().map(|resource| resource.name()).collect();
+                let resources = self.kernel.host(host).resource_names();
                 self.notify_daemon(host, ProcessEvent::Control(Request::SetRole { role, resources, force: false }));
             }
             Fault::Operate(host, operation) => {
-                let resources = self.kernel.resources().map(|resource| resource.name()).collect();
+                let resources = self.kernel.host(host).resource_names();
                 let request = Request::Operate { resources, operation, by: "operator".to_string() };
                 self.notify_daemon(host, ProcessEvent::Control(request));
             }
+            Fault::Replica(host, command) => {
+                let resource = self.kernel.host(host).first_resource().name();
+                let copy = self.kernel.store(host).data.iter_mut();
+                copy.for_each(|data| data.is_unwanted |= command == ReplicaCommand::Rebuild);
+                self.notify_daemon(host, ProcessEvent::Control(Request::Replica { resource, command }));
+            }
             Fault::Force(host) => {
-                let resources = vec![RESOURCE.to_string()];
+                self.kernel.give_up_outside_writes();
+                let resources = vec![self.kernel.host(host).first_resource().name()];
                 let request = Request::SetRole { role: Role::Primary, resources, force: true };
                 self.notify_daemon(host, ProcessEvent::Control(request));
             }
             Fault::PauseResource(host, span) => {
-                let (resources, by) = (vec![RESOURCE.to_string()], "operator".to_string());
+                let (resources, by) = (vec![self.kernel.host(host).first_resource().name()], "operator".to_string());
                 self.notify_daemon(host, ProcessEvent::Control(Request::Pause { resources, by, span }));
             }
             Fault::ResumeResource(host) => {
-                let resources = vec![RESOURCE.to_string()];
+                let resources = vec![self.kernel.host(host).first_resource().name()];
                 self.notify_daemon(host, ProcessEvent::Control(Request::Resume { resources }));
             }
             Fault::Switchover(host, to) => {
                 let to = to.map(|to| self.kernel.host(to).name.clone());
-                let request = Request::Switchover { resource: RESOURCE.to_string(), to };
+                let request = Request::Switchover { resource: self.kernel.host(host).first_resource().name(), to };
                 self.notify_daemon(host, ProcessEvent::Control(request));
             }
             _ => {}
@@ -132,6 +142,12 @@ impl World {
             }
             Fault::Voters(host, version, config) | Fault::TryVoters(host, version, config) => {
                 self.kernel.host_mut(host).change_voters(version, &config);
+                self.notify_daemon(host, ProcessEvent::Hangup);
+            }
+            Fault::Redefine(host, name, program) => {
+                self.kernel.database.has_first_starts |= name != ResourceId::FIRST;
+                let resource = &mut self.kernel.host_mut(host).config.resources[0];
+                (resource.name, resource.exec) = (name.name(), program);
                 self.notify_daemon(host, ProcessEvent::Hangup);
             }
             Fault::Reload(host) => {

@@ -16,12 +16,12 @@ impl World {
         self.try_until(limit, |world| world.kernel.database.last_write > since)
     }
 
-    fn data(&self, host: HostId) -> Option<&Data> {
+    pub(crate) fn data(&self, host: HostId) -> Option<&Data> {
         self.kernel.database.stores.get(&host)?.data.as_ref()
     }
 
     fn recorded_set(&self, host: HostId) -> Option<&InSyncSet> {
-        let files = &self.kernel.host(host).disk.files[0];
+        let files = &self.kernel.host(host).disk.files[self.kernel.host(host).first_resource().0];
         files.record.as_ref().filter(|_| !files.is_damaged)?.in_sync.as_ref()
     }
 
@@ -59,7 +59,10 @@ impl World {
         informed.len() > voters.len() / 2 && informed.iter().any(is_well)
     }
 
+    /// The copy that an operator would keep: the longest one, if possible among those with all acknowledged writes.
     pub(crate) fn most_advanced_copy(&self, hosts: &[HostId]) -> Option<HostId> {
-        hosts.iter().filter_map(|host| Some((self.data(*host)?.log.tip().end, *host))).max().map(|(_, host)| host)
+        let rank =
+            |data: &Data| (self.kernel.database.acknowledged.missing_from(&data.log).is_none(), data.log.tip().end);
+        hosts.iter().filter_map(|host| Some((rank(self.data(*host)?), *host))).max().map(|(_, host)| host)
     }
 }

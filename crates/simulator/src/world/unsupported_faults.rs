@@ -72,7 +72,11 @@ impl World {
             }
             _ => return false,
         };
-        let busy = self.kernel.site_state((host, resource)).runs || self.kernel.is_starting((host, resource));
+        let site = self.kernel.site_state((host, resource));
+        let is_unused_name = site.lock.is_none()
+            && site.state_file.is_none()
+            && !self.kernel.host(host).resource_names().contains(&resource.name());
+        let busy = (site.runs && !is_unused_name) || self.kernel.is_starting((host, resource));
         let daemon =
             self.daemon_of(host).is_some_and(|pid| able(&pid)) && self.kernel.host(host).restart_after.is_none();
         let worker = self.workers(host).any(|worker| worker.resource == resource && able(&worker.pid));

@@ -1,13 +1,17 @@
 //! The helper process of a copy: implements [`hastmon_replica::Replica::step`] for the simulated database. It ends with
-//! its daemon.
+//! its daemon, and asks the real gate before it destroys data.
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Goal, LeaderReport, Member, Rebuild, Report, Upstream};
+use hastmon_core::replication::CopyOrder;
+use hastmon_replica::{
+    Act, Ancestry, Approval, CopyState, Evidence, Facts, Goal, LeaderReport, Member, Origin, Rebuild, Relation, Report,
+    Upstream, authorize,
+};
 
-use super::{Server, Store, StoreEvent};
+use super::{Data, Server, Store, StoreEvent};
 use crate::event_queue::Time;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
 /// A server starts within this many periods.
@@ -23,10 +27,31 @@ const FLOOR_LAG: u64 = 20;
 /// How long a goal takes to reach the helper.
 const GOAL_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
+fn ancestry(data: &Data) -> Ancestry {
+    Ancestry { branches: data.log.branches(), origin: data.origin, checksum: None }
+}
+
+fn rebuild_facts(store: &Store, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) -> Facts {
+    let facts = Facts { has_left_set: rebuild != Rebuild::Forbidden, has_room: !store.is_full, ..Facts::default() };
+    let Some(data) = &store.data else { return Facts { is_empty: true, ..facts } };
+    let end = data.log.tip().end;
+    let relation = match primary.database == Some(data.log.database().to_string()) {
+        true => ancestry(data).compare(end.offset, &evidence.primary, u64::MAX),
+        false => Relation::Unrelated,
+    };
+    Facts {
+        relation,
+        origin: data.origin,
+        position: Some(end),
+        is_ordered: rebuild == Rebuild::Replace(data.id),
+        ..facts
+    }
+}
+
 impl Kernel {
-    pub(crate) fn set_copy_goal(&mut self, host: HostId, daemon: Pid, id: u64, goal: Goal) {
-        self.log(host, "store", || format!("goal {id}: {goal:?}"));
-        self.store(host).goal = Some((daemon, id, goal));
+    pub(crate) fn set_copy_goal(&mut self, host: HostId, daemon: Pid, order: Box<CopyOrder>) {
+        self.log(host, "store", || format!("goal {}: {:?}, {:?}", order.id, order.goal, order.evidence.coverage));
+        self.store(host).orders.insert(ResourceId::of(&order.settings.name), (daemon, order));
         let at = self.now + self.rng.between(GOAL_DELAY);
         self.events.add(at, SimEvent::Store(host, StoreEvent::NewGoal));
     }
@@ -37,17 +62,52 @@ impl Kernel {
         if matches!(store.server, Server::Starting { until } if now >= until) {
             store.server = Server::Standby { heard: None, has_diverged: false };
         }
-        let Some((daemon, id, goal)) = store.goal.take().filter(|goal| Some(goal.0) == running) else { return };
-        match (&goal, &store.server) {
+        let mut orders = std::mem::take(&mut store.orders);
+        orders.retain(|_, (daemon, _)| Some(*daemon) == running);
+        for (resource, (daemon, order)) in &orders {
+            self.carry_out(host, order);
+            let report = self.report(host, &order.goal);
+            self.deliver_now(*daemon, ProcessEvent::CopyReport(*resource, order.id, Box::new(report)));
+        }
+        self.store(host).orders = orders;
+    }
+
+    /// Ends a helper process after its last order.
+    pub(crate) fn end_helper(&mut self, host: HostId, resource: ResourceId) {
+        if let Some((_, order)) = self.store(host).orders.remove(&resource) {
+            self.carry_out(host, &order);
+        }
+    }
+
+    fn carry_out(&mut self, host: HostId, order: &CopyOrder) {
+        self.store(host).refused = None;
+        match (&order.goal, &self.store(host).server) {
             (Goal::Lead { wait_for: Some(members), .. }, _) => self.wait_for(host, members),
             (Goal::Observe | Goal::Lead { .. }, _) | (_, Server::Writable(_)) => {}
-            (Goal::Stop, _) => store.server = Server::Down,
+            (Goal::Stop, _) => self.end_server(host, &order.evidence),
             (Goal::Standby, _) => self.start_standby(host),
-            (Goal::Follow { primary, rebuild }, _) => self.follow(host, primary, *rebuild),
+            (Goal::Follow { primary, rebuild }, _) => self.follow(host, primary, *rebuild, &order.evidence),
         }
-        let report = self.report(host, &goal);
-        self.deliver_now(daemon, ProcessEvent::CopyReport(id, Box::new(report)));
-        self.store(host).goal = Some((daemon, id, goal));
+    }
+
+    fn ask_gate(&mut self, host: HostId, act: Act, facts: &Facts, evidence: &Evidence) -> Option<Approval> {
+        let answer = authorize(act, facts, evidence);
+        self.store(host).refused = answer.err();
+        answer.ok()
+    }
+
+    fn end_server(&mut self, host: HostId, evidence: &Evidence) {
+        let unsaved = self.store(host).data.as_ref().map(|data| data.origin).filter(|_| self.database.is_in_memory);
+        let facts = Facts { is_empty: unsaved.is_none(), origin: unsaved.unwrap_or_default(), ..Facts::default() };
+        if self.ask_gate(host, Act::EndServer, &facts, evidence).is_none() {
+            return;
+        }
+        self.store(host).server = Server::Down;
+        if unsaved.is_some() {
+            let primary = self.database.stores.values().find(|store| matches!(store.server, Server::Writable(_)));
+            let log = primary.and_then(|store| Some(store.data.as_ref()?.log.clone()));
+            self.discard(host, log.as_ref(), false);
+        }
     }
 
     fn within(&mut self, periods: u32) -> Time {
@@ -72,11 +132,13 @@ impl Kernel {
         }
     }
 
-    fn follow(&mut self, host: HostId, primary: &Upstream, rebuild: Rebuild) {
+    fn follow(&mut self, host: HostId, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) {
         let from = HostId::of_address(primary.hosts[0].parse().unwrap());
         assert_eq!(self.host(from).name, primary.member.node);
         let (now, until) = (self.now, self.within(REBUILD_PERIODS));
-        let has_source = matches!(self.store(from).server, Server::Writable(_))
+        let is_named =
+            |data: &Data| (data.id, data.log.tip().end.generation) == (primary.member.copy, primary.generation);
+        let has_source = matches!(self.store(from), Store { server: Server::Writable(_), data: Some(data), .. } if is_named(data))
             && self.reaches_store(from, host)
             && self.reaches_store(host, from);
         let store = self.store(host);
@@ -91,14 +153,19 @@ impl Kernel {
             Server::Rebuilding { .. } => {
                 store.server = Server::Down;
                 let log = self.store(from).data.as_ref().unwrap().log.clone();
-                let data = self.new_copy(log);
+                let data = self.new_copy(log, Origin::Cluster);
                 self.log(host, "store", || format!("is rebuilt as {:?} at {:?}", data.id, data.log.tip().end));
                 self.store(host).data = Some(data);
                 self.count("rewinds and clones", 1);
             }
-            _ if needs_rebuild && has_source && rebuild != Rebuild::Forbidden => {
-                (store.data, store.server) = (None, Server::Rebuilding { until });
-                self.log(host, "store", || "discards its copy for a rebuild".to_string());
+            _ if needs_rebuild && has_source => {
+                let facts = rebuild_facts(store, primary, rebuild, evidence);
+                if let Some(approval) = self.ask_gate(host, Act::Clone, &facts, evidence) {
+                    self.log(host, "store", || format!("discards its copy: {approval:?}, {facts:?}"));
+                    let source = self.store(from).data.as_ref().map(|data| data.log.clone());
+                    self.discard(host, source.as_ref(), approval.keeps);
+                    self.store(host).server = Server::Rebuilding { until };
+                }
             }
             _ => {}
         }
@@ -126,7 +193,16 @@ impl Kernel {
         let (store, state) = (&self.database.stores[&host], self.copy_state(host));
         let Some(data) = &store.data else { return Report { state, ..Report::default() } };
         let (copy, position) = (Some(data.id), data.log.tip().end);
-        let report = Report { state, copy, position: Some(position), ..Report::default() };
+        let (database, ancestry) = (Some(data.log.database().to_string()), ancestry(data));
+        let report = Report {
+            state,
+            copy,
+            database,
+            ancestry,
+            refused: store.refused,
+            position: Some(position),
+            ..Report::default()
+        };
         let Server::Writable(leader) = &store.server else { return report };
         let wanted = if let Goal::Lead { wait_for, .. } = goal { wait_for.as_ref() } else { None };
         let waits_since = leader.wait_for.as_ref().filter(|(members, _)| Some(members) == wanted).map(|(_, at)| *at);

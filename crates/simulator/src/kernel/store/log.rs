@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hastmon_replica::Position;
+use hastmon_replica::{Branch, MAX_BRANCHES, Position};
 
 /// The writes that one promotion added to a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,8 +18,22 @@ pub(crate) struct Log(Vec<Segment>);
 
 impl Log {
     /// The log of a database that was just created.
-    pub(crate) fn new() -> Self {
-        Self(vec![Segment { promotion: 0, end: Position { generation: 1, offset: 1 } }])
+    pub(crate) fn new(database: u64) -> Self {
+        Self(vec![Segment { promotion: database, end: Position { generation: 1, offset: 1 } }])
+    }
+
+    pub(crate) fn database(&self) -> u64 {
+        self.0[0].promotion
+    }
+
+    /// Each segment, with the offset at which the one before it ends.
+    fn segments(&self) -> impl Iterator<Item = (u64, &Segment)> {
+        std::iter::once(0).chain(self.0.iter().map(|segment| segment.end.offset)).zip(&self.0)
+    }
+
+    pub(crate) fn branches(&self) -> Vec<Branch> {
+        let recent = self.segments().skip(self.0.len().saturating_sub(MAX_BRANCHES));
+        recent.map(|(begin, of)| Branch { generation: of.end.generation, begin, id: Some(of.promotion) }).collect()
     }
 
     pub(crate) fn tip(&self) -> Segment {
@@ -58,15 +72,27 @@ impl Acknowledged {
         self.0.values().find(|write| !log.has(**write)).map(|write| write.end)
     }
 
-    /// Gives up the writes that `log` lacks, so that one loss is reported once.
-    pub(crate) fn accept_loss(&mut self, log: &Log) {
-        self.0.retain(|_, write| log.has(*write));
+    /// An acknowledged write that `log` has and `other` lacks.
+    pub(crate) fn only_in(&self, log: &Log, other: Option<&Log>) -> Option<Position> {
+        log.segments().find_map(|(begin, own)| {
+            let write = Segment { end: self.0.get(&own.promotion)?.end.min(own.end), ..*own };
+            (write.end.offset > begin + 1 && !other.is_some_and(|other| other.has(write))).then_some(write.end)
+        })
+    }
+
+    /// Removes and returns the writes that `log` lacks, so that one loss is reported once.
+    pub(crate) fn take_missing(&mut self, log: &Log) -> Self {
+        Self(self.0.extract_if(.., |_, write| !log.has(*write)).collect())
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.0.extend(other.0);
     }
 }
 
 #[test]
 fn longer_log_of_another_promotion_lacks_the_acknowledged_write() {
-    let (mut first, mut second, mut acknowledged) = (Log::new(), Log::new(), Acknowledged::default());
+    let (mut first, mut second, mut acknowledged) = (Log::new(0), Log::new(0), Acknowledged::default());
     first.promote(1);
     first.append();
     acknowledged.record(&first, 3);

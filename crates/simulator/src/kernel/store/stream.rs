@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use hastmon_replica::CopyId;
+use hastmon_replica::{CopyId, Origin};
 
 use super::log::{Log, Segment};
 use super::{Leader, Server, Store, StoreEvent};
@@ -96,10 +96,10 @@ impl Kernel {
             }
             (Server::Standby { heard, has_diverged }, Message::Log(log)) if *upstream == Some(from) => {
                 let is_new = !data.log.has(log.tip());
-                (*heard, *has_diverged) = (Some(now), is_new && !log.has(data.log.tip()));
+                (*heard, *has_diverged) = (Some(now), is_new && (data.has_gap || !log.has(data.log.tip())));
                 if is_new && !*has_diverged {
                     data.before_restore.take_if(|before| log.tip().end >= before.tip().end);
-                    data.log = log;
+                    (data.log, data.origin, data.was_hidden) = (log, Origin::Cluster, false);
                     self.report_flushed(host, false);
                 }
             }
