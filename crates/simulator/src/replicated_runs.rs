@@ -85,7 +85,7 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
             world.kernel.count("runs that destroyed all copies", 1);
             return Ok(None);
         };
-        force(world, best, limit)?;
+        force(world, best, &voters, limit)?;
     }
     if may_conflict {
         world.run_for(beat * FAILOVER_BEATS);
@@ -107,8 +107,11 @@ fn check_lag(world: &mut World, generator: &mut FaultGenerator) -> Result<(), St
     let beat = generator.cluster.heartbeat;
     let primary = *world.kernel.exclusion.running().first().ok_or("a healthy primary has stopped")?;
     let offset = |world: &World, host| world.data(host).map_or(0, |data| data.log.tip().end.offset);
-    generator.voters.iter().for_each(|host| world.apply(Fault::Store(*host, StoreFault::Block(true))));
-    world.run_for(generator.rng.between((Duration::ZERO, beat * 10)));
+    for host in &generator.voters {
+        let at = world.now() + generator.rng.between((Duration::ZERO, beat * 8));
+        world.at(at, Fault::Store(*host, StoreFault::Block(true)));
+    }
+    world.run_for(beat * 5);
     let promised = offset(world, primary).saturating_sub(MAX_LAG);
     world.run_for(beat * 3);
     world.kernel.fences.reboot_after = None;
@@ -128,9 +131,13 @@ fn has_lost_state(world: &World) -> bool {
 }
 
 /// The manual's way out when no in-sync copy is left.
-fn force(world: &mut World, host: HostId, limit: Duration) -> Result<(), String> {
+fn force(world: &mut World, host: HostId, voters: &[HostId], limit: Duration) -> Result<(), String> {
     let before = std::mem::replace(&mut world.kernel.database.may_lose_writes, true);
     world.apply(Fault::Force(host));
+    if world.await_write(limit).is_none() {
+        // `replication strict` needs a second copy.
+        decide_conflicts(world, voters);
+    }
     world.await_write(limit).ok_or("writes do not resume on a forced primary")?;
     world.kernel.database.may_lose_writes = before;
     Ok(())

@@ -226,12 +226,19 @@ impl Kernel {
         }
         let id = CopyId(self.new_id());
         let store = self.store(host);
+        // The copy may be lost before its backup is restored.
+        if let Some((backup, data)) =
+            store.backup.as_mut().zip(store.data.as_ref()).filter(|(backup, data)| backup.id == data.id)
+        {
+            backup.before_restore = Some(data.before_restore.as_ref().unwrap_or(&data.log).clone());
+        }
         match fault {
             StoreFault::Crash => {}
             StoreFault::LoseData => store.data = None,
             StoreFault::Restore => {
                 let Some(backup) = store.backup.clone() else { return };
-                let before = store.data.take().map(|data| data.before_restore.unwrap_or(data.log));
+                let before = store.data.take().filter(|data| data.log.database() == backup.log.database());
+                let before = before.map(|data| data.before_restore.unwrap_or(data.log)).or(backup.before_restore);
                 store.data = Some(Data { before_restore: before, was_hidden: true, ..backup });
             }
             StoreFault::Replace => {
