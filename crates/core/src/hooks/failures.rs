@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn public_form_names_the_part_without_its_arguments_and_output() {
         for (line, name) in [
-            ("address 192.0.2.1/24", "address 192.0.2.1/24"),
+            ("address 192.0.2.9/24", "address 192.0.2.9/24"),
             ("unit web", "unit web"),
             ("filesystem /dev/hunter2 /srv ext4 pin=hunter2", "filesystem /srv"),
             ("ocf heartbeat:x pin=hunter2", "ocf heartbeat:x"),
