@@ -56,6 +56,8 @@ pub(crate) struct CopyFacts {
     pub(crate) bar: Option<String>,
     /// Why `start` must wait.
     pub(crate) wait: Option<String>,
+    /// A switchover must wait for a checkpoint of the writable copy.
+    pub(crate) needs_checkpoint: bool,
 }
 
 /// The inputs of the test that come from the resource's script in the current role.

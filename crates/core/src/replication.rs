@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-pub use hastmon_replica::{CopyId, CopyState, Evidence, Goal, Kept, Member, Position, Report};
+pub use hastmon_replica::{CopyId, CopyState, DiskFault, Evidence, Goal, Kept, Member, Position, Report};
 
 use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
@@ -66,6 +66,10 @@ impl ReplicaStatus {
         self.report.as_ref()?.copy
     }
 
+    pub(crate) fn disk(&self) -> Option<DiskFault> {
+        self.report.as_ref()?.disk
+    }
+
     pub(crate) fn position(&self) -> Option<Position> {
         self.report.as_ref()?.position
     }
@@ -108,6 +112,8 @@ pub struct CopyDetail {
     pub needs_operator: bool,
     /// The discarded data that the node keeps.
     pub kept: Vec<Kept>,
+    /// The fault of the copy's disks.
+    pub disk: Option<DiskFault>,
 }
 
 /// The replication of a resource, as shown to the operator.

@@ -62,6 +62,9 @@ pub struct Evidence {
     pub has_spare: bool,
     /// The refused act that an operator has confirmed since.
     pub confirmed: Option<Act>,
+    /// A switchover waits until the writable copy reports that it needs no checkpoint.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub wants_checkpoint: bool,
 }
 
 /// The facts about the copy that an act would change. The default of each is the one that refuses.

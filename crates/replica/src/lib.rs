@@ -19,6 +19,7 @@
 extern crate alloc;
 
 mod ancestry;
+mod disk;
 mod gate;
 pub mod mutations;
 mod position;
@@ -30,6 +31,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
+pub use disk::DiskFault;
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Refusal, authorize};
 pub use position::Position;
 
@@ -218,6 +220,15 @@ pub struct Report {
     /// Set for as long as the gate keeps the copy from its goal. `detail` then has [`Refusal::explain`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub refused: Option<Refusal>,
+    /// The worst fault of the copy's disks. It is current even if the rest of the report is repeated.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub disk: Option<DiskFault>,
+    /// The bytes that a standby has received and not replayed, if they would noticeably delay its promotion.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backlog: Option<u64>,
+    /// A writable copy would stop sooner after a checkpoint. See [`Evidence::wants_checkpoint`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub needs_checkpoint: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -67,6 +67,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
+            disk: report.and_then(|report| report.disk),
             lag: status.and_then(|status| status.lag),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
@@ -116,6 +117,10 @@ fn is_strict(supervisor: &Supervisor) -> bool {
 
 pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let Some(ReplicationDetail { copies, .. }) = &detail.replication else { return Vec::new() };
+    let unwritable = copies.iter().filter(|copy| detail.runs_on.as_ref() == Some(&copy.node)).filter_map(|copy| {
+        let fault = copy.disk.filter(|fault| fault.is_failure())?;
+        Some(StatusProblem::new(true, public!("the primary {} cannot write: {fault}", copy.node)))
+    });
     let failed =
         copies.iter().filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
             let why = copy.detail.as_deref().unwrap_or("no reason is known");
@@ -144,7 +149,8 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
         (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
     };
-    failed
+    unwritable
+        .chain(failed)
         .chain(degraded)
         .chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text))))
         .collect()

@@ -191,7 +191,8 @@ impl Replicas {
             },
             _ => earlier.unwrap_or_default(),
         };
-        Evidence { has_spare, confirmed, ..of_primary }
+        let wants_checkpoint = facts.machine.is_some_and(crate::role::RoleMachine::wants_checkpoint);
+        Evidence { has_spare, confirmed, wants_checkpoint, ..of_primary }
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.

@@ -1,9 +1,12 @@
 //! Switchover: a primary hands the resource over, or a secondary requests it. The primary shuts down only for a node
 //! that has just confirmed that it is ready.
 
+mod preparation;
+
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use self::preparation::Preparation;
 use super::action::Action;
 use super::shared::ShutdownMode;
 use super::{RoleMachine, RoleState};
@@ -24,6 +27,7 @@ pub(super) struct Handover {
     reply_deadline: Instant,
     /// A target that has only just got its role must know by this time whether the resource runs there.
     status_deadline: Instant,
+    preparation: Preparation,
 }
 
 impl RoleMachine {
@@ -53,7 +57,14 @@ impl RoleMachine {
             return self.base.act(Action::RefuseHandover(why));
         }
         quorum.beat_all(now, &mut self.base);
-        self.handover = Some(Handover { to, reply_deadline, status_deadline: now + self.base.resource.status_timeout });
+        let status_deadline = now + self.base.resource.status_timeout;
+        let preparation = Preparation::new(now, self.base.resource.longest_stop());
+        self.handover = Some(Handover { to, reply_deadline, status_deadline, preparation });
+    }
+
+    /// Whether a handover waits for a checkpoint of this node's data.
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.preparation.wants_checkpoint)
     }
 
     /// When a pending switchover may begin. It waits for the first replies to a new role machine, and for a connection
@@ -141,7 +152,17 @@ impl RoleMachine {
                 handover.reply_deadline = reply_deadline;
                 return quorum.beat_soon(now, &self.base);
             }
-            true => quorum.why_not_ready(to),
+            true => {
+                let target = quorum.reply_of(to).and_then(|reply| reply.readiness.replica.as_ref()?.report.as_ref());
+                let prepare = || handover.preparation.step(now, (to, target), self.base.host.copy.needs_checkpoint);
+                let is_prepared = quorum.why_not_ready(to).map_or_else(prepare, Err);
+                if is_prepared == Ok(false) {
+                    quorum.beat_soon(now, &self.base);
+                    handover.reply_deadline = reply_deadline;
+                    return;
+                }
+                is_prepared.err()
+            }
             false if now < handover.reply_deadline => return,
             false if quorum.is_connected(to) => Some(format!(
                 "{to} does not answer: nothing was stopped for it. If it is up, try again in a few seconds"

@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::{Ancestry, Branch, Coverage, Kept, MAX_BRANCHES, Origin};
+use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES, Origin};
 
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
@@ -70,6 +70,8 @@ fn with_report(list: List, report: &Report) -> List {
     with_kept(with_ancestry(list, &report.ancestry), "copy_kept", &report.kept)
         .with_str("copy_state", report.state.as_str())
         .with_some(report.detail.as_ref(), |list, text| list.with_str("copy_detail", text))
+        .with_some(report.disk, |list, fault| list.with_str("copy_disk", fault.as_str()))
+        .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
         .with_some(report.port, |list, port| list.with_u64("copy_port", port.into()))
@@ -88,6 +90,8 @@ fn report(list: &List) -> Option<Report> {
         position: position.map(|(generation, offset)| Position { generation, offset }),
         port: list.u64("copy_port").and_then(|port| port.try_into().ok()),
         ancestry: ancestry(list),
+        disk: list.str("copy_disk").and_then(DiskFault::from_name),
+        backlog: list.u64("copy_backlog"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })
@@ -191,6 +195,7 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
             .with_flag(&name("in_sync"), copy.is_in_sync)
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
             .with_some(copy.detail.as_ref(), |list, text| list.with_str(&name("detail"), text))
+            .with_some(copy.disk, |list, fault| list.with_str(&name("disk"), fault.as_str()))
             .with_some(copy.lag, |list, lag| list.with_u64(&name("lag"), lag))
             .with_some(copy.missing_for, |list, span| list.with_u64(&name("missing_ms"), millis(span)))
     })
@@ -206,6 +211,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             is_in_sync: fields.flag(&name("in_sync")),
             needs_operator: fields.flag(&name("refused")),
             kept: kept(fields, &name("kept")),
+            disk: fields.str(&name("disk")).and_then(DiskFault::from_name),
             lag: fields.u64(&name("lag")),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })

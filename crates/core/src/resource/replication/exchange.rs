@@ -51,7 +51,7 @@ impl Replicas {
         (status.lag, status.removed) = (None, Vec::new());
         status.set.iter_mut().for_each(|set| set.floor = 0);
         if let Some(report) = &mut status.report {
-            (report.detail, report.kept, report.ancestry.checksum) = Default::default();
+            (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
             report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
         }
         core::mem::replace(&mut self.announced, status) != self.announced

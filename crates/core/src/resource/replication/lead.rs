@@ -12,7 +12,7 @@ use crate::event::Event;
 use crate::hooks::Hook;
 use crate::lease::in_sync::holder::InSyncHolder;
 use crate::lease::in_sync::{InSyncSet, Veto};
-use crate::replication::{CopyId, CopyState, Goal, Member, Report};
+use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
 use crate::resource::Context;
 use crate::time::{Duration, Instant};
 use crate::types::State;
@@ -55,7 +55,7 @@ impl Lead {
 pub(in crate::resource) enum LeadStep {
     /// This node's voter must adopt this set: a proposal, or the present version with a higher floor.
     Learn(InSyncSet),
-    /// The writable server has died or hangs.
+    /// The writable server has died, hangs or cannot write.
     CopyFailed(Report),
 }
 
@@ -87,6 +87,14 @@ impl Replicas {
             self.order_goal(cx, facts, goal);
         }
         self.commit_set(cx, facts);
+        if self.has_failed_disk() && self.lead.as_ref()?.was_writable {
+            if self.has_standby_with_sound_disk(facts) && !facts.is_paused && !facts.runs_by_force {
+                self.lead = None;
+                return self.report().cloned().map(LeadStep::CopyFailed);
+            }
+            // A restart would not help, and the server continues when its disk does.
+            self.report().filter(|report| report.disk != Some(DiskFault::Hung))?;
+        }
         let report = self.current_report()?.clone();
         let has_gone_back = self.has_gone_back(facts, &report);
         let lead = self.lead.as_mut()?;

@@ -7,7 +7,7 @@ use hastmon_replica::LeaderReport;
 
 use super::{Facts, Replicas};
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyId, CopyState, Member, Report};
+use crate::replication::{CopyId, CopyState, DiskFault, Member, Report};
 use crate::time::{Duration, Instant};
 
 /// A member has this long to connect to a new primary.
@@ -16,6 +16,8 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 const RECONNECT_TIME: Duration = Duration::from_millis(300);
 /// A connected member that is behind and stores nothing for this long counts as lost. Its disk may hang.
 const STALL_TIME: Duration = Duration::from_secs(10);
+/// A member has this long to reply once the primary's own disk works again.
+const RESUME_TIME: Duration = Duration::from_secs(1);
 
 /// The primary's observations of its replicas over time.
 #[derive(Debug, Default)]
@@ -106,10 +108,13 @@ impl Replicas {
         wanted: &mut Vec<Member>,
     ) -> Option<()> {
         let is_strict = facts.is_strict();
-        let outsiders = self.streaming_outsiders(facts, set);
+        let (outsiders, excused) = (self.streaming_outsiders(facts, set), self.excused_copies(facts));
         let lead = self.lead.as_mut()?;
         let (holder, followers) = (&mut lead.holder, &mut lead.followers);
         followers.observe(facts.now, own, report, wanted);
+        for (_, deadline) in followers.missing.iter_mut().filter(|(copy, _)| excused.contains(copy)) {
+            *deadline = (*deadline).max(facts.now + RESUME_TIME);
+        }
         wanted.extend(outsiders.iter().filter(|member| holder.has_caught_up(member, report)).cloned());
         // With `replication strict`, writes wait anyway. The last replica stays, so that it can still take over.
         if !is_strict || !wanted.iter().all(|member| followers.is_lost(facts.now, member)) {
@@ -123,6 +128,15 @@ impl Replicas {
         let joining = outsiders.into_iter().filter(is_close).collect();
         holder.set_joining(joining);
         Some(())
+    }
+
+    /// The healthy copies, while the primary's own disk may be the reason why they fall behind or appear silent.
+    fn excused_copies(&self, facts: &Facts<'_>) -> Vec<CopyId> {
+        let is_at_fault = self.report().is_some_and(|own| own.disk >= Some(DiskFault::Slow));
+        let reports = self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref());
+        let healthy =
+            reports.filter(|copy| copy.state.is_promotable() && !copy.disk.is_some_and(DiskFault::is_failure));
+        healthy.filter(|_| is_at_fault).filter_map(|report| report.copy).collect()
     }
 
     fn choose_asynchronous(&mut self, facts: &Facts<'_>, set: &InSyncSet, wanted: &mut Vec<Member>) -> Option<()> {

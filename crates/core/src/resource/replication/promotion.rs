@@ -16,7 +16,7 @@ use crate::event::RoleReason;
 use crate::lease::in_sync::voter::is_first_start;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
-use crate::replication::{CopyState, Report};
+use crate::replication::{CopyState, DiskFault, Report};
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -245,6 +245,9 @@ impl Replicas {
         if is_chosen || facts.now >= limit {
             return false;
         }
+        if self.has_failed_disk() && self.has_standby_with_sound_disk(facts) {
+            return true;
+        }
         let is_early = self.last_leader.as_ref().is_some_and(|(at, _)| facts.now.since(*at) < FINAL_POSITION_WAIT);
         let own = self.report().and_then(|report| report.position);
         let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
@@ -255,12 +258,23 @@ impl Replicas {
         })
     }
 
+    pub(super) fn has_failed_disk(&self) -> bool {
+        self.report().and_then(|report| report.disk).is_some_and(DiskFault::is_failure)
+    }
+
+    /// Whether a node would take over whose disk has no fault at all. A mild one may be an earlier stage of this node's.
+    pub(super) fn has_standby_with_sound_disk(&self, facts: &Facts<'_>) -> bool {
+        self.recent_copies(facts).any(|(node, status)| status.disk().is_none() && facts.is_eligible_node(node))
+    }
+
     /// The inputs of the eligibility test and of `start` that concern the data.
     pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
         if facts.role == Role::Witness {
             return CopyFacts::default();
         }
-        let checking = || CopyFacts { bar: None, wait: Some("its copy of the data is being checked".into()) };
+        let needs_checkpoint = self.report().is_some_and(|report| report.needs_checkpoint);
+        let checking =
+            || CopyFacts { bar: None, wait: Some("its copy of the data is being checked".into()), needs_checkpoint };
         if let Some(lead) = &self.lead {
             // When `status` finds a part down, the last report may be from before the server died.
             let is_confirmed = !lead.was_running
@@ -283,6 +297,6 @@ impl Replicas {
             }
             Err(Obstacle::Unfit(why)) => (why, true),
         };
-        CopyFacts { bar: is_barred.then(|| why.clone()), wait: Some(why) }
+        CopyFacts { bar: is_barred.then(|| why.clone()), wait: Some(why), needs_checkpoint }
     }
 }

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::hooks::Hook;
 use crate::lease::record::VoteRecord;
 use crate::node::{Action, Input};
-use crate::replication::{CopyId, CopyState, Goal, Position, ReplicaCommand, Report};
+use crate::replication::{CopyId, CopyState, DiskFault, Goal, Position, ReplicaCommand, Report};
 use crate::report::explain::explain;
 use crate::testing::net::{A, B, C, Net};
 use crate::testing::{RESOURCE, ms};
@@ -28,6 +28,9 @@ struct Store {
     /// Replication does not reach this store.
     is_cut_off: bool,
     is_down: bool,
+    /// Further fields of the reports.
+    more: Report,
+    wants_checkpoint: bool,
 }
 
 struct Cluster {
@@ -106,6 +109,7 @@ impl Cluster {
         for action in &log[core::mem::replace(&mut self.read[at], log.len())..] {
             if let Action::SetCopyGoal(order) = action {
                 self.stores[at].goal = Some((order.id, order.goal.clone()));
+                self.stores[at].wants_checkpoint = order.evidence.wants_checkpoint;
             }
         }
         let Store { goal, copy, database, offset, is_down, .. } = self.stores[at].clone();
@@ -121,7 +125,7 @@ impl Cluster {
         let followers = followers.filter_map(|store| Some((store.copy?, store.offset))).collect();
         let leader = Some(LeaderReport { followers, waits_since: Some(offset), floor: Some(self.acknowledged) });
         let (database, position) = (Some(database.to_string()), Some(Position { generation: 0, offset }));
-        let report = Report { state, copy, database, position, leader, ..Report::default() };
+        let report = Report { state, copy, database, position, leader, ..self.stores[at].more.clone() };
         self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report });
         Some(())
     }
@@ -287,6 +291,54 @@ fn switchover_works_both_ways_and_stops_nothing_for_a_detached_replica() {
     cluster.switch_over(A, "b");
     assert!(cluster.run(40_000));
     assert_eq!((cluster.primary(), cluster.net.calls(A, Hook::Stop)), (Some(A), 1));
+}
+
+#[test]
+fn primary_that_cannot_write_gives_way_only_to_a_better_disk() {
+    for (own, other) in [
+        (DiskFault::Full, DiskFault::Low),
+        (DiskFault::Hung, DiskFault::Slow),
+        (DiskFault::Unwritable, DiskFault::Unwritable),
+    ] {
+        let mut cluster = Cluster::running("witness", DATABASE);
+        cluster.stores[B].more.disk = Some(other);
+        cluster.run(1500);
+        cluster.stores[A].more.disk = Some(own);
+        cluster.run(20_000);
+        assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
+        [A, B, C].into_iter().for_each(|at| cluster.assert_shows(at, "the primary a cannot write"));
+        cluster.stores[B].more.disk = None;
+        assert!(cluster.run(3000));
+        assert_eq!((cluster.primary(), cluster.net.calls(A, Hook::Start)), (Some(B), 1), "{own}");
+    }
+}
+
+#[test]
+fn primary_with_a_slow_disk_stays_and_removes_only_a_standby_that_is_gone() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    (cluster.stores[A].more.disk, cluster.stores[B].is_cut_off) = (Some(DiskFault::Slow), true);
+    cluster.run(20_000);
+    assert_eq!((cluster.primary(), cluster.members()), (Some(A), ["a", "b"].into()));
+    cluster.power_off(B);
+    assert!(cluster.run(4000));
+}
+
+#[test]
+fn switchover_stops_nothing_before_replay_and_checkpoint() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    (cluster.stores[A].more.needs_checkpoint, cluster.stores[B].more.backlog) = (true, Some(50 << 20));
+    cluster.run(100);
+    cluster.switch_over(A, "b");
+    assert!(cluster.run(125_000));
+    cluster.assert_shows(A, "b still has 50 MB");
+    cluster.switch_over(B, "b");
+    assert!(cluster.run(40_000) && !cluster.stores[A].wants_checkpoint);
+    cluster.stores[B].more.backlog = None;
+    assert!(cluster.run(5000) && cluster.stores[A].wants_checkpoint);
+    assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
+    cluster.stores[A].more.needs_checkpoint = false;
+    assert!(cluster.run(1000));
+    assert_eq!(cluster.primary(), Some(B));
 }
 
 #[test]

@@ -1,0 +1,49 @@
+//! The work of a switchover that is done while clients still write: the target replays its log, and then the primary
+//! writes its buffers. Otherwise both would happen during the outage.
+
+use alloc::format;
+use alloc::string::String;
+
+use crate::replication::Report;
+use crate::time::{Duration, Instant};
+
+/// The longest preparation. Health checks do not move the resource meanwhile.
+const MAX_TIME: Duration = Duration::from_secs(120);
+
+#[derive(Debug)]
+pub(super) struct Preparation {
+    deadline: Instant,
+    /// The target has caught up once. An earlier checkpoint would be outdated by then.
+    pub(super) wants_checkpoint: bool,
+    is_done: bool,
+}
+
+impl Preparation {
+    /// The requester's time limit has room for a part of `stop_time`.
+    pub(super) fn new(now: Instant, stop_time: Duration) -> Self {
+        Self { deadline: now + MAX_TIME.min(stop_time / 2), wants_checkpoint: false, is_done: false }
+    }
+
+    /// Returns whether the primary may stop now, or why the switchover to the node `to` is refused.
+    pub(super) fn step(
+        &mut self,
+        now: Instant,
+        (to, target): (&str, Option<&Report>),
+        needs_checkpoint: bool,
+    ) -> Result<bool, String> {
+        match target.map_or((None, None), |report| (report.disk, report.backlog)) {
+            (Some(fault), _) if fault.is_failure() => Err(format!("{to} cannot run it: {fault}")),
+            _ if self.is_done => Ok(true),
+            (_, Some(_)) if now < self.deadline => Ok(false),
+            (_, Some(bytes)) => Err(format!(
+                "{to} still has {} MB of its log to replay, and writes would wait for that: nothing was stopped. \
+                 Look for long queries, a replay delay or a slow disk there, and try again",
+                bytes.div_ceil(1 << 20)
+            )),
+            (_, None) => {
+                (self.wants_checkpoint, self.is_done) = (true, !needs_checkpoint || now >= self.deadline);
+                Ok(self.is_done)
+            }
+        }
+    }
+}
