@@ -42,6 +42,8 @@ const PAUSE_PREFIX: &str = "pause.";
 const NAMES: &str = "names";
 /// The temporary file used to test for free space.
 const PROBE_FILE: &str = "room~";
+/// The file of the timed test write.
+const SPEED_FILE: &str = "speed~";
 /// With fewer free blocks than this, a test write is made. A record takes one block, and its name may take another.
 const MIN_FREE_BLOCKS: u64 = 4;
 /// The suffix of a file that a crash has left unfinished. No encoded resource name ends with it.
@@ -214,8 +216,17 @@ impl Store {
         if !is_full && !stats.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(());
         }
-        let path = self.directory.join(PROBE_FILE);
-        let written = self.replace(&path, PROBE_FILE, PROBE_FILE.len());
+        self.write_and_remove(PROBE_FILE)
+    }
+
+    /// Takes as long as writing a vote would. Errors are left to [`check_writable`](Self::check_writable).
+    pub(crate) fn imitate_write(&self) {
+        let _ = self.write_and_remove(SPEED_FILE);
+    }
+
+    fn write_and_remove(&self, name: &str) -> Result<(), StoreError> {
+        let path = self.directory.join(name);
+        let written = self.replace(&path, name, name.len());
         files::remove(&path).map_err(|source| failed("remove", &path, source))?;
         written
     }

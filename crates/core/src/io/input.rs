@@ -91,6 +91,8 @@ pub enum Input {
     /// Whether records can be written to the state directory. Sent on every change; initially they are assumed to be
     /// writable.
     StateDirWritable(Result<(), String>),
+    /// Whether writes to the state directory are slow. Repeated while they are, for the sake of added resources.
+    StateDirSlow(bool),
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),

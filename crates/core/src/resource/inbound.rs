@@ -137,6 +137,7 @@ pub(crate) struct Inbound {
     readiness: Readiness,
     /// Why the state directory is not writable, according to the latest check. A vote could not be recorded either.
     state_dir_error: Option<String>,
+    pub(super) has_slow_disk: bool,
     /// The most recent lease whose release was received directly from its holder.
     released_lease: Option<ReleasedLease>,
     /// The node and epoch to which this node's vote was bound before the daemon started.
@@ -191,6 +192,11 @@ impl Inbound {
     /// Sets the readiness to report to the peers.
     pub(crate) fn set_readiness(&mut self, readiness: Readiness) {
         self.readiness = readiness;
+    }
+
+    /// Whether this node takes over a second to write a vote. It still votes, but delays a failover.
+    pub(crate) const fn has_slow_disk(&self) -> bool {
+        self.has_slow_disk
     }
 
     /// Records whether the state directory is writable.

@@ -51,6 +51,10 @@ impl Supervisor {
         self.inbound.set_state_dir_writable(writable);
     }
 
+    pub(crate) const fn set_slow_disk(&mut self, is_slow: bool) {
+        self.inbound.has_slow_disk = is_slow;
+    }
+
     /// Whether this node can vote, which requires that it can keep the promise.
     pub fn can_vote(&self) -> bool {
         self.is_legacy() || self.inbound.storage_error().is_none()

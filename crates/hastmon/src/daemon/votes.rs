@@ -23,6 +23,11 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of that check. A disk this slow would block every vote.
 const SPACE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The interval between timed test writes. It is long because each one wears a flash card.
+const SPEED_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// A write that takes this long adds a third to the usual time of a failover.
+const SLOW_WRITE: Duration = Duration::from_secs(1);
+
 /// The store, and the handles to its threads.
 #[derive(Debug)]
 pub(super) struct VoteStore {
@@ -40,6 +45,7 @@ impl VoteStore {
         let (writer, written) = Writer::start(&store)?;
         tokio::task::spawn_local(forward_results(written, to_loop.clone()));
         tokio::task::spawn_local(watch_free_space(Arc::clone(&store), to_loop.clone()));
+        tokio::task::spawn_local(watch_speed(Arc::clone(&store), to_loop.clone()));
         Ok(Self { to_loop, store, writer, readers: Arc::new(Semaphore::new(MAX_READERS)), wanted: Vec::new() })
     }
 
@@ -113,6 +119,24 @@ async fn watch_free_space(store: Arc<Store>, to_loop: mpsc::Sender<LoopEvent>) {
         if writable != reported {
             reported.clone_from(&writable);
             let _ = to_loop.send(LoopEvent::Input(Input::StateDirWritable(writable))).await;
+        }
+    }
+}
+
+/// Periodically times a write, and reports a disk that is slow twice in a row. Any busy disk is slow now and then.
+async fn watch_speed(store: Arc<Store>, to_loop: mpsc::Sender<LoopEvent>) {
+    let report = async |is_slow| _ = to_loop.send(LoopEvent::Input(Input::StateDirSlow(is_slow))).await;
+    let mut was_slow = false;
+    loop {
+        tokio::time::sleep(if was_slow { SPACE_CHECK_INTERVAL } else { SPEED_CHECK_INTERVAL }).await;
+        let store = Arc::clone(&store);
+        let mut write = std::pin::pin!(thread::run("speed", move || store.imitate_write()));
+        let is_slow = tokio::time::timeout(SLOW_WRITE, &mut write).await.is_err();
+        if std::mem::replace(&mut was_slow, is_slow) {
+            report(is_slow).await;
+        }
+        while is_slow && tokio::time::timeout(SPACE_CHECK_INTERVAL, &mut write).await.is_err() {
+            report(true).await;
         }
     }
 }
