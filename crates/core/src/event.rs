@@ -131,6 +131,14 @@ pub enum Event {
         /// The probe's target, without credentials.
         probe: String,
     },
+    /// A requirement keeps failing soon after the resource has moved to this node.
+    #[error("require {probe} keeps failing after the resource has moved here; the next move waits for {seconds} s")]
+    MoveDelayed {
+        /// The probe's target, without credentials.
+        probe: String,
+        /// The delay.
+        seconds: u64,
+    },
     /// The resource is restarted on this node because a check fails.
     #[error("restarting the resource on this node (restart {restarts}): {why}")]
     CheckRestart {

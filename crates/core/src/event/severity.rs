@@ -43,6 +43,7 @@ impl Event {
                 | Self::ProbeFailed { .. }
                 | Self::ProbePassed { .. }
                 | Self::CheckRestart { .. }
+                | Self::MoveDelayed { .. }
                 | Self::CopyChanged { state: CopyState::Failed, .. }
                 | Self::CopyRestart { .. }
                 | Self::DiscardRefused { .. }
@@ -93,7 +94,7 @@ impl Event {
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }
-            Self::ProbeFailed { .. } | Self::CheckRestart { .. } => Level::Warning,
+            Self::ProbeFailed { .. } | Self::CheckRestart { .. } | Self::MoveDelayed { .. } => Level::Warning,
             Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
             Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,

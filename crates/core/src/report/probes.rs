@@ -58,6 +58,13 @@ pub(super) fn explain(now: Instant, supervisor: &Supervisor, detail: &StatusDeta
             failed.join(" and ")
         ));
     }
+    sentences.extend(supervisor.move_delayed_until(now).map(|until| {
+        format!(
+            "The failure follows the resource from node to node, so the next move waits for {} s. Look for an overload. To move now: hastmonctl switchover {}",
+            until.since(now).as_secs().max(1),
+            settings.name
+        )
+    }));
     let restart = supervisor.next_restart_in(now).map(|left| left.as_secs().max(1));
     sentences
         .extend(restart.map(|seconds| format!("The next restart in place is in {seconds} s, unless the checks pass.")));

@@ -3,6 +3,7 @@
 //! Requirements run on every node that may run the resource. Checks run only on the primary while its parts are up, so
 //! a standby cannot mistake the primary's answer for its own. `reaction.rs` decides what follows from a failure.
 
+mod damping;
 mod reaction;
 
 use alloc::boxed::Box;

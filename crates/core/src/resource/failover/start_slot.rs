@@ -65,6 +65,11 @@ impl StartSlot {
         }
     }
 
+    /// Makes a deferred primary wait longer.
+    pub(in crate::resource) fn defer_until(&mut self, at: Instant) {
+        self.primary.iter_mut().for_each(|next| next.not_before = next.not_before.max(Some(at)));
+    }
+
     /// Frees the slot, or leaves the queue.
     pub(in crate::resource) const fn end(&mut self) {
         self.state = SlotState::Idle;

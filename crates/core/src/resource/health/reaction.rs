@@ -2,12 +2,13 @@
 //!
 //! A cause that all nodes share, such as a dead back end, must not make the resource bounce. So each node reports
 //! whether its check has failed recently, and gets the resource back for a failed check only after that time. It remains
-//! a standby for every other failure.
+//! a standby for every other failure. `damping.rs` limits the moves for a requirement.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::damping::{Damping, doubled};
 use crate::config::CheckFailure;
 use crate::eligibility::is_eligible_peer;
 use crate::event::{Event, GiveUpReason, RoleReason};
@@ -42,6 +43,9 @@ pub(super) struct Reaction {
     /// Until when this node reports that its check has failed recently.
     failed_until: Option<Instant>,
     history: CheckHistory,
+    damping: Damping,
+    /// The end of the last delay of a move that was logged.
+    logged_delay: Option<Instant>,
     /// Whether the resource was paused at the last decision.
     was_paused: bool,
     /// Since when all checks have been passing.
@@ -62,10 +66,6 @@ impl Reaction {
     fn has_failed_on(&self, now: Instant, node: &str, reply: &HeartbeatReply) -> bool {
         reply.readiness.check_failed || self.history.failed_peers.get(node).is_some_and(|until| now < *until)
     }
-}
-
-fn doubled(first: Duration, times: u32, limit: Duration) -> Duration {
-    first.saturating_mul(2_u32.saturating_pow(times)).min(limit)
 }
 
 fn first_failing(trackers: &[ProbeTracker]) -> Option<ProbeReport> {
@@ -114,6 +114,7 @@ impl Supervisor {
         let check = first_failing(&self.health.checks).filter(|_| reacts_to_checks);
         let requirement = first_failing(&self.health.requirements);
         self.remember_failures(cx.now, check.is_some());
+        self.health.reaction.damping.observe(cx.now, self.role == Role::Primary && requirement.is_none());
         if (check.is_none() && requirement.is_none()) || !self.may_react(cx.now) {
             self.health.reaction.confirm_by = None;
             return;
@@ -128,7 +129,24 @@ impl Supervisor {
             (Successor::Found(to), Some(unmet), check) => self.leave_for_requirement(cx, &unmet, to, check.is_some()),
             (Successor::Found(to), None, Some(failed)) => self.leave_for_check(cx, &failed, to),
             (Successor::None, _, Some(failed)) => self.restart_in_place(cx, &failed),
+            (Successor::None, Some(unmet), None) => self.log_delayed_move(cx, &unmet),
             _ => {}
+        }
+    }
+
+    /// While a requirement fails here: until when the resource does not move to a node on which one has failed too.
+    pub(crate) fn move_delayed_until(&self, now: Instant) -> Option<Instant> {
+        let (since, _) = self.since.as_ref().filter(|(_, why)| self.role == Role::Primary && why.is_takeover())?;
+        let until = *since + self.health.reaction.damping.delay();
+        (now < until && first_failing(&self.health.requirements).is_some()).then_some(until)
+    }
+
+    fn log_delayed_move(&mut self, cx: &mut Context<'_>, unmet: &ProbeReport) {
+        if let Some(until) = self.move_delayed_until(cx.now)
+            && self.health.reaction.logged_delay.replace(until) != Some(until)
+        {
+            let seconds = until.since(cx.now).as_secs().max(1);
+            self.event(cx, Event::MoveDelayed { probe: unmet.name.clone(), seconds });
         }
     }
 
@@ -179,9 +197,11 @@ impl Supervisor {
         let (now, reaction) = (cx.now, &self.health.reaction);
         let is_overdue = reaction.confirm_by.is_some_and(|by| now >= by);
         let Some(quorum) = self.quorum().filter(|_| !self.runs_by_force()) else { return Successor::None };
+        let is_damped = self.move_delayed_until(now).is_some();
         let ranked = quorum.replies().filter_map(|(node, reply)| {
             let has_failed = reaction.has_failed_on(now, node, reply);
-            let is_ready = is_eligible_peer(reply) && reply.readiness.probes.iter().all(ProbeReport::is_sound);
+            let is_fit = |probe: &ProbeReport| probe.is_sound() && !(is_damped && probe.error.is_some());
+            let is_ready = is_eligible_peer(reply) && reply.readiness.probes.iter().all(is_fit);
             let is_silent = is_overdue && !quorum.has_replied(node);
             (is_ready && !is_silent && !(has_failed && must_be_unfailed)).then_some((has_failed, reply.priority, node))
         });
@@ -222,11 +242,17 @@ impl Supervisor {
     /// `has_failed_check`: the service may hang, so it gets only the short grace.
     fn leave_for_requirement(&mut self, cx: &mut Context<'_>, unmet: &ProbeReport, to: String, has_failed_check: bool) {
         self.health.reaction.kill_at = has_failed_check.then_some(cx.now + STOP_GRACE);
+        self.health.reaction.damping.on_move(cx.now);
         let why = GiveUpReason::RequirementFailed { why: unmet.to_string(), to };
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
         if self.settings.role_on_start == Role::Primary {
             // `failback on`: take the resource back once the requirement is met again.
+            let delay = self.health.reaction.damping.delay();
             self.defer_primary(cx.now, RoleReason::Start);
+            if !delay.is_zero() {
+                self.start_slot.defer_until(cx.now + delay);
+                self.event(cx, Event::MoveDelayed { probe: unmet.name.clone(), seconds: delay.as_secs() });
+            }
         }
     }
 

@@ -219,6 +219,44 @@ fn resource_stays_if_no_node_meets_a_requirement_and_moves_when_one_does() {
     net.until(s(4), |net| net.runs(B, RESOURCE));
 }
 
+/// Makes the requirement fail on these nodes whenever they run the resource.
+fn overload(net: &mut Net, nodes: &[usize], seconds: u64) {
+    for _ in 0..seconds * 2 {
+        for &at in nodes {
+            net.nodes[at].host.failing = net.runs(at, RESOURCE).then(|| UNIT.to_string()).into_iter().collect();
+        }
+        net.wait(ms(500));
+    }
+}
+
+#[test]
+fn failure_that_follows_the_resource_is_damped_until_a_node_bears_it() {
+    for failback in ["off", "on"] {
+        let mut net = running(&format!("{REQUIRE}\nfailback {failback}"));
+        let moves = |net: &Net| net.calls(A, Hook::Start) + net.calls(B, Hook::Start);
+        overload(&mut net, &[A, B], 50);
+        assert_eq!(moves(&net), 4, "{failback}");
+        assert!(count(&net, A, "move_delayed") > 0 && problems(&net, C).contains("require unit haproxy fails"));
+        overload(&mut net, &[A, B], 900);
+        assert!((8..=14).contains(&moves(&net)), "{failback}: {}", moves(&net));
+        [A, B].into_iter().for_each(|at| net.nodes[at].host.failing.clear());
+        net.wait(s(3600));
+        net.clear_logs();
+        overload(&mut net, &[A, B], 50);
+        assert_eq!(moves(&net), 4, "{failback}");
+    }
+}
+
+#[test]
+fn failback_to_a_node_that_cannot_bear_the_load_gets_rarer_but_not_the_takeover() {
+    let mut net = running(&format!("{REQUIRE}\nfailback on"));
+    overload(&mut net, &[A], 300);
+    assert!(net.runs(B, RESOURCE));
+    assert_eq!(net.calls(A, Hook::Start), 3);
+    net.kill(B);
+    net.until(s(10), |net| net.runs(A, RESOURCE));
+}
+
 #[test]
 fn cold_start_skips_a_node_that_fails_a_requirement_unless_all_do() {
     for (failing, expected) in [(&[A][..], B), (&[A, B], A)] {
