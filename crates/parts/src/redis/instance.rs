@@ -136,6 +136,26 @@ impl Instance {
         Ok(client)
     }
 
+    /// Follows a change of the password in the configuration of a server with an ACL file, once the server accepts it.
+    pub(super) fn update_login(&self, within: Duration) -> Result<(), String> {
+        if files::read_text(&self.directory.join("config")).is_ok_and(|text| text.contains("\nuser ")) {
+            // The server was launched with a user for hastmon alone.
+            return Ok(());
+        }
+        let [socket, user, password, port] = self.access().map_err(|error| self.failed(&error))?;
+        let settings = self.line.load()?.0;
+        let (new_user, new_password) = settings.login("");
+        if settings.takes_users() || (new_user, new_password) == (user.as_str(), password.as_str()) {
+            return Ok(());
+        }
+        let (mut client, _) = self.open(within)?;
+        client.call(&["AUTH", new_user, new_password])?;
+        // This fails for a user without the rights of an administrator.
+        client.call(&["CLIENT", "LIST", "TYPE", "master"])?;
+        let text = [socket.as_str(), new_user, new_password, port.as_str()].map(quote).join(" ");
+        replace_file(&self.directory.join(ACCESS), text, Replace::UNSYNCED).map_err(|error| self.failed(&error))
+    }
+
     /// Leaves a demotion on the socket of a suspended server, which reads it when it continues.
     pub(super) fn queue_demotion(&self, within: Duration) -> Result<(), Error> {
         let (mut client, [user, password]) = self.open(within)?;

@@ -56,6 +56,7 @@ pub struct RedisReplica {
     launch_error: Option<String>,
     next_launch: Duration,
     next_upkeep: Duration,
+    next_login: Duration,
     observation: Observation,
     answered_at: Duration,
     /// When the link to the primary last worked, or was given a new address.
@@ -111,6 +112,7 @@ impl RedisReplica {
             launch_error: None,
             next_launch: Duration::ZERO,
             next_upkeep: Duration::ZERO,
+            next_login: Duration::ZERO,
             answered_at: now(),
             linked_at: now(),
         }
@@ -172,6 +174,11 @@ impl RedisReplica {
     }
 
     fn step_running(&mut self, goal: &Goal, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
+        if now() >= self.next_login {
+            // The old login stays in use after a failure.
+            let _ = self.instance.update_login(TIMEOUT);
+            self.next_login = now() + UPKEEP_INTERVAL;
+        }
         let was_demoted = self.instance.has(BY_HAND) && !self.instance.has(PROMOTED);
         let (mut client, info) = match self.query() {
             Ok(answer) => answer,
