@@ -3,8 +3,10 @@
 
 pub mod apply;
 pub mod drain;
+mod lineage;
 mod lock;
 mod message;
+mod outdated;
 mod preview;
 mod round;
 
@@ -13,8 +15,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+pub use lineage::Lineage;
 pub use lock::{ApplyLock, LOCK_TIME};
 pub use message::{Report, Step};
+pub use outdated::{Lineages, LostUpdates};
 pub use preview::*;
 pub use round::{Failure, Next, Procedure, Replies};
 

@@ -1,5 +1,6 @@
 //! Locates and loads the configuration file, and determines this node's name. Only `install` changes files.
 
+pub(crate) mod expiry;
 mod includes;
 pub(crate) mod install;
 pub(crate) mod secret_file;
@@ -112,6 +113,7 @@ impl ConfigSource {
         let ((mut config, warnings), files) = (self.parse(&files)?, Snapshot::of(&files));
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         config.files_digest = config.remote_apply.then(|| files.digest());
+        config.identity = config.remote_apply.then(|| files.identity(&config));
         Ok((config, files))
     }
 

@@ -119,6 +119,7 @@ pub(super) fn top_value(config: &Config, name: Name) -> Option<String> {
         Name::Http => Some(quote(&config.http.as_ref()?.text).into_owned()),
         // Left out when off, so that the digest of a file equals that of earlier releases.
         Name::RemoteApply => config.remote_apply.then(|| "on".to_owned()),
+        Name::ApplyKey => config.apply_key.clone(),
         Name::ControlGroup => Some(quote(config.control_group.as_deref()?).into_owned()),
         Name::Notify => Some(quote(config.notify.as_deref()?).into_owned()),
         Name::Realtime => Some(if config.realtime { "on" } else { "off" }.to_owned()),
@@ -177,7 +178,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         // These are daemon-wide, inside a key, or written as sections.
         Name::Control | Name::Listen | Name::Statedir | Name::Realtime => return None,
         Name::HardwareWatchdog | Name::MaxHooks | Name::History | Name::Metrics => return None,
-        Name::Http | Name::RemoteApply | Name::ControlGroup => return None,
+        Name::Http | Name::RemoteApply | Name::ApplyKey | Name::ControlGroup => return None,
         Name::FenceAgent | Name::SecretFile | Name::WitnessInstance => return None,
         Name::Algorithm | Name::Secret | Name::On | Name::Resource => return None,
         Name::Include | Name::Node | Name::Witness | Name::Nodes | Name::Failback => return None,

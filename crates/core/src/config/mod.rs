@@ -136,6 +136,12 @@ pub struct Config {
     /// the daemon sets it.
     #[serde(skip)]
     pub files_digest: Option<u64>,
+    /// Like `files_digest`, but a changed secret also changes this hash.
+    #[serde(skip)]
+    pub identity: Option<u64>,
+    /// The public half of the key that another node needs to replace this node's configuration, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apply_key: Option<String>,
     /// The Unix group whose members may run the read-only commands, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_group: Option<String>,

@@ -71,6 +71,8 @@ pub(super) enum ValueKind {
     Replication,
     /// The name or number of a Unix group.
     Group,
+    /// A public key in hexadecimal.
+    PublicKey,
     /// A duration with a lower limit.
     Duration { min: Duration },
     /// A whole number in a range.
@@ -186,6 +188,14 @@ parameters![
     (Metrics, "metrics", ValueKind::MetricsAddress, &[Top, TopNode], "127.0.0.1:9458", RESERVED),
     (Http, "http", ValueKind::MetricsAddress, &[Top, TopNode], "127.0.0.1:8459", CONTEXTUAL),
     (RemoteApply, "remote_apply", ValueKind::Switch, &[Top, TopNode], "on", CONTEXTUAL),
+    (
+        ApplyKey,
+        "apply_key",
+        ValueKind::PublicKey,
+        &[Top, TopNode],
+        "391a89430ae77be687dabbc691bd14d453ea7937f8b74ecd36ab47619ec5ba55",
+        CONTEXTUAL
+    ),
     (ControlGroup, "control_group", ValueKind::Group, &[Top, TopNode], "adm", CONTEXTUAL),
     (Realtime, "realtime", ValueKind::Switch, &[Top, TopNode], "off", RESERVED),
     (HardwareWatchdog, "hardware_watchdog", ValueKind::Device, &[Top, TopNode], "on", RESERVED),

@@ -456,6 +456,8 @@ pub(super) enum Problem<'a> {
     // Semantic checks.
     #[error("the name is empty")]
     EmptyName,
+    #[error("`apply_key` needs the 64 hexadecimal digits that `hastmonctl apply --make-key` prints")]
+    NotAPublicKey,
     #[error("the name has more than {MAX_NAME_LEN} bytes")]
     LongName,
     #[error("a resource cannot be called `all`")]

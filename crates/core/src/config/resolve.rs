@@ -76,6 +76,8 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         http: layers.get(Name::Http, Value::try_as_address),
         remote_apply: inherited.switch(Name::RemoteApply, false),
         files_digest: None,
+        identity: None,
+        apply_key: inherited.get(Name::ApplyKey, Value::try_as_public_key),
         control_group: layers.get(Name::ControlGroup, Value::try_as_group),
         notify: layers.path(Name::Notify),
         realtime: layers.switch(Name::Realtime, false),

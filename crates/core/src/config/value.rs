@@ -53,6 +53,7 @@ pub(super) enum Value {
     Size(u64),
     Replication(ReplicationMode),
     Group(String),
+    PublicKey(String),
     Count(u32),
     Priority(i32),
     Weight(i32),
@@ -91,6 +92,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::Replication => {
             text_ref.parse().map(Value::Replication).map_err(|_| Problem::NotAReplicationMode(text_ref))
         }
+        ValueKind::PublicKey => public_key(text_ref),
         ValueKind::Group if text.is_empty() => Err(Problem::EmptyName),
         ValueKind::Group => Ok(Value::Group(text_ref.to_owned())),
         ValueKind::MetricsAddress => Address::parse_metrics(text_ref)
@@ -124,6 +126,13 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         problems.report(span.clone(), &Problem::RelativePath);
     }
     value.map_err(|problem| problems.report(span, &problem)).ok()
+}
+
+fn public_key(text: &str) -> Result<Value, Problem<'_>> {
+    /// The length of a key of Curve25519.
+    const DIGITS: usize = 64;
+    let is_key = text.len() == DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_key.then(|| Value::PublicKey(text.to_ascii_lowercase())).ok_or(Problem::NotAPublicKey)
 }
 
 /// Parses the values of a `node` or `witness` line. Reports the problem and returns `None` if they are invalid.

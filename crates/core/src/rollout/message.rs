@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::Preview;
+use super::lineage::Lineage;
 
 /// One request to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,4 +48,7 @@ pub struct Report {
     pub is_current: bool,
     /// Changes with each reload and restart.
     pub generation: u64,
+    /// The configurations that the node has had, if it records them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
 }

@@ -236,7 +236,9 @@ bash: hastmonctl completion bash > /etc/bash_completion.d/hastmonctl
 zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
 fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 
-pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]";
+pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [--overwrite]
+                        [-dy] [-c config] [-n node]
+       hastmonctl apply --make-key [-c config]";
 
 pub(super) const APPLY_HELP: &str = "\
 Every node validates this node's configuration and its included files. If one
@@ -244,7 +246,8 @@ finds an error, nothing changes, and the exit code is 78. Otherwise the changes
 and their effects are shown. After you confirm, each node writes the files and
 reloads, in a safe order. The exit code is 75 if a node was not reached.
 
-The other nodes need `remote_apply on` and the secret in their configuration.";
+The other nodes need `remote_apply on` and the secret in their configuration.
+With `apply_key`, this host needs the file apply.key beside its configuration.";
 
 pub(super) const RELOAD_USAGE: &str = "hastmonctl reload [--dry-run] [-d] [-c config] [-n node]";
 

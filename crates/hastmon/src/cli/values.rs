@@ -172,6 +172,12 @@ pub struct ApplyArgs {
     /// Return to the previous configuration
     #[arg(long)]
     pub rollback: bool,
+    /// Apply even if this node has missed a change
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Create apply.key if missing, and print its line
+    #[arg(long, conflicts_with_all = ["dry_run", "rollback", "overwrite"])]
+    pub make_key: bool,
 }
 
 /// The arguments of `hastmonctl drill`.

@@ -8,6 +8,8 @@ use crate::config_file::snapshot::Snapshot;
 
 /// The name of the operation.
 pub(crate) const OP: &str = "apply";
+/// The field of a lock request with the hash of the new configuration.
+pub(crate) const IDENTITY: &str = "identity";
 const FILES: &str = "files";
 
 pub(crate) fn request(step: Step, files: Option<&Snapshot>) -> List {

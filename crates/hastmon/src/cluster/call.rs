@@ -21,6 +21,10 @@ pub(crate) const REPORT: &str = "report";
 pub(crate) const CLUSTER_HISTORY: &str = "cluster_history";
 /// Asks for one node's history.
 pub(crate) const HISTORY: &str = "history";
+/// Asks which configurations a node has had.
+pub(crate) const LINEAGE: &str = "lineage";
+/// The field of that reply with advice, if the node knows that it is outdated.
+pub(crate) const OUTDATED: &str = "outdated";
 /// Asks what a reload would interrupt. The caller has parsed the file, so the daemon reads and runs nothing. It does not
 /// count as read-only, because its reply would confirm a guessed password.
 pub(crate) const RELOAD_PLAN: &str = "reload_plan";
@@ -147,7 +151,7 @@ impl Relay {
 pub(crate) fn is_read_only(message: &List) -> bool {
     match message.str("op") {
         Some(RELAY) => Relay::decode(message).is_some_and(|relay| is_read_only(&relay.message)),
-        Some(op) => [CLUSTER, REPORT, CLUSTER_HISTORY, HISTORY].contains(&op),
+        Some(op) => [CLUSTER, REPORT, LINEAGE, CLUSTER_HISTORY, HISTORY].contains(&op),
         None => {
             matches!(Request::decode(message), Ok(Request::Status { .. } | Request::Explain { .. } | Request::About))
         }

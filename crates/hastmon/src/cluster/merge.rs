@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::Restrictions;
+use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
 
@@ -39,7 +40,10 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let nodes: Vec<NodeView> = names.map(|name| node_view(name, &own.facts, &reports, unasked, &all)).collect();
     let resources: Vec<ResourceView> = all.iter().map(Reports::view).collect();
 
-    let mut problems: Vec<Problem> = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &all)).collect();
+    let lineages = reports.iter().filter_map(|of| Some((of.facts.name.as_str(), of.facts.lineage.as_ref()?)));
+    let lineages = Lineages(lineages.collect());
+    let mut problems: Vec<Problem> =
+        nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all)).collect();
     for problem in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view)) {
         match problems.iter_mut().find(|known| known.text == problem.text) {
             Some(known) if known.resources.ends_with(&problem.resources) => {}
@@ -112,7 +116,8 @@ fn node_view(
         same_configuration: match facts {
             Some(facts) => {
                 let has_same_files =
-                    facts.files_digest.zip(own.files_digest).is_none_or(|(theirs, ours)| theirs == ours);
+                    facts.files_digest.zip(own.files_digest).is_none_or(|(theirs, ours)| theirs == ours)
+                        && facts.lineage.iter().zip(&own.lineage).all(|(theirs, ours)| theirs.current == ours.current);
                 Some(has_same_files && has_settings_of(facts, own) && has_settings_of(own, facts))
             }
             None => differences.any(|difference| difference.node == name).then_some(false),
@@ -129,10 +134,13 @@ fn runs_anything(node: &str, all: &[Reports<'_>]) -> bool {
     all.iter().any(|reports| reports.running().any(|running| running == node))
 }
 
-/// Whether `node` has every resource that `other` expects there, with the same cluster-wide settings.
+/// Whether `node` has every resource that `other` expects there, with the same secret and cluster-wide settings.
 fn has_settings_of(node: &NodeFacts, other: &NodeFacts) -> bool {
     other.resources.iter().filter(|(_, expected)| expected.nodes.contains(&node.name)).all(|(name, expected)| {
-        node.resources.get(name).is_some_and(|found| found.shared.differences(&expected.shared).next().is_none())
+        node.resources.get(name).is_some_and(|found| {
+            found.shared.differences(&expected.shared).next().is_none()
+                && found.secret_hash.zip(expected.secret_hash).is_none_or(|(one, other)| one == other)
+        })
     })
 }
 
@@ -152,7 +160,7 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_problems(node: &NodeView, me: &str, all: &[Reports<'_>]) -> Vec<Problem> {
+fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Problem> {
     let name = &node.name;
     let drained = drain_of(name, all).map(|Order { by, node: from, .. }| {
         let (text, verb) = match node.drained {
@@ -161,11 +169,10 @@ fn node_problems(node: &NodeView, me: &str, all: &[Reports<'_>]) -> Vec<Problem>
         };
         (text, Some(format!("hastmonctl {verb} {}", shell_quote(name))))
     });
-    let differs = (node.same_configuration == Some(false)).then(|| {
-        let text =
-            format!("the configurations of {name} and {me} differ: apply the current one from the node that has it");
-        (text, Some("hastmonctl apply".to_string()))
+    let differs = (node.same_configuration == Some(false) && lineages.outdated(me).is_none()).then(|| {
+        format!("the configurations of {name} and {me} differ: apply the current one from the node that has it")
     });
+    let differs = lineages.outdated(name).or(differs).map(|text| (text, Some("hastmonctl apply".to_string())));
     let all = [node.error.clone().map(|error| (error, None)), differs, drained].into_iter().flatten();
     all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
 }

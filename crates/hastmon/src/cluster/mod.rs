@@ -2,6 +2,7 @@
 //! The daemon sends these requests, because it has the secret and the addresses that are in effect.
 
 pub(crate) mod apply;
+pub(crate) mod apply_key;
 pub(crate) mod call;
 pub(crate) mod history;
 mod merge;

@@ -144,7 +144,7 @@ impl Peer {
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a read-only call to all peers at once. `wait` is the time within which a node must accept the connection.
-pub(super) async fn ask_all(
+pub(crate) async fn ask_all(
     peers: Vec<Peer>,
     resolver: &Resolver,
     message: List,

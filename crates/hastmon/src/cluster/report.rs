@@ -8,10 +8,12 @@ use hastmon_core::config::{Address, Host, Program, SharedSettings};
 use hastmon_core::hooks::failures::public_name;
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
+use hastmon_core::rollout::Lineage;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::call::{CallError, json_of, with_json};
 
@@ -29,6 +31,8 @@ pub(super) struct NodeFacts {
     pub(super) version: String,
     /// A hash of the configuration files, if `apply` keeps them equal.
     pub(super) files_digest: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lineage: Option<Lineage>,
     pub(super) addresses: Vec<String>,
     pub(super) http: Option<String>,
     /// How long ago each other node was last heard.
@@ -43,22 +47,31 @@ pub(super) struct ResourceFacts {
     pub(super) nodes: Vec<String>,
     pub(super) shared: SharedSettings,
     pub(super) parts: Vec<String>,
+    /// A short hash of the secret. Nodes with different secrets still reach each other during a change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) secret_hash: Option<u16>,
 }
 
 impl NodeReport {
-    pub(crate) fn of(now: Instant, daemon: &Daemon) -> Self {
+    pub(crate) fn of(now: Instant, daemon: &Daemon, lineage: Option<Lineage>) -> Self {
         let first = daemon.resources().first().map(Supervisor::settings);
         let addresses = first.iter().flat_map(|first| &first.own_addresses).flat_map(Address::paths);
         let of_resource = |supervisor: &Supervisor| {
             let settings = supervisor.settings();
             let (nodes, shared, parts) = (settings.nodes.clone(), settings.shared.clone(), parts_of(&settings.exec));
+            let hash = settings
+                .key
+                .as_ref()
+                .map(|key| Sha256::new_with_prefix("hastmon report").chain_update(key.secret.as_bytes()));
+            let secret_hash = hash.and_then(|hash| hash.finalize().first_chunk().copied()).map(u16::from_be_bytes);
             (
                 settings.name.clone(),
-                ResourceFacts { role_age: daemon.role_age(now, &settings.name), nodes, shared, parts },
+                ResourceFacts { role_age: daemon.role_age(now, &settings.name), nodes, shared, parts, secret_hash },
             )
         };
         let facts = NodeFacts {
             name: daemon.own_name().to_string(),
+            lineage,
             files_digest: daemon.config().files_digest,
             version: env!("CARGO_PKG_VERSION").to_string(),
             addresses: addresses.map(ToString::to_string).collect(),

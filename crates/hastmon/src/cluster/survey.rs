@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_core::node::Daemon;
+use hastmon_core::rollout::Lineage;
 use hastmon_core::wire::nv::List;
 
 use super::call::{self, CallError};
@@ -29,8 +30,8 @@ pub(crate) struct Replies {
 }
 
 impl Survey {
-    pub(crate) fn new(daemon: &Daemon) -> Self {
-        Self { own: NodeReport::of(clock::now(), daemon), peers: Peer::of_daemon(daemon) }
+    pub(crate) fn new(daemon: &Daemon, lineage: Option<Lineage>) -> Self {
+        Self { own: NodeReport::of(clock::now(), daemon, lineage), peers: Peer::of_daemon(daemon) }
     }
 
     /// Asks all nodes. `wait` is the time within which a node must accept the connection.

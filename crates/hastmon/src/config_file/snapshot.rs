@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::config::{ConfigFiles, masked_text};
+use hastmon_core::config::{Config, ConfigFiles, masked_text};
 use sha2::{Digest as _, Sha256};
 use similar::{ChangeTag, TextDiff};
 use zeroize::Zeroizing;
@@ -70,6 +70,17 @@ impl Snapshot {
     pub(crate) fn digest(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = <[u8; 32]>::from(Sha256::digest(masked_text(self.text())));
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
+    }
+
+    /// A hash of these files and of the `secret_file` that they name. `config` was loaded from them.
+    pub(crate) fn identity(&self, config: &Config) -> u64 {
+        let secrets: BTreeSet<&[u8]> =
+            config.resources.iter().flat_map(|of| &of.key).map(|key| key.secret.as_bytes()).collect();
+        // A node may lack some of the resources, and with them their keys.
+        let external =
+            secrets.into_iter().filter(|secret| !str::from_utf8(secret).is_ok_and(|secret| self.0.contains(secret)));
+        let hash = external.fold(Sha256::new_with_prefix(self.text()), Sha256::chain_update).finalize();
+        hash.first_chunk().copied().map_or(0, u64::from_be_bytes)
     }
 
     /// The changes from these files to `new`, with secrets masked.

@@ -1,6 +1,7 @@
 //! `hastmonctl apply` and `reload --dry-run`: has the configuration validated, shows its effects, and asks.
 
 mod commit;
+mod guards;
 mod nodes;
 mod summary;
 
@@ -16,6 +17,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::nodes::{Nodes, TIMEOUT};
 use super::client::{ControlError, call, confirm, control_in_use, done, print};
+use super::setup::key::KeyFile;
 use crate::cli::{ApplyArgs, CtlArgs};
 use crate::cluster::apply::{Report, Step, files, request};
 use crate::cluster::call::{CallError, checked, json_of};
@@ -37,10 +39,19 @@ pub(super) fn preview_reload(args: &CtlArgs) -> Result<u8, ControlError> {
 
 /// Runs `hastmonctl apply`.
 pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlError> {
+    let source = ConfigSource::new(&args.common)?;
+    if options.make_key {
+        let key = KeyFile::beside(source.path())?;
+        return key.write().and_then(|()| done(&key.line()));
+    }
     let (config, files) = load(args, options.rollback)?;
     let control = control_in_use(args)?;
-    let nodes = Nodes::of(&control, &config);
-    let Validation { reports, absent, faults } = validate(&nodes, &files)?;
+    let nodes = match guards::keys(source.path(), &config) {
+        Ok(keys) => Nodes::of(&control, &config, &files, keys),
+        Err(why) => return Ok(refuse(&[why])),
+    };
+    let Validation { mut reports, absent, mut faults } = validate(&nodes, &files)?;
+    faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
     let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
     let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
         Ok(plan) => plan,

@@ -1,27 +1,35 @@
 //! One node's side of `hastmonctl apply`: authorizes each step, and runs its file I/O outside the main loop.
 
 mod disk;
+mod revision;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use hastmon_core::config::{Config, Key, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::node::Daemon;
 use hastmon_core::rollout::ApplyLock;
+use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use tokio::sync::oneshot;
 
 use self::disk::Disk;
+use self::revision::Revision;
 use super::{LoopEvent, Shell, reload, seed};
 use crate::cluster::apply::{self, Report, Step};
+use crate::cluster::apply_key::Verifier;
 use crate::cluster::call::{Call, Caller, failure, json_of, with_json};
+use crate::config_file::expiry;
 use crate::config_file::snapshot::Snapshot;
 use crate::helper::probes;
 use crate::os::{clock, thread};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
 const MAX_READERS: usize = 4;
+/// The time between two searches for expired secrets, which live for days.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 const BUSY: &str = "an earlier step of an apply is still using the files: does a disk hang?";
 
 /// The state that lasts from one step to the next.
@@ -33,6 +41,9 @@ pub(super) struct ApplyState {
     pub(super) loaded: Option<Snapshot>,
     generation: u64,
     lock: ApplyLock,
+    pub(super) revision: Revision,
+    verifier: Verifier,
+    next_expiry: Option<Instant>,
     /// Each step in progress holds a clone of one of these counters.
     readers: Rc<()>,
     writers: Rc<()>,
@@ -41,7 +52,8 @@ pub(super) struct ApplyState {
 impl ApplyState {
     pub(super) fn new(in_effect: Snapshot) -> Self {
         let (readers, writers, lock) = Default::default();
-        Self { in_effect, loaded: None, generation: seed(), lock, readers, writers }
+        let (revision, verifier, next_expiry) = Default::default();
+        Self { in_effect, revision, verifier, next_expiry, loaded: None, generation: seed(), lock, readers, writers }
     }
 
     /// Whether `origin` may take this step now. Takes, renews or releases the lock.
@@ -76,10 +88,18 @@ impl Validated {
 impl Shell {
     /// Handles one step.
     pub(super) fn on_apply(&mut self, daemon: &Daemon, Call { caller, message, reply }: Call) {
+        if let (Caller::Remote(_), Some(key)) = (&caller, &daemon.config().apply_key)
+            && let Err(challenge) = self.apply.verifier.admit(clock::now(), daemon.own_name(), key, &message)
+        {
+            return drop(reply.send(challenge));
+        }
         let admitted = json_of(&message).map_err(|error| error.to_string()).and_then(|step| {
             self.apply.admit(step, authorize(daemon, &caller, step)?)?;
             Ok(step)
         });
+        if let (Ok(_), Caller::Local(_), Some(hash)) = (&admitted, &caller, message.u64(apply::IDENTITY)) {
+            self.apply.revision.note_sent(hash);
+        }
         let (disk, files) = (self.disk(daemon), apply::files(&message));
         match (admitted, files) {
             (Err(why), _) => answer(reply, Err(why)),
@@ -97,8 +117,26 @@ impl Shell {
         }
     }
 
+    /// Does the periodic work on the records of earlier configurations.
+    pub(super) fn maintain_revisions(&mut self, daemon: &Daemon) {
+        self.apply.revision.save();
+        if self.apply.lock.is_held(clock::now()) {
+            return;
+        }
+        self.apply.revision.compare(daemon, &self.resolver);
+        if self.apply.next_expiry <= Some(clock::now()) && Rc::strong_count(&self.apply.writers) == 1 {
+            self.apply.next_expiry = Some(clock::now() + EXPIRY_INTERVAL);
+            let disk = self.disk(daemon);
+            in_thread(&self.apply.writers, oneshot::channel().0, move || {
+                let removed = expiry::remove_old_secrets(&disk.statedir, &disk.in_effect);
+                removed.inspect_err(|why| log::warn!("{why}")).map(|()| List::new())
+            });
+        }
+    }
+
     /// Records the files of a reload that has succeeded.
     pub(super) fn keep_loaded_files(&mut self, daemon: &Daemon) {
+        self.apply.revision.advance(daemon.config());
         self.apply.generation = self.apply.generation.wrapping_add(1);
         let Some(loaded) = self.apply.loaded.take().filter(|loaded| *loaded != self.apply.in_effect) else { return };
         // A rollback must not skip a plain reload. An `apply` has already saved the previous files.
@@ -131,10 +169,11 @@ impl Shell {
             Ok((config, report))
         };
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
+        let lineage = self.apply.revision.lineage();
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
         tokio::task::spawn_local(async move {
             // New sockets are closed again at once.
-            match read.await.map(|(config, _, report)| (config, Report { generation, ..report })) {
+            match read.await.map(|(config, _, report)| (config, Report { generation, lineage, ..report })) {
                 Ok((config, report)) => {
                     let validated = Box::new(Validated { config, report, salt, reply });
                     let _ = to_loop.send(LoopEvent::Validated(validated)).await;

@@ -88,13 +88,16 @@ impl Shell {
         let is_local = matches!(call.caller, Caller::Local(_));
         match call.message.str("op").unwrap_or_default() {
             crate::cluster::apply::OP => self.on_apply(daemon, call),
-            call::REPORT => _ = call.reply.send(NodeReport::of(clock::now(), daemon).encode()),
+            call::REPORT => {
+                _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage()).encode())
+            }
+            call::LINEAGE => _ = call.reply.send(self.apply.revision.reply()),
             call::RELOAD_PLAN if is_local => {
                 let plan = json_of(&call.message).map(|wanted| daemon.interruptions(clock::now(), &wanted));
                 _ = call.reply.send(plan.map_or_else(|error| error.encode(), |plan| with_json(List::new(), &plan)));
             }
             call::CLUSTER if is_local => {
-                let survey = Survey::new(daemon);
+                let survey = Survey::new(daemon, self.apply.revision.lineage());
                 answer(call.reply, async move {
                     let replies = survey.ask(&resolver, SURVEY_WAIT).await;
                     let view = thread::run("cluster", || with_json(List::new(), &replies.view())).await;

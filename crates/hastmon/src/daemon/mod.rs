@@ -275,6 +275,7 @@ impl Shell {
         self.inbound.group.update(daemon.config().control_group.as_ref(), &self.inbound.sockets().control);
         // Skip this during shutdown, when the core forgets the resources that have ended.
         if !is_stopping {
+            self.maintain_revisions(daemon);
             self.roles.iter_mut().for_each(|note| note.save(SavedRoles::from_resources(daemon.resources())));
             self.workers.ensure_fork_server();
         }
@@ -380,7 +381,7 @@ impl Shell {
                 None
             }
             LoopEvent::Web(query) => {
-                query.answer(daemon, &self.events);
+                query.answer(daemon, &self.events, self.apply.revision.lineage());
                 None
             }
             LoopEvent::Accepted(accepted) => {

@@ -158,7 +158,9 @@ fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLoca
 fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<(Config, ApplyState), StartError> {
     let (config, files) = source.load_with_files()?;
     config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(()), |why| Err(StartError::NeedsLease(why)))?;
-    Ok((config, ApplyState::new(files)))
+    let mut apply = ApplyState::new(files);
+    apply.revision.open(args.statedir.as_deref(), &config);
+    Ok((config, apply))
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {

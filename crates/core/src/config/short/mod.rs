@@ -60,7 +60,7 @@ const DEPENDENT: [&[Name]; 2] = [
 const LEADING: [&[Name]; 2] = [&[Name::Replication], &[Name::Exec]];
 
 /// Daemon-wide settings.
-const DAEMON_SETTINGS: [Name; 13] = [
+const DAEMON_SETTINGS: [Name; 14] = [
     Name::Control,
     Name::Listen,
     Name::Statedir,
@@ -68,6 +68,7 @@ const DAEMON_SETTINGS: [Name; 13] = [
     Name::Metrics,
     Name::Http,
     Name::RemoteApply,
+    Name::ApplyKey,
     Name::ControlGroup,
     Name::Realtime,
     Name::HardwareWatchdog,

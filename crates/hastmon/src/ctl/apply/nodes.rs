@@ -7,7 +7,8 @@ use hastmon_core::config::Config;
 use hastmon_core::wire::nv::List;
 use tokio::task::LocalSet;
 
-use crate::cluster::apply::{Step, request};
+use crate::cluster::apply::{IDENTITY, Step, request};
+use crate::cluster::apply_key::ApplyKey;
 use crate::cluster::call::{CallError, checked};
 use crate::cluster::peer::Peer;
 use crate::config_file::snapshot::Snapshot;
@@ -25,20 +26,36 @@ pub(super) struct Nodes<'a> {
     pub(super) control: &'a Path,
     pub(super) me: &'a str,
     peers: Vec<Peer>,
+    keys: Vec<ApplyKey>,
+    /// The hash of the new configuration.
+    pub(super) identity: u64,
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn of(control: &'a Path, config: &'a Config) -> Self {
-        Self { control, me: config.own_name(), peers: Peer::all(config, &config.resources) }
+    pub(super) fn of(control: &'a Path, config: &'a Config, files: &Snapshot, keys: Vec<ApplyKey>) -> Self {
+        Self {
+            control,
+            me: config.own_name(),
+            peers: Peer::all(config, &config.resources),
+            keys,
+            identity: files.identity(config),
+        }
     }
 
     pub(super) fn names(&self) -> Vec<&str> {
         self.peers.iter().map(|peer| peer.name.as_str()).chain([self.me]).collect()
     }
 
+    /// Sends a request, and repeats it with a proof if the node asks for an apply key that this host has.
+    pub(super) fn send(&self, node: &str, message: &List, timeout: Duration) -> Result<List, CallError> {
+        let reply = self.deliver(node, message, timeout)?;
+        let proven = self.keys.iter().find_map(|key| key.prove(node, message, &reply));
+        proven.map_or(Ok(reply), |message| self.deliver(node, &message, timeout))
+    }
+
     /// Sends a request through the local daemon. A node that it cannot reach may be new, or already have its new
     /// address or secret, so that node is called directly.
-    pub(super) fn send(&self, node: &str, message: &List, timeout: Duration) -> Result<List, CallError> {
+    fn deliver(&self, node: &str, message: &List, timeout: Duration) -> Result<List, CallError> {
         let peer = self.peers.iter().find(|peer| peer.name == node);
         match (call(self.control, peer.map(|_| node), message, timeout), peer) {
             (Err(CallError::Unreachable(why)), Some(peer)) => {
@@ -53,7 +70,9 @@ impl<'a> Nodes<'a> {
 
     pub(super) fn step(&self, node: &str, step: Step, files: Option<&Snapshot>) -> Result<List, CallError> {
         let timeout = if matches!(step, Step::Renew | Step::Unlock) { LOCK_TIMEOUT } else { TIMEOUT };
-        self.send(node, &request(step, files), timeout).and_then(checked).map_err(|error| match error {
+        let identity = matches!(step, Step::Lock { .. }).then_some(self.identity);
+        let message = request(step, files).with_some(identity, |list, hash| list.with_u64(IDENTITY, hash));
+        self.send(node, &message, timeout).and_then(checked).map_err(|error| match error {
             CallError::Refused(why) => refusal(node, &why),
             other => other,
         })

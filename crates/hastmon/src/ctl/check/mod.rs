@@ -1,6 +1,7 @@
 //! `hastmonctl check`: checks the configuration and everything it refers to on this node, and reports the resulting
 //! failover behaviour. Changes nothing.
 
+mod apply;
 mod control;
 mod fence_agents;
 mod files;
@@ -140,6 +141,10 @@ pub(crate) fn check(
     // The socket directory of a witness instance exists only while its unit runs.
     if !checked.daemon_answers && control.is_none() && config.witness_instance.is_none() {
         control::look(&config.control, &config.statedir, &mut checked.found);
+    }
+    apply::check_key(source.path(), &config, &nodes, &mut checked.found);
+    if checked.daemon_answers && config.remote_apply {
+        apply::check_outdated(control.unwrap_or(Path::new(&config.control)), &mut checked.found);
     }
     fence_agents::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);

@@ -30,6 +30,8 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l resource -x -
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l level -x -a 'debug info warning error' -d 'Minimum level'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -s f -l follow -d 'Follow new events'
 complete -c hastmonctl -n '__fish_seen_subcommand_from apply reload' -l dry-run -d 'Only show what would change'
+complete -c hastmonctl -n '__fish_seen_subcommand_from apply' -l overwrite -d 'Apply even if this node has missed a change'
+complete -c hastmonctl -n '__fish_seen_subcommand_from apply' -l make-key -d 'Print the apply_key line'
 complete -c hastmonctl -n '__fish_seen_subcommand_from apply' -l rollback -d 'Return to the previous configuration'
 complete -c hastmonctl -n '__fish_seen_subcommand_from dump' -l short -d 'Shortest equivalent form'
 complete -c hastmonctl -n '__fish_seen_subcommand_from dump' -s o -l output -r -F -d 'Write to this file'

@@ -49,11 +49,14 @@ pub(crate) fn import(args: &ImportArgs) -> Result<u8, ControlError> {
         Zeroizing::new("# Imported from keepalived. The same file on all nodes, readable by root alone.\n".to_owned());
     text.extend(remarks.lines().into_iter().map(|line| line + "\n"));
     text.extend(["secret  \"", &setup::secret()?, "\"\n", &setup::cluster_lines(&nodes, &args.witnesses)]);
+    let key = args.output.as_deref().map(setup::key::KeyFile::beside).transpose()?;
+    text.extend(key.as_ref().map(setup::key::KeyFile::line));
     text.push_str(&resources::text(&hosts, &names));
     match &args.output {
         Some(path) => setup::write(path, &text)?,
         None => print(&text)?,
     }
+    key.iter().try_for_each(setup::key::KeyFile::write)?;
     for mark in [LOSS, TO_DO] {
         let count = text.lines().filter(|line| line.trim_start().starts_with(mark)).count();
         if count > 0 {

@@ -1,6 +1,7 @@
 //! `hastmonctl setup`: writes a first configuration with a new secret and prints the commands to run on each host.
-//! Prompts if no hosts are given. Creates only that one file, which must not exist yet.
+//! Prompts if no hosts are given. Creates that file, which must not exist yet, and the key of `apply`.
 
+pub(super) mod key;
 mod questions;
 
 use std::fmt::Write as _;
@@ -11,6 +12,7 @@ use hastmon_core::config::{self, NodeName};
 use zeroize::Zeroizing;
 
 use crate::cli::{CommonArgs, HostSpec, SetupArgs};
+use crate::cluster::apply_key::ApplyKey;
 use crate::config_file::text_file;
 use crate::config_file::{ConfigSource, LoadError, shell_quote};
 use crate::ctl::client::ControlError;
@@ -43,7 +45,8 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
         }
         questions::ask(&here, &mut wanted, &mut io::stdin().lock(), &mut io::stdout())?;
     }
-    let text = text_of(&wanted, &secret()?);
+    let key = key::KeyFile::beside(&path)?;
+    let text = text_of(&wanted, &secret()?, &key.line());
     // Validate as this host or, if it is not listed, as the first host.
     let is_here = |member: &&HostSpec| member.name == here || here.split('.').next() == Some(&member.name);
     let members = || wanted.nodes.iter().chain(&wanted.witnesses);
@@ -55,6 +58,7 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
         let report = messages.collect::<String>() + "Nothing was written.\n";
         return Err(LoadError::Invalid { summary: report.clone(), report }.into());
     }
+    key.write()?;
     write(&path, &text)?;
     let common = CommonArgs { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
     let (_, checked) = crate::ctl::check::check(&ConfigSource::new(&common)?, None, false)?;
@@ -64,7 +68,7 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
 }
 
 /// The configuration, the same for all nodes.
-fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
+fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(4096));
     // Writing to a string cannot fail.
     let _ = writeln!(
@@ -72,6 +76,7 @@ fn text_of(wanted: &SetupArgs, secret: &str) -> Zeroizing<String> {
         "# The same file on all nodes, readable by root alone. What else can be set: hastmon.conf(5)\nsecret  \"{secret}\""
     );
     text.push_str(&cluster_lines(&wanted.nodes, &wanted.witnesses));
+    text.push_str(key_line);
     for (witness, instance) in wanted.witnesses.iter().zip(wanted.instance.iter().cycle()) {
         let _ = writeln!(text, "on {} {{ witness_instance {} }}", config::word(&witness.name), config::word(instance));
     }
@@ -190,9 +195,16 @@ pub(super) fn write(path: &Path, text: &str) -> Result<(), ControlError> {
     written.map_err(|source| ControlError::Write { path: path.to_owned(), source })
 }
 
+fn copy_command(path: &str, to: &HostSpec) -> String {
+    let first = to.address.split('+').next().unwrap_or_default();
+    let host = first.rsplit("://").next().unwrap_or_default();
+    let host = if host.matches(':').count() == 1 { host.split(':').next().unwrap_or_default() } else { host };
+    format!("     scp -p {} {}", shell_quote(path), shell_quote(&format!("{host}:{path}")))
+}
+
 /// The instructions to print: what to run on which host.
 fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_systemd: bool) -> String {
-    let path = path.display();
+    let (key, path) = (ApplyKey::path(path).display().to_string(), path.display());
     let own_witnesses = wanted.witnesses.iter().filter(|_| wanted.instance.is_none());
     let members: Vec<&HostSpec> = wanted.nodes.iter().chain(own_witnesses).collect();
     let mut text = format!("{path} is written.\n");
@@ -208,12 +220,10 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         _ => format!("1. Define the service in `resource {}` at the end of the file.", wanted.resource),
     });
     add("2. Copy the file to the other hosts, as root:".to_string());
-    for member in members.iter().filter(|member| here.is_none_or(|here| here.name != member.name)) {
-        let first = member.address.split('+').next().unwrap_or_default();
-        let host = first.rsplit("://").next().unwrap_or_default();
-        let host = if host.matches(':').count() == 1 { host.split(':').next().unwrap_or_default() } else { host };
-        add(format!("     scp -p {} {}", shell_quote(&path.to_string()), shell_quote(&format!("{host}:{path}"))));
-    }
+    let is_other = |member: &&HostSpec| here.is_none_or(|here| here.name != member.name);
+    members.iter().copied().filter(is_other).for_each(|member| add(copy_command(&path.to_string(), member)));
+    add(format!("   hastmonctl apply works only on hosts that have {key}. Never give it to a witness."));
+    wanted.nodes.iter().filter(is_other).for_each(|member| add(copy_command(&key, member)));
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let (first, other) = match has_systemd {
         true => ("systemctl enable --now hastmon", "where there is no systemd: hastmon"),
@@ -252,7 +262,7 @@ mod tests {
         let secret = secret().unwrap();
         assert_eq!(secret.len(), SECRET_LENGTH);
         for exec in [None, Some("/opt/my service.sh")] {
-            let text = text_of(&wanted(exec), &secret);
+            let text = text_of(&wanted(exec), &secret, "");
             let outcome = config::load(&text, &NodeName::new("b").unwrap());
             let config = outcome.config.unwrap();
             assert_eq!(config.resources.first().map(|resource| resource.exec.to_string()).as_deref(), exec);
@@ -267,7 +277,7 @@ mod tests {
     fn addresses_are_listed_before_the_unit() {
         let addresses = vec!["192.0.2.10/24".to_string(), "2001:db8::10/64".to_string()];
         let wanted = SetupArgs { addresses, unit: Some("getty@1".to_string()), ..wanted(None) };
-        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
+        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         let found = outcome.config.unwrap().resources.remove(0).exec.to_string();
         assert_eq!(found, "address 192.0.2.10/24; address 2001:db8::10/64; unit \"getty@1\"");
     }
@@ -275,7 +285,7 @@ mod tests {
     #[test]
     fn database_is_replicated() {
         let wanted = SetupArgs { postgresql: Some("/srv/my db".to_string()), ..wanted(None) };
-        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
+        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), "postgresql \"/srv/my db\"");
     }
 
@@ -288,7 +298,8 @@ mod tests {
             ("/bin/x \"a \\\"b\" #c '' }\nlease 5", "process /bin/x \"a \\\"b\" \"#c\" \"\" \"}\" \"lease\" 5"),
         ] {
             let wanted = SetupArgs { process: Some(typed.to_string()), ..wanted(None) };
-            let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses"), &NodeName::new("b").unwrap());
+            let outcome =
+                config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
             assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), found);
         }
     }
@@ -297,7 +308,8 @@ mod tests {
     fn probes_keep_their_options_and_arguments() {
         let checks = vec!["http://u:p@[::1]/x?a=b&c body='all } well' status 200,204 timeout 3 fall=4".to_string()];
         let requirements = ["unit getty@1", "command /bin/x #a lease 'timeout' 5"].map(String::from).to_vec();
-        let text = text_of(&SetupArgs { checks, requirements, ..wanted(Some("/x")) }, "a secret that nobody guesses");
+        let text =
+            text_of(&SetupArgs { checks, requirements, ..wanted(Some("/x")) }, "a secret that nobody guesses", "");
         let found = config::load(&text, &NodeName::new("b").unwrap()).config.expect(&text).resources.remove(0);
         let check = &found.checks[0];
         let config::ProbeTarget::Http(http) = &check.target else { panic!("{check:?}") };
@@ -318,7 +330,7 @@ mod tests {
             SetupArgs { checks: vec!["unit x".to_string()], ..wanted(None) },
             SetupArgs { resource: "a\nlease 5 #".to_string(), ..wanted(None) },
         ] {
-            let text = text_of(&wanted, "a secret that nobody guesses");
+            let text = text_of(&wanted, "a secret that nobody guesses", "");
             assert!(config::load(&text, &NodeName::new("b").unwrap()).config.is_none(), "{}", *text);
         }
     }
@@ -343,5 +355,6 @@ mod tests {
         assert!(text.contains("a, b, on:\n     hastmon\n"), "{text}");
         assert!(text.contains("scp -p /etc/x.conf 192.0.2.2:/etc/x.conf") && !text.contains("192.0.2.1"), "{text}");
         assert!(text.contains("a, b, on"), "{text}");
+        assert!(text.contains(" 192.0.2.2:/etc/apply.key") && text.matches("scp -p /etc/apply.key").count() == 1);
     }
 }

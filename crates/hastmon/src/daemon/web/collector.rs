@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use hastmon_core::node::Daemon;
+use hastmon_core::rollout::Lineage;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hyper::body::Bytes;
@@ -60,12 +61,12 @@ pub(in crate::daemon) enum Query {
 }
 
 impl Query {
-    pub(in crate::daemon) fn answer(self, daemon: &Daemon, events: &EventSink) {
+    pub(in crate::daemon) fn answer(self, daemon: &Daemon, events: &EventSink, lineage: Option<Lineage>) {
         match self {
             Self::ResourceCount(reply) => _ = reply.send(daemon.resources().len()),
             Self::Metrics(reply) => _ = reply.send(events.metrics(daemon)),
             Self::Status(reply) => _ = reply.send(daemon.statuses(clock::now())),
-            Self::Cluster(reply) => _ = reply.send(Survey::new(daemon)),
+            Self::Cluster(reply) => _ = reply.send(Survey::new(daemon, lineage)),
             Self::History(reply) => _ = reply.send(HistorySurvey::new(daemon)),
         }
     }

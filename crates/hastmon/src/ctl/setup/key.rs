@@ -1,0 +1,46 @@
+//! Creates the private key of `apply`, for `setup` and `apply --make-key`.
+
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use crate::cluster::apply_key::ApplyKey;
+use crate::config_file::secret_file;
+use crate::ctl::client::ControlError;
+
+/// Every witness has the public key, and could search for a shorter secret.
+const MIN_LENGTH: usize = 16;
+
+/// The key beside a configuration, or a new one if there is none.
+pub(in crate::ctl) struct KeyFile {
+    path: PathBuf,
+    secret: Zeroizing<String>,
+    exists: bool,
+}
+
+impl KeyFile {
+    pub(in crate::ctl) fn beside(config: &Path) -> Result<Self, ControlError> {
+        let path = ApplyKey::path(config);
+        let exists = path.exists();
+        let secret =
+            if exists { secret_file::read_line(&path).map_err(ControlError::Refused)? } else { super::secret()? };
+        if secret.len() < MIN_LENGTH {
+            let why = format!("{} has fewer than {MIN_LENGTH} characters: remove it to get a new key", path.display());
+            return Err(ControlError::Refused(why));
+        }
+        Ok(Self { path, secret, exists })
+    }
+
+    /// The line for the configuration.
+    pub(in crate::ctl) fn line(&self) -> String {
+        format!("apply_key {}\n", ApplyKey::new(&self.secret).public())
+    }
+
+    pub(in crate::ctl) fn write(&self) -> Result<(), ControlError> {
+        if self.exists {
+            Ok(())
+        } else {
+            super::write(&self.path, &Zeroizing::new([self.secret.as_str(), "\n"].concat()))
+        }
+    }
+}
