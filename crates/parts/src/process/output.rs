@@ -15,7 +15,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::files;
-use crate::names::file_name;
+use crate::names::resource_file_name;
 use crate::place::{self, Place};
 use crate::program::last_lines;
 
@@ -41,7 +41,7 @@ pub(super) struct LogFile(PathBuf);
 
 impl LogFile {
     pub(super) fn of(owner: Owner<'_>) -> Self {
-        let name = numbered(&file_name(owner.resource), owner.number);
+        let name = numbered(&resource_file_name(owner.resource), owner.number);
         Self(Path::new(DIRECTORY).join(format!("{name}.log")))
     }
 
