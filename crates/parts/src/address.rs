@@ -8,10 +8,10 @@ use std::io;
 use std::net::IpAddr;
 #[cfg(target_os = "linux")]
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::names::run_directory;
+use crate::names::{file_name, run_directory};
 #[cfg(target_os = "linux")]
 use crate::watch::{SETTLING_CHECK_INTERVAL, Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
@@ -95,6 +95,17 @@ impl Address {
         self.choose(&self.links().ok()?).ok()?.problem()
     }
 
+    /// The interface of an IPv6 link-local address.
+    fn zone(&self) -> Option<&str> {
+        self.interface.as_deref().filter(|_| self.subnet.ip.is_ipv6() && self.subnet.is_link_local())
+    }
+
+    /// The file in which one kind of fact about this address is cached.
+    fn cache_file(&self, kind: &str) -> PathBuf {
+        let zone = self.zone().map_or(String::new(), |name| format!("%{}", file_name(name)));
+        run_directory().join("hastmon").join(format!("{kind}-{}{zone}", self.subnet.ip))
+    }
+
     /// The current interfaces and their addresses.
     fn links(&self) -> Result<Vec<Link>, String> {
         system::links(self.subnet.ip).map_err(|error| describe_error("cannot list the interfaces", &error))
@@ -151,9 +162,11 @@ impl Address {
         self.all_entries(links).filter(|(link, assigned)| self.why_own(link, assigned).is_none())
     }
 
-    /// All occurrences of the IP address, on all interfaces.
+    /// All occurrences of the IP address. A link-local address on another interface is another address.
     fn all_entries<'a>(&self, links: &'a [Link]) -> impl Iterator<Item = (&'a Link, &'a AssignedAddress)> {
         let ip = self.subnet.ip;
+        let links =
+            self.zone().map_or(links, |name| system::find(links, name).map(std::slice::from_ref).unwrap_or_default());
         links.iter().flat_map(move |link| {
             link.addresses.iter().filter(move |h| h.ip == ip).map(move |assigned| (link, assigned))
         })
@@ -338,7 +351,7 @@ impl Address {
     /// Whether the interface's hardware address changed within the announcement period, as that of a bond can. The
     /// neighbours would go on sending to the old one.
     fn has_new_hardware(&self, link: &Link) -> bool {
-        let file = run_directory().join("hastmon").join(format!("announced-{}", self.subnet.ip));
+        let file = self.cache_file("announced");
         let hardware = link.hardware_address();
         if std::fs::read_to_string(&file).is_ok_and(|known| known == hardware) {
             return cached_probe(&file).is_some();
@@ -383,7 +396,7 @@ impl Address {
             // If this announcement is lost, the next check repeats it.
             let _ = system::announce(link, self.subnet.ip);
         }
-        let cache_file = run_directory().join("hastmon").join(format!("asked-{}", self.subnet.ip));
+        let cache_file = self.cache_file("asked");
         let other = match cached_probe(&cache_file).filter(|_| !recently_added) {
             Some(answer) => Some(answer).filter(|other| !other.is_empty()),
             None => {

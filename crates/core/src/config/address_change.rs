@@ -3,7 +3,6 @@
 use alloc::borrow::Cow;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
-use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +21,7 @@ impl AddressChange {
     /// The change from `old` to `new`; `None` if they differ in more than their addresses.
     pub fn between(old: &Program, new: &Program) -> Option<Self> {
         let (old, new) = (parts(old), parts(new));
-        let is_other = |part: &&Part| ip(part).is_none();
+        let is_other = |part: &&Part| !part.is_address();
         let only_in = |one: &[Part], other: &[Part]| one.iter().filter(|part| !other.contains(part)).cloned().collect();
         let is_same = old.iter().filter(is_other).eq(new.iter().filter(is_other));
         is_same.then(|| Self { removed: only_in(&old, &new), added: only_in(&new, &old) })
@@ -38,10 +37,11 @@ impl AddressChange {
     }
 
     /// The parts whose `stop` removes everything, however far the change has got. Stopping an address removes it with
-    /// any prefix and from any interface.
+    /// any prefix and from any interface, unless it is link-local.
     pub(crate) fn covering(&self, old: &Program) -> Program {
         let old = parts(old);
-        let added = self.added.iter().filter(|new| old.iter().all(|part| ip(part) != ip(new)));
+        let added =
+            self.added.iter().filter(|new| old.iter().all(|part| part.scoped_address() != new.scoped_address()));
         Program::Parts(old.iter().chain(added).cloned().collect())
     }
 }
@@ -51,10 +51,6 @@ fn parts(program: &Program) -> Cow<'_, [Part]> {
         Program::Script(path) => Cow::Owned([Part::Exec(path.clone())].into()),
         Program::Parts(parts) => Cow::Borrowed(parts),
     }
-}
-
-const fn ip(part: &Part) -> Option<IpAddr> {
-    if let Part::Address { address, .. } = part { Some(*address) } else { None }
 }
 
 #[cfg(test)]
@@ -77,6 +73,20 @@ mod tests {
             let (old, new) = (program(old), program(new));
             assert_eq!(AddressChange::between(&old, &new).is_some(), is_enough, "{old} to {new}");
             assert_eq!(AddressChange::is_enough(&old.to_string(), &new), is_enough, "{old} to {new}");
+        }
+    }
+
+    #[test]
+    fn link_local_address_on_another_interface_is_another_address() {
+        let [old, new] = ["address fe80::1/64 eth0", "address fe80::1/64 eth1"];
+        let both = program(&alloc::format!("{old}; {new}"));
+        assert_eq!(AddressChange::between(&program(old), &program(new)).unwrap().covering(&program(old)), both);
+        assert_eq!(
+            program(&alloc::format!("address fe80::1/64 x; address fe80::1/64 y; on a {{; {old}; {new}; }}")),
+            both
+        );
+        for twice in [[old, old], ["address fd00::1/64 eth0", "address fd00::1/64 eth1"]] {
+            assert_eq!(Program::from_lines(&twice.join("\n")), None);
         }
     }
 

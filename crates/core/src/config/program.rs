@@ -241,6 +241,13 @@ impl Part {
         matches!(self, Self::Address { .. })
     }
 
+    /// What identifies an address on a host: its IP address and, if that is link-local, its interface.
+    pub(super) fn scoped_address(&self) -> Option<(IpAddr, Option<&str>)> {
+        let Self::Address { address, interface, .. } = self else { return None };
+        let is_link_local = matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        Some((*address, interface.as_deref().filter(|_| is_link_local)))
+    }
+
     /// Whether this part, written in an `on` section, takes the place of `common` on that node.
     pub(super) fn replaces(&self, common: &Self) -> bool {
         match (self, common) {

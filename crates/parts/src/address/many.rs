@@ -72,7 +72,9 @@ impl Part for ManyAddresses {
 
     fn stop(&self, within: Duration) -> Result<(), String> {
         for (addresses, links) in self.families()? {
-            let by_ip: BTreeMap<_, _> = addresses.into_iter().map(|address| (address.subnet.ip, address)).collect();
+            // A link-local address is removed below, from its own interface only.
+            let global = addresses.into_iter().filter(|address| address.zone().is_none());
+            let by_ip: BTreeMap<_, _> = global.map(|address| (address.subnet.ip, address)).collect();
             for link in &links {
                 // The kernel lists secondary addresses last. Removing them first keeps the rest of the listing true.
                 for assigned in link.addresses.iter().rev() {

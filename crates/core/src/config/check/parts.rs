@@ -39,7 +39,9 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
 /// several directories of one host.
 fn exclusive_key(part: &Part) -> Option<(&'static str, String)> {
     match part {
-        Part::Address { address, .. } => Some(("this address", address.to_string())),
+        Part::Address { .. } => {
+            part.scoped_address().map(|(ip, zone)| ("this address", ip.to_string() + "%" + zone.unwrap_or_default()))
+        }
         Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
         Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
         Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {

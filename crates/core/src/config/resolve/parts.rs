@@ -32,8 +32,10 @@ pub(super) fn program(section: &Section, layers: &Layers<'_>) -> Program {
         Some((setting.span.start, if script_replicates { Part::ReplicatedExec(path) } else { Part::Exec(path) }))
     });
     let [own, ..] = layers.0;
+    // Each line replaces one line only, because a link-local address may be on several interfaces.
+    let mut unused: Vec<&PartLine> = own.into_iter().flat_map(|own| &own.parts).collect();
     let on_this_node = |line: &PartLine| {
-        let replacement = own.into_iter().flat_map(|own| &own.parts).find(|own| own.part.replaces(&line.part));
+        let replacement = unused.iter().position(|own| own.part.replaces(&line.part)).map(|at| unused.remove(at));
         (line.keyword.start, replacement.unwrap_or(line).part.clone())
     };
     let lines = section.parts.iter().filter(|line| !line.part.is_replicated()).chain(database);
