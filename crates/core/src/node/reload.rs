@@ -2,6 +2,7 @@
 
 mod apply;
 mod inherit;
+mod losses;
 mod preview;
 mod rename;
 

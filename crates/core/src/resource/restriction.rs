@@ -20,6 +20,13 @@ impl Supervisor {
         self.restrictions().stop().is_some()
     }
 
+    /// Whether the stop that is in effect found this node as the primary.
+    pub(crate) fn was_stopped_as_primary(&self) -> bool {
+        self.is_stopped()
+            && self.previous == Role::Primary
+            && matches!(self.since, Some((_, RoleReason::Restricted(_))))
+    }
+
     /// Why an operator's command keeps the resource off this node.
     pub(crate) fn why_barred(&self) -> Option<String> {
         self.restrictions().why_barred(self.inbound.me())

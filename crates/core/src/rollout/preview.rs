@@ -65,6 +65,18 @@ impl CopyEffect {
     }
 }
 
+/// State that a resource would lose with its name, the most important first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RenameObstacle {
+    /// Its in-sync set and its running servers.
+    Replicated,
+    /// Its pause.
+    Paused,
+    /// An operator's stop.
+    Stopped,
+}
+
 /// The effects that a reload would have on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -77,6 +89,12 @@ pub struct Preview {
     /// The new name of each resource that seems to be renamed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub renames: BTreeMap<String, String>,
+    /// The state that each of those would lose, by its old name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rename_obstacles: BTreeMap<String, RenameObstacle>,
+    /// Resources, each with a description of redundancy that it would lose.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<(String, String)>,
     /// The node on which each of the removed resources runs, as far as this node knows.
     pub removed_from: BTreeMap<String, String>,
     /// The nodes that this node's resources have now.

@@ -24,6 +24,8 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 /// A helper without probes exits after this time. It bridges a restart of the resource.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+/// The time for trying new probes. Together with the check of the parts, it fits into one step of an `apply`.
+const TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// A request, with the resource that it is for.
 type Order = (String, Request);
@@ -150,6 +152,37 @@ impl HelperTask {
         // This fails only when the daemon is exiting.
         let _ = self.to_loop.send(LoopEvent::Input(input)).await;
     }
+}
+
+/// Runs probes in a helper of their own, until each has passed or has failed the given number of times. Returns the last
+/// outcome of each.
+pub(super) async fn try_all(starter: &Starter, probes: Vec<(Probe, u32)>) -> Vec<Option<Outcome>> {
+    if probes.is_empty() {
+        return Vec::new();
+    }
+    let mut found: BTreeMap<u64, _> = (0..).zip(probes.iter().map(|(_, attempts)| (None, *attempts))).collect();
+    let converse = async {
+        let mut child = starter.start(probes::command()?.into()).await?;
+        // The helper kills its commands and exits when its input is closed.
+        let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+        for (id, (probe, _)) in (0..).zip(&probes) {
+            input.write_all(&line(&Request::Start { id, probe: probe.clone() })?).await?;
+        }
+        let mut reports = BufReader::new(output).lines();
+        while found.values().any(|(_, left)| *left > 0) {
+            let Report { id, outcome } = serde_json::from_str(&reports.next_line().await?.unwrap_or_default())?;
+            if let Some((last, left @ 1..)) = found.get_mut(&id) {
+                *left = if matches!(outcome, Outcome::Passed(_)) { 0 } else { *left - 1 };
+                *last = Some(outcome);
+            }
+        }
+        io::Result::Ok(())
+    };
+    let converse = tokio::time::timeout(TRIAL_TIME, converse);
+    if let Ok(Err(error)) = converse.await {
+        log::warn!("the new health probes could not be tried: {error}");
+    }
+    found.values().map(|(last, _)| last.clone()).collect()
 }
 
 fn line(request: &Request) -> io::Result<Vec<u8>> {

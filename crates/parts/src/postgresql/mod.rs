@@ -78,6 +78,12 @@ impl Postgresql {
         self.act(|instance| Ok(check::changes(instance))).unwrap_or_default()
     }
 
+    /// The number that all copies of one database share. `None` if the directory has no readable database.
+    #[must_use]
+    pub fn system_identifier(&self) -> Option<u64> {
+        Some(control::Control::read(&self.instance().ok()?)?.database)
+    }
+
     fn instance(&self) -> Result<Instance, String> {
         Instance::new(&self.directory, &self.options)
     }

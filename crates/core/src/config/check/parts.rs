@@ -27,7 +27,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
             {
                 problems.report(line.value.clone(), &Problem::AddressOfNode { node: &node.name });
             }
-            let Some((part, identity)) = exclusive_key(&line.part) else { continue };
+            let Some((part, identity)) = line.part.exclusive_key() else { continue };
             if let Some(other) = owners.insert((part, identity), &resource.name) {
                 problems.report(line.value.clone(), &Problem::PartTwice { part, other });
             }
@@ -35,18 +35,20 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
     }
 }
 
-/// The kind and identity of a part that only one resource may own. A device is not exclusive: it may be mounted in
-/// several directories of one host.
-fn exclusive_key(part: &Part) -> Option<(&'static str, String)> {
-    match part {
-        Part::Address { .. } => {
-            part.scoped_address().map(|(ip, zone)| ("this address", ip.to_string() + "%" + zone.unwrap_or_default()))
+impl Part {
+    /// The kind and identity of a part that only one resource may own. A device is not exclusive: it may be mounted in
+    /// several directories of one host.
+    pub(crate) fn exclusive_key(&self) -> Option<(&'static str, String)> {
+        match self {
+            Part::Address { .. } => self
+                .scoped_address()
+                .map(|(ip, zone)| ("this address", ip.to_string() + "%" + zone.unwrap_or_default())),
+            Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
+            Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
+            Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {
+                Some(("this database", path.clone()))
+            }
+            Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,
         }
-        Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
-        Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
-        Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {
-            Some(("this database", path.clone()))
-        }
-        Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,
     }
 }

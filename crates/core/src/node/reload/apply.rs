@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::inherit::KnownRestrictions;
 use crate::config::{Config, Resource, StopDefaults, StopFailure};
-use crate::event::Event;
+use crate::event::{Event, RoleReason};
 use crate::hooks::started_by::StartedBy;
 use crate::lease::Voters;
 use crate::node::reload::rename::RemovedResources;
@@ -17,6 +17,7 @@ use crate::reload_plan::{Definition, ReloadPlan, plan_reload};
 use crate::resource::recovery::RecoveredResource;
 use crate::resource::{Context, Supervisor};
 use crate::rollout::{CopyEffect, Effect};
+use crate::types::Role;
 use crate::worker::protocol::WaitingWorker;
 
 /// What a new configuration changes.
@@ -109,12 +110,13 @@ impl Daemon {
         let known = KnownRestrictions::new(&old, &self.recovered);
         let names: BTreeSet<&str> = wanted.iter().map(|settings| settings.name.as_str()).collect();
         let removed = RemovedResources::new(old.iter().filter(|old| !names.contains(old.settings().name.as_str())));
-        let before: Vec<_> = wanted.iter().map(|new| removed.old_name(new).map(String::from)).collect();
+        let before: Vec<_> =
+            wanted.iter().map(|new| (removed.old_name(new).map(String::from), removed.ran_here(new))).collect();
         let mut list = Vec::new();
         let mut old: BTreeMap<String, Supervisor> =
             old.into_iter().map(|supervisor| (supervisor.settings().name.clone(), supervisor)).collect();
         let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
-        for (mut settings, old_name) in wanted.into_iter().zip(before) {
+        for (mut settings, (old_name, ran_here)) in wanted.into_iter().zip(before) {
             let name = settings.name.clone();
             let supervisor = match old.remove(&name) {
                 Some(mut supervisor) => {
@@ -140,6 +142,9 @@ impl Daemon {
                     supervisor.vote_after(&mut cx, old_name.filter(|_| !legacy));
                     supervisor.set_state_dir_writable(&self.state_dir_writable);
                     supervisor.recover(&mut cx, recovered);
+                    if ran_here {
+                        supervisor.assign_role(&mut cx, Role::Primary, RoleReason::Start);
+                    }
                     supervisor.update_adopted();
                     supervisor
                 }
@@ -157,14 +162,17 @@ impl Daemon {
         self.resources = Resources::new(list);
         self.check_renames(step, &[]);
         self.common.links.set_times(|id| self.resources.of_worker(id).map(Supervisor::link_timing));
-        // Drop the cached addresses of unused host names. A name that is needed again later is looked up like a new
-        // one.
+        self.forget_unused_peers();
+        changes
+    }
+
+    /// Drops the cached addresses of unused host names. A name that is needed again later is looked up like a new one.
+    fn forget_unused_peers(&mut self) {
         let needed = self.names_to_resolve();
         self.common.dns.retain(&needed);
         self.path_health.retain_configured(self.resources.iter().map(Supervisor::settings));
         // Log failed lookups again, because an operator who changes the configuration wants to see its problems.
         self.unresolved_names.clear();
-        changes
     }
 
     /// Adopts the waiting workers of resources that were removed from the configuration while there was no daemon. They

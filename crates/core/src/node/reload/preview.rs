@@ -4,14 +4,16 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
+use core::mem::discriminant;
 
 use sha2::{Digest as _, Sha256};
 
+use super::losses::losses;
 use crate::config::{Config, Key, Part, Program, Resource};
 use crate::node::Daemon;
 use crate::reload_plan::{Definition, Definitions, plan_reload};
 use crate::resource::Supervisor;
-use crate::rollout::{Effect, Preview};
+use crate::rollout::{Effect, Preview, RenameObstacle};
 use crate::time::Instant;
 use crate::types::{Role, State};
 
@@ -55,6 +57,7 @@ impl Daemon {
                 None => add_removed(&mut preview, now, old),
             }
         }
+        self.add_renames(&mut preview, config, &wanted);
         for new in wanted.into_values() {
             let starts =
                 new.role_on_start == Role::Primary || (new.role_on_start == Role::Secondary && new.auto_takeover);
@@ -64,6 +67,29 @@ impl Daemon {
             preview.effects.insert(new.name.clone(), if starts { Effect::Started } else { Effect::Added });
         }
         Ok(preview)
+    }
+
+    /// Adds the renames that also change some parts, and the state that each rename would lose.
+    fn add_renames(&self, preview: &mut Preview, config: &Config, added: &BTreeMap<&str, &Resource>) {
+        let owners = added
+            .values()
+            .flat_map(|new| parts(&new.exec).iter().filter_map(|part| Some((part.exclusive_key()?, &new.name))));
+        let owners: BTreeMap<_, _> = owners.collect();
+        for old in self.resources.iter().filter(|old| !added.is_empty() && !old.is_leaving()) {
+            let name = &old.settings().name;
+            let heir = parts(old.program()).iter().find_map(|part| owners.get(&part.exclusive_key()?));
+            preview
+                .renames
+                .extend(heir.filter(|_| config.resource(name).is_none()).map(|new| (name.clone(), (*new).clone())));
+            let obstacle = match old.settings().replication {
+                _ if !preview.renames.contains_key(name) => continue,
+                Some(_) => RenameObstacle::Replicated,
+                None if old.is_paused() => RenameObstacle::Paused,
+                None if old.is_stopped() => RenameObstacle::Stopped,
+                None => continue,
+            };
+            preview.rename_obstacles.insert(name.clone(), obstacle);
+        }
     }
 
     /// The parts that move to another resource while their old one remains. Each resource has its own lease, so such a
@@ -115,6 +141,11 @@ fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Reso
     preview.changes_addresses |= settings.addresses().any(|address| new.addresses().all(|new| new != address));
     if let Some(node) = holder(now, old).filter(|node| new.nodes.iter().all(|new| new != node)) {
         preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
+    }
+    preview.losses.extend(losses(old.inbound().me(), settings, new).into_iter().map(|loss| (name.clone(), loss)));
+    let kinds = old.program().replicated_part().zip(new.exec.replicated_part());
+    if old.role() == Role::Primary && kinds.is_some_and(|(old, new)| discriminant(old) != discriminant(new)) {
+        preview.hazards.push(format!("resource {name} would become another kind of database, which cannot use its data. Remove it with one apply, and add it with the next"));
     }
     if !has_same_key || *settings != (Resource { key: settings.key.clone(), ..new.clone() }) {
         preview.effects.entry(name.clone()).or_insert(Effect::Changed);

@@ -14,6 +14,7 @@ use crate::pause::renamed_too_early;
 use crate::reload_plan::Definitions;
 use crate::resource::Supervisor;
 use crate::time::Instant;
+use crate::types::Role;
 
 /// The resources that are being removed, by their script or parts.
 #[derive(Debug)]
@@ -22,6 +23,12 @@ pub(super) struct RemovedResources<'a>(BTreeMap<&'a Program, &'a Supervisor>);
 impl<'a> RemovedResources<'a> {
     pub(crate) fn new(leaving: impl Iterator<Item = &'a Supervisor>) -> Self {
         Self(leaving.map(|old| (old.program(), old)).collect())
+    }
+
+    /// Whether `new` renames a service that ran on this node last. It then starts here, and not on the preferred node.
+    pub(super) fn ran_here(&self, new: &Resource) -> bool {
+        let may_start = new.role_on_start == Role::Secondary && new.auto_takeover && new.replication.is_none();
+        may_start && self.0.get(&new.exec).is_some_and(|old| old.was_stopped_as_primary())
     }
 
     /// Returns the name of a removed resource that `new` may be a rename of.

@@ -26,6 +26,12 @@ pub(super) fn text(reports: &BTreeMap<&str, Report>) -> String {
     {
         text += "Nothing will be started, stopped or restarted.\n";
     }
+    let renames = grouped(reports, |report| &report.preview.renames);
+    text.extend(
+        renames.map(|((old, new), _)| format!("{old}: looks renamed to {new}, and is down until that has started\n")),
+    );
+    let losses = grouped(reports, |report| &report.preview.losses);
+    text.extend(losses.map(|((name, loss), _)| format!("{name}: will LOSE REDUNDANCY: {loss}\n")));
     let secrets = grouped(reports, |report| report.preview.changes_secret.then_some(()));
     text.extend(secrets.map(|((), nodes)| format!("The secret will change on {nodes}.\n")));
     let warnings = grouped(reports, |report| &report.warnings);

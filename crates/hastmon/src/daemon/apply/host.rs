@@ -1,0 +1,163 @@
+//! Checks the changes of an `apply` against this host, beyond the checks of a plain reload. A mistake would reach every
+//! node, so likely mistakes are refused too. Unchanged settings are not checked: their faults must not hold up a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_core::config::{Address, CheckFailure, Config, Part, Resource};
+use hastmon_core::health::{ProbeKind, ProbeState};
+use hastmon_core::node::Daemon;
+use hastmon_core::report::replication;
+use hastmon_core::resource::Supervisor;
+use hastmon_core::types::{Role, State};
+use hastmon_parts::postgresql::Postgresql;
+use hastmon_probes::Outcome;
+
+use crate::daemon::probes::try_all;
+use crate::daemon::sockets::listen_addresses;
+use crate::helper::probes;
+use crate::net::source_to;
+use crate::os::clock;
+use crate::os::realtime::Starter;
+use crate::script::file::why_it_cannot_start;
+
+/// The pause after a failed attempt of a new probe. It is short because the operator is waiting.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The configuration in effect, and the state of its resources on this node.
+pub(super) struct InUse {
+    config: Config,
+    resources: BTreeMap<String, ResourceInUse>,
+}
+
+struct ResourceInUse {
+    settings: Resource,
+    role: Role,
+    /// It runs here, is not paused, and no probe fails.
+    is_healthy: bool,
+    /// It runs, and another node has a working copy with all its data.
+    has_spare_copy: bool,
+}
+
+impl InUse {
+    pub(super) fn of(daemon: &Daemon) -> Self {
+        let resource = |of: &Supervisor| {
+            let copies = replication::collect(clock::now(), of).unwrap_or_default().copies;
+            let mut others = copies.iter().filter(|copy| copy.node != daemon.own_name());
+            let runs = (of.role(), of.state()) == (Role::Primary, Some(State::Run)) && !of.is_paused();
+            let in_use = ResourceInUse {
+                settings: of.settings().clone(),
+                role: of.role(),
+                is_healthy: runs && of.probes().all(|(probe, _)| probe.state != ProbeState::Failing),
+                has_spare_copy: !of.is_stopped() && !of.is_paused() && others.any(|copy| copy.is_in_sync && copy.state.is_some()),
+            };
+            (of.settings().name.clone(), in_use)
+        };
+        Self { config: daemon.config().clone(), resources: daemon.resources().iter().map(resource).collect() }
+    }
+
+    fn kept<'a>(&'a self, new: &'a Config) -> impl Iterator<Item = (&'a ResourceInUse, &'a Resource)> {
+        new.resources.iter().filter_map(|new| Some((self.resources.get(&new.name)?, new)))
+    }
+
+    /// Why `new` would not work here. Blocks on files and name lookups.
+    pub(super) fn faults(&self, new: &Config) -> Vec<String> {
+        let old = || self.resources.values().map(|old| &old.settings);
+        let own = paths(old().flat_map(|old| &old.own_addresses));
+        let peers = paths(old().flat_map(|old| &old.remotes));
+        let mut faults: Vec<String> = self.kept(new).filter_map(|(old, new)| directory_fault(old, new)).collect();
+        for (text, address) in paths(new.resources.iter().flat_map(|new| &new.own_addresses)) {
+            // Behind a router that forwards its address, the host does not have the old one either.
+            if !own.contains_key(&text) && own.values().all(|old| is_own(old)) && !is_own(address) {
+                faults.push(format!("{text} is not an address of this host: correct it, or add it to an interface first"));
+            }
+        }
+        let added = paths(new.resources.iter().flat_map(|new| &new.remotes)).into_iter();
+        faults.extend(added.filter(|(text, _)| !peers.contains_key(text)).filter_map(|(_, peer)| peer_fault(peer, new)));
+        let mut scripts: BTreeSet<_> = new.resources.iter().filter(|new| new.role_on_start != Role::Witness).flat_map(|new| &new.notify).collect();
+        scripts.retain(|path| Path::new(path).is_absolute() && old().all(|old| old.notify.as_ref() != Some(path)));
+        faults.extend(scripts.iter().filter_map(|path| Some(format!("notify {path}: {}", why_it_cannot_start(Path::new(path))?))));
+        let device = new.hardware_watchdog.as_ref().filter(|_| new.hardware_watchdog != self.config.hardware_watchdog);
+        faults.extend(device.filter(|path| !Path::new(path).exists()).map(|path| format!("hardware_watchdog: {path} does not exist")));
+        faults
+    }
+
+    /// Runs the new probes, because a mistyped one takes a healthy service down. Returns warnings, or the refusal.
+    pub(super) async fn try_probes(&self, starter: &Starter, config: &Config) -> Result<Vec<String>, String> {
+        let (mut warnings, mut subjects, mut runs) = (Vec::new(), Vec::new(), Vec::new());
+        let untried = |about| format!("{about} has not been tried, and can move or restart the resource if it fails");
+        for (old, new) in self.kept(config) {
+            for (kind, probe) in probes::all(new).filter(|added| probes::all(&old.settings).all(|known| known != *added)) {
+                let about = format!("{}: {kind} {}", new.name, probe.target);
+                let (can_try, reacts) = match kind {
+                    ProbeKind::Check => (old.is_healthy && old.settings.exec == new.exec, new.on_check_failure != CheckFailure::Log),
+                    ProbeKind::Require => (matches!(old.role, Role::Primary | Role::Secondary), true),
+                };
+                if can_try {
+                    subjects.push((about, kind, old.is_healthy && reacts));
+                    runs.push((probes::runnable(probe, RETRY, &new.name, config.own_name()), probe.fall));
+                } else if old.role == Role::Primary {
+                    warnings.push(untried(about));
+                }
+            }
+        }
+        for ((about, kind, interrupts), outcome) in subjects.into_iter().zip(try_all(starter, runs).await) {
+            match outcome {
+                Some(Outcome::Passed(_)) => {}
+                Some(Outcome::Failed(why)) if interrupts => {
+                    return Err(format!("{about} fails ({why}), which would interrupt the resource. Correct the line, or make it pass first"));
+                }
+                Some(Outcome::Failed(why)) if kind == ProbeKind::Require => warnings.push(format!("{about} fails ({why}), so this node will NOT take over")),
+                Some(Outcome::Failed(why)) => warnings.push(format!("{about} fails ({why})")),
+                Some(Outcome::Skipped(_)) | None => warnings.push(untried(about)),
+            }
+        }
+        Ok(warnings)
+    }
+}
+
+/// Each path of these addresses once, by its text.
+fn paths<'a>(addresses: impl Iterator<Item = &'a Address>) -> BTreeMap<String, &'a Address> {
+    addresses.flat_map(Address::paths).map(|path| (path.to_string(), path)).collect()
+}
+
+fn is_own(address: &Address) -> bool {
+    let is_here = |at: &SocketAddr| !UdpSocket::bind((at.ip(), 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable);
+    listen_addresses(address).is_ok_and(|found| found.iter().any(is_here))
+}
+
+/// Why no other node can be reached at this address. Sends nothing to it.
+fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
+    let is_self = |at: &SocketAddr| !at.ip().is_loopback() && at.port() == config.listen.port && source_to(at.ip()).is_ok_and(|from| from == at.ip());
+    let why = match listen_addresses(peer) {
+        Err(_) => "cannot be looked up",
+        Ok(found) if found.iter().all(|at| source_to(at.ip()).is_err()) => "has no route from this host",
+        Ok(found) if found.iter().all(is_self) => "belongs to this host itself",
+        Ok(_) => return None,
+    };
+    Some(format!("the address {peer} of another node {why}: correct it"))
+}
+
+/// Why a database could not continue in its new directory. In the role init, the operator manages the data.
+fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
+    let (Part::Postgresql { directory: from, options: before }, Part::Postgresql { directory: to, options }) =
+        (old.settings.exec.replicated_part()?, new.exec.replicated_part()?)
+    else {
+        return None;
+    };
+    let is_same = from == to || Path::new(to).canonicalize().is_ok_and(|to| Path::new(from).canonicalize().is_ok_and(|from| from == to));
+    if is_same || !matches!(old.role, Role::Primary | Role::Secondary) || new.role_on_start == Role::Witness {
+        return None;
+    }
+    let ours = Postgresql::new(from, before).system_identifier()?;
+    let why = match Postgresql::new(to, options).system_identifier() {
+        None if !Path::new(to).is_dir() => "does not exist. Correct the path; to move the data, first create the directory",
+        Some(theirs) if theirs != ours => "holds another database. Correct the path",
+        _ if !old.has_spare_copy => "could not be filled, because no other copy is running and in sync",
+        _ => return None,
+    };
+    Some(format!("{}: the data is in {from}, and the new directory {to} {why}", new.name))
+}
