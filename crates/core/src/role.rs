@@ -32,6 +32,7 @@ mod addresses;
 pub(crate) mod failed_stop;
 mod handover;
 mod hooks;
+pub(crate) mod part_restart;
 pub(crate) mod setup;
 pub(crate) mod shared;
 mod shutdown;
@@ -84,6 +85,7 @@ pub struct RoleMachine {
     replaces: Option<Address>,
     handover: Option<Handover>,
     addresses: Option<Box<addresses::PendingAddresses>>,
+    part_restart: Option<Box<part_restart::RestartStage>>,
     /// A requested switchover that has not begun yet: the time of the request, and the target node (`None` for the best
     /// one).
     pending_handover: Option<(Instant, Option<String>)>,
@@ -205,6 +207,7 @@ impl RoleMachine {
             replaces,
             handover: None,
             addresses: None,
+            part_restart: None,
             pending_handover: None,
             request_handover_until: None,
             await_connects_until: None,
@@ -377,6 +380,7 @@ impl RoleMachine {
         self.check_lease(now);
         while let Some(finished) = self.base.finished.pop_front() {
             self.base.update_backoff(now, &finished);
+            self.on_parts_restarted(&finished);
             if !self.on_addresses_changed(&finished) && self.base.shutdown.is_none() && !self.base.worker.is_stopping()
             {
                 match &mut self.role_state {
@@ -387,6 +391,7 @@ impl RoleMachine {
             }
         }
         self.check_addresses();
+        self.check_part_restart();
         self.check_handover(now);
         self.check_handover_request(now);
         self.base.is_handing_over = self.handover.is_some() || self.pending_handover.is_some();

@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 
 pub use io::{Action, Input};
 pub use protocol::{
-    LeaseSnapshot, OrphanPolicy, Permit, WaitingWorker, WorkerActivity, WorkerCommand, WorkerEvent, WorkerReport,
-    WorkerRequest,
+    LeaseSnapshot, OrphanPolicy, PartRestart, Permit, WaitingWorker, WorkerActivity, WorkerCommand, WorkerEvent,
+    WorkerReport, WorkerRequest,
 };
 use runner::{Runner, RunnerStep};
 pub use setup::{OrderlyExit, WorkerSetup};
@@ -53,6 +53,8 @@ pub struct Worker {
     policy: OrphanPolicy,
     /// Set if the last requested `start` only changes addresses.
     address_change: Option<Box<AddressChange>>,
+    /// The parts that the latest `start` restarts instead of starting all.
+    part_restart: Option<PartRestart>,
     daemon: DaemonStatus,
     /// The worker exits as soon as nothing critical is in progress.
     should_exit: bool,
@@ -94,6 +96,7 @@ impl Worker {
             setup,
             policy: OrphanPolicy::default(),
             address_change: None,
+            part_restart: None,
             daemon: DaemonStatus::Connected,
             should_exit: false,
             is_fencing: false,
@@ -173,6 +176,7 @@ impl Worker {
             state: self.policy.state,
             status: self.runner.status(),
             changes_addresses: true,
+            restarts_parts: true,
         })
     }
 
@@ -184,6 +188,11 @@ impl Worker {
     /// The change that a run of `hook` makes instead of starting all parts, if any.
     pub fn address_change(&self, hook: Hook) -> Option<&AddressChange> {
         self.address_change.as_deref().filter(|_| hook == Hook::Start)
+    }
+
+    /// The restart that a run of `hook` makes instead of starting all parts, if any.
+    pub fn part_restart(&self, hook: Hook) -> Option<&PartRestart> {
+        self.part_restart.as_ref().filter(|_| hook == Hook::Start)
     }
 
     /// The current permit.
@@ -257,11 +266,16 @@ impl Worker {
                 WorkerCommand::Close(_) if is_stopped_for_good => self.report.events.push(WorkerEvent::Closed),
                 WorkerCommand::Run(hook, reason) => {
                     self.address_change.take_if(|_| hook == Hook::Start);
+                    self.part_restart.take_if(|_| hook == Hook::Start);
                     self.runner.run(now, hook, reason);
                 }
                 WorkerCommand::ChangeAddresses(change) => {
-                    self.address_change = Some(change);
+                    (self.address_change, self.part_restart) = (Some(change), None);
                     self.runner.run(now, Hook::Start, "the addresses have changed".into());
+                }
+                WorkerCommand::RestartParts(restart) => {
+                    (self.address_change, self.part_restart) = (None, Some(restart));
+                    self.runner.run(now, Hook::Start, "an operator restarts a part".into());
                 }
                 WorkerCommand::Stop(reason) => self.runner.stop(now, reason),
                 WorkerCommand::Close(reason) => self.runner.close(now, reason),

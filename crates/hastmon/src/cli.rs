@@ -106,7 +106,7 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         | CtlCommand::Start { names }
         | CtlCommand::Status { names, .. }
         | CtlCommand::Watch { names, .. } => check_names(names)?,
-        CtlCommand::Restart { resource } if resource == ALL_RESOURCES => {
+        CtlCommand::Restart { resource, .. } if resource == ALL_RESOURCES => {
             return Err(wrong_usage("restart takes one resource, not \"all\""));
         }
         CtlCommand::Setup(setup) => setup.nodes = parse_hosts(&setup.words).map_err(|why| wrong_usage(&why))?,

@@ -21,6 +21,7 @@ use super::value::duration_within;
 use crate::time::Duration;
 
 pub(super) mod properties;
+mod select;
 
 /// The script or parts that start, stop and check a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

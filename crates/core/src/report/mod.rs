@@ -13,4 +13,5 @@ mod restriction;
 pub mod serving;
 pub mod shell;
 pub mod status;
+pub(crate) mod switch_off;
 pub mod test_exec;

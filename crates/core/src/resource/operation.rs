@@ -14,6 +14,7 @@ use crate::io::ids::WorkerId;
 use crate::lease::timing::takeover_time;
 use crate::restriction::Scope;
 use crate::role::RoleMachine;
+use crate::role::part_restart::RestartStage;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::operation::Operation;
@@ -103,6 +104,13 @@ impl Supervisor {
         if self.leaving {
             return Err("it is being removed from this node".to_string());
         }
+        if let Operation::RestartPart(part) = operation {
+            self.program().parts_to_restart(part)?;
+            if self.current.cannot_restart_parts {
+                return Err("it was started by an earlier release, which cannot restart one part: restart or move all of it once".into());
+            }
+            return self.may_restart(now);
+        }
         if let (_, Some(node)) = operation.words()
             && !self.settings.nodes.contains(node)
         {
@@ -118,7 +126,10 @@ impl Supervisor {
                 Err(format!("it is still on {node}: repeat the command"))
             }
             Operation::Restrict(Scope::Node(node)) | Operation::CheckDrain(node) => self.may_drain(now, node),
-            Operation::Lift(Scope::Node(_)) | Operation::Restart => Ok(()),
+            Operation::Lift(Scope::Node(_))
+            | Operation::Restart
+            | Operation::RestartPart(_)
+            | Operation::CheckOff(_) => Ok(()),
         }
     }
 
@@ -127,6 +138,9 @@ impl Supervisor {
         self.may_switch(now)?;
         if let Some(stop) = self.restrictions().stop() {
             return Err(format!("it is stopped {stop}: hastmonctl start {name}"));
+        }
+        if self.role_machine().is_some_and(RoleMachine::is_restarting_parts) {
+            return Err("one of its parts is being restarted: wait for that".into());
         }
         let runs = self.runs_here() && self.active_worker().is_some() && self.holds_lease(now);
         if runs { Ok(()) } else { Err(format!("it is not running: hastmonctl explain {name}")) }
@@ -199,7 +213,13 @@ impl Supervisor {
                 self.change_restriction(cx, scope.clone(), value);
             }
             Operation::Restart => self.restart_resource(cx, "an operator restarts it"),
-            Operation::CheckDrain(_) => {}
+            Operation::RestartPart(part) => {
+                let program = self.program().clone();
+                if let Ok(parts) = program.parts_to_restart(part) {
+                    self.update_active_role(cx, |machine| machine.restart_parts(parts, program));
+                }
+            }
+            Operation::CheckDrain(_) | Operation::CheckOff(_) => {}
         }
     }
 
@@ -209,8 +229,8 @@ impl Supervisor {
         let hooks = match operation {
             Operation::Restrict(_) => settings.stop_timeout,
             Operation::Lift(Scope::Everywhere) => settings.start_timeout,
-            Operation::Restart => settings.stop_timeout + settings.start_timeout,
-            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) => Duration::ZERO,
+            Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
+            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) | Operation::CheckOff(_) => Duration::ZERO,
         };
         takeover_time(settings) + settings.timeout + hooks
     }
@@ -226,6 +246,8 @@ impl Supervisor {
             Operation::Restrict(scope) => (scope, false),
             Operation::Lift(scope) => (scope, true),
             Operation::Restart => return self.restart_progress(worker),
+            Operation::RestartPart(part) => return self.part_restart_progress(part),
+            Operation::CheckOff(node) => return Progress::Done(format!("does not need {node}")),
             Operation::CheckDrain(node) => return Progress::Done(format!("can leave {node}")),
         };
         if let Some(other) = self.restrictions().get(scope).filter(|value| value.is_lifted != lifts) {
@@ -274,9 +296,29 @@ impl Supervisor {
         })
     }
 
+    fn part_restart_progress(&self, part: &str) -> Progress {
+        let (me, name) = (self.inbound.me(), &self.settings.name);
+        let machine = self.role_machine().filter(|machine| machine.is_active_primary());
+        let is_checked = self.runs_here()
+            && machine.is_some_and(|machine| machine.unconfirmed_start().is_none() && machine.has_parts_up());
+        match machine.and_then(RoleMachine::part_restart) {
+            Some(RestartStage::Done) if is_checked => Progress::Done(format!("part {part} restarted on {me}")),
+            Some(RestartStage::Failed(Some(failure))) => {
+                Progress::Failed(format!("on {me}: {failure}. More: hastmonctl explain {name}"))
+            }
+            Some(RestartStage::Failed(None)) | None => {
+                Progress::Failed(format!("the restart on {me} was interrupted: hastmonctl explain {name}"))
+            }
+            Some(_) => {
+                Progress::Waiting(format!("part {part} is not running again on {me} yet: hastmonctl explain {name}"))
+            }
+        }
+    }
+
     fn restart_progress(&self, worker: Option<WorkerId>) -> Progress {
         let (me, name) = (self.inbound.me(), &self.settings.name);
         let is_new = self.worker() != worker;
+        let keeps_server = self.program().replicated_part().is_some_and(|part| !part.properties().survives_restart);
         let failed =
             self.current_failures().find(|failure| failure.hook == if is_new { Hook::Start } else { Hook::Stop });
         match failed {
@@ -284,6 +326,9 @@ impl Supervisor {
             None if self.role != Role::Primary => {
                 Progress::Failed(format!("{me} is no longer its primary: hastmonctl explain {name}"))
             }
+            None if is_new && self.runs_here() && keeps_server => Progress::Done(format!(
+                "restarted on {me}, but its database server kept running to keep its data. To restart that, run on {me}: hastmonctl switchover {name}, then hastmonctl replica restart {name}"
+            )),
             None if is_new && self.runs_here() => Progress::Done(format!("restarted on {me}")),
             None => Progress::Waiting(format!("not running again on {me} yet: hastmonctl explain {name}")),
         }

@@ -81,7 +81,9 @@ impl Supervisor {
     fn adopt(
         &mut self,
         cx: &mut Context<'_>,
-        WaitingWorker { permit, snapshot, started_by, status: activity, state, changes_addresses, .. }: WaitingWorker,
+        WaitingWorker {
+            permit, snapshot, started_by, status: activity, state, changes_addresses, restarts_parts, ..
+        }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;
         (self.carryover.force, self.carryover.adopted) = (snapshot.is_forced, Some((activity, state)));
@@ -100,6 +102,7 @@ impl Supervisor {
         self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         self.previous = Role::Secondary;
         self.current.has_fixed_addresses = !changes_addresses;
+        self.current.cannot_restart_parts = !restarts_parts;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
         self.resume_checks(state, snapshot.checks);
         if state == State::Run {

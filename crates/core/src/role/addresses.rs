@@ -65,6 +65,10 @@ impl RoleMachine {
     /// Handles the end of the hook that changes the addresses. Returns `false` for any other hook.
     pub(super) fn on_addresses_changed(&mut self, finished: &FinishedHook) -> bool {
         let Some(pending) = self.addresses.as_mut().filter(|_| finished.hook == Hook::Start) else { return false };
+        if pending.stage == Stage::Waiting {
+            // This was the restart of a part.
+            return false;
+        }
         let Stage::Running(reached) = core::mem::replace(&mut pending.stage, Stage::Failed) else { return false };
         if finished.outcome.is_success() && self.base.shutdown.is_none() && self.base.state == State::Run {
             let resource = Box::new(reached.settings(&pending.wanted).into_owned());

@@ -58,7 +58,7 @@ impl RoleMachine {
     /// Whether this is an active primary whose parts are up, so that the checks can be run.
     pub(crate) fn has_parts_up(&self) -> bool {
         let is_up = matches!(&self.role_state, RoleState::Primary(primary) if primary.has_parts_up());
-        is_up && self.is_active_primary() && !self.base.has_hook(Hook::Stop)
+        is_up && !self.is_restarting_parts() && self.is_active_primary() && !self.base.has_hook(Hook::Stop)
     }
 
     /// When the last `start` began, until the resource runs and its checks have passed.

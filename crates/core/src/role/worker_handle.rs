@@ -100,7 +100,7 @@ impl WorkerHandle {
     fn requested_hooks(&self) -> impl Iterator<Item = Hook> {
         self.pending_commands().filter_map(|command| match command {
             WorkerCommand::Run(hook, _) => Some(*hook),
-            WorkerCommand::ChangeAddresses(_) => Some(Hook::Start),
+            WorkerCommand::ChangeAddresses(_) | WorkerCommand::RestartParts(_) => Some(Hook::Start),
             WorkerCommand::Stop(_) | WorkerCommand::Close(_) => Some(Hook::Stop),
             _ => None,
         })

@@ -17,10 +17,14 @@ pub enum Operation {
     CheckDrain(String),
     /// Restarts the resource on the node that receives the request.
     Restart,
+    /// Restarts the part that this text names, on the node that receives the request.
+    RestartPart(String),
+    /// Tests whether the resource could do without this node, and changes nothing.
+    CheckOff(String),
 }
 
 impl Operation {
-    /// The name of the command, and the node that it is about.
+    /// The name of the command, and the node or part that it is about.
     pub(crate) fn words(&self) -> (&'static str, Option<&String>) {
         match self {
             Self::Restrict(Scope::Everywhere) => ("stop", None),
@@ -28,6 +32,8 @@ impl Operation {
             Self::Restrict(Scope::Node(node)) => ("drain", Some(node)),
             Self::Lift(Scope::Node(node)) => ("undrain", Some(node)),
             Self::CheckDrain(node) => ("check-drain", Some(node)),
+            Self::RestartPart(part) => ("restart-part", Some(part)),
+            Self::CheckOff(node) => ("check-off", Some(node)),
             Self::Restart => ("restart", None),
         }
     }
@@ -45,6 +51,8 @@ impl Operation {
             ("undrain", Some(node)) => Self::Lift(Scope::Node(node)),
             ("check-drain", Some(node)) => Self::CheckDrain(node),
             ("restart", None) => Self::Restart,
+            ("restart-part", Some(part)) => Self::RestartPart(part),
+            ("check-off", Some(node)) => Self::CheckOff(node),
             _ => return None,
         })
     }

@@ -65,9 +65,20 @@ pub enum WorkerCommand {
     Reconfigure(Box<Resource>),
     /// Run a `start` that only removes and adds these addresses. Workers of earlier releases do not know this command.
     ChangeAddresses(Box<AddressChange>),
+    /// Run a `start` that only restarts these parts. Workers of earlier releases do not know this command.
+    RestartParts(PartRestart),
     /// Exit, and leave the resource as it is.
     #[serde(rename = "Leave")]
     Exit,
+}
+
+/// A restart of some parts of a running resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartRestart {
+    /// Their positions.
+    pub parts: core::ops::Range<usize>,
+    /// The share of the hook's time that their stop may take.
+    pub stop_timeout: Duration,
 }
 
 /// What a worker does if it loses its daemon. The daemon decides this in advance.
@@ -130,6 +141,9 @@ pub struct WaitingWorker {
     /// The worker knows [`WorkerCommand::ChangeAddresses`].
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub changes_addresses: bool,
+    /// The worker knows [`WorkerCommand::RestartParts`].
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub restarts_parts: bool,
 }
 
 /// A message from a worker to its daemon.

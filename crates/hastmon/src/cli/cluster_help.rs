@@ -14,7 +14,8 @@ Moves every resource off NODE, one at a time, and keeps resources off it through
 restarts and reboots, until undrain. NODE keeps voting. If a resource has
 nowhere to go, nothing is moved. An interrupted drain can be repeated.
 
-To reboot a host: drain it, reboot it, and undrain it when it is back.
+To reboot a host: drain it, reboot it, and undrain it when it is back. The last
+line says whether the host can be shut down now.
 
 Run it on any node. It needs a quorum, and a secret in the configuration.
 Exit code 1 if NODE is not fully drained.";
@@ -41,10 +42,12 @@ no role: for a node in the role init, use hastmonctl role secondary NAME there.
 
 Exit code 1 if a resource is not running.";
 
-pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-d] [-c config] [-n node] RESOURCE";
+pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-d] [-c config] [-n node] RESOURCE [PART]";
 
 pub(super) const RESTART_HELP: &str = "\
 Stops the resource and starts it again on the same node. Run it on any node. If
 the start fails, the resource is retried and fails over as usual.
+
+With PART, the other parts keep running: hastmonctl restart db pgbouncer
 
 To restart hastmon itself, which interrupts nothing: systemctl restart hastmon";

@@ -103,6 +103,8 @@ pub enum CtlCommand {
     Restart {
         /// The resource
         resource: String,
+        /// Only this part: its number, or a word of its line
+        part: Option<String>,
     },
     /// Suspend starts, stops and takeovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]

@@ -117,7 +117,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
         CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
         CtlCommand::Start { names } => operate::start(&control_in_use(args)?, names),
-        CtlCommand::Restart { resource } => operate::restart(&control_in_use(args)?, resource),
+        CtlCommand::Restart { resource, part } => operate::restart(&control_in_use(args)?, resource, part.clone()),
         CtlCommand::Drill(drill) => crate::ctl::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
         CtlCommand::History(history) => show_history(args, history),

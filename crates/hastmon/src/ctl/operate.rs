@@ -1,6 +1,6 @@
 //! `hastmonctl stop`, `start`, `restart`, `drain` and `undrain`. The core decides each step and their order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use hastmon_core::restriction::Scope;
@@ -10,7 +10,7 @@ use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::Request;
 
-use crate::ctl::client::{ControlError, operator};
+use crate::ctl::client::{ControlError, done, operator};
 use crate::ctl::forward::{self, ask, detail_of, holder, remote_holder};
 use crate::ctl::replies::show_pause_reply;
 use crate::ctl::{cluster, procedure};
@@ -36,9 +36,10 @@ pub(super) fn start(control: &Path, names: &[String]) -> Result<u8, ControlError
     show_pause_reply(&request(control, None, names, Operation::Lift(Scope::Everywhere))?)
 }
 
-pub(super) fn restart(control: &Path, name: &str) -> Result<u8, ControlError> {
+pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Result<u8, ControlError> {
+    let operation = part.map_or(Operation::Restart, Operation::RestartPart);
     let detail = detail_of(control, name);
-    show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], Operation::Restart)?)
+    show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
 }
 
 /// The resources that `node` belongs to, including any that only other nodes know.
@@ -56,7 +57,32 @@ fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError>
 }
 
 pub(super) fn drain(control: &Path, node: &str) -> Result<u8, ControlError> {
-    Ok(run(control, Drain::new(node, resources_of(control, node)?)))
+    let code = run(control, Drain::new(node, resources_of(control, node)?));
+    if code != sysexits::OK {
+        return Ok(code);
+    }
+    let reasons = match why_needed(control, node) {
+        Ok(reasons) if reasons.is_empty() => return done(&format!("{node} can be shut down now.\n")),
+        Ok(reasons) => reasons,
+        Err(error) => vec![format!("it is unknown whether {node} is needed ({error}): see hastmonctl cluster")],
+    };
+    reasons.iter().for_each(|why| log::warn!("{why}"));
+    done(&format!("Do NOT shut {node} down yet. To ask again: hastmonctl drain {node}\n"))
+}
+
+/// Asks the primary of each resource why it could not do without `node`.
+fn why_needed(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
+    let (mut by_primary, mut reasons) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+    for resource in cluster::fetch(control)?.resources {
+        if resource.nodes.iter().any(|on| on.node == node) {
+            by_primary.entry(resource.runs_on).or_default().push(resource.name);
+        }
+    }
+    for (primary, names) in by_primary {
+        let reply = request(control, primary.as_deref(), &names, Operation::CheckOff(node.into()))?;
+        reasons.extend(reply.entries.into_iter().filter_map(Result::err));
+    }
+    Ok(reasons)
 }
 
 pub(super) fn undrain(control: &Path, node: &str) -> Result<u8, ControlError> {

@@ -3,6 +3,7 @@
 
 pub(crate) mod addresses;
 mod options;
+pub(crate) mod restart;
 mod stopping;
 
 use std::io;
@@ -116,9 +117,16 @@ pub fn main() -> ExitCode {
         certain.iter().for_each(|fault| println!("{}: {}", fault.part, fault.why));
         return ExitCode::from(u8::from(!certain.is_empty()));
     }
+    let restart = restart::requested().filter(|_| event == Hook::Start.name());
     let options = StopOptions::from_environment();
+    let options = StopOptions { is_planned: options.is_planned || restart.is_some(), ..options };
     match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &args, options) {
         Ok(named) => {
+            if let Some(restart) = restart {
+                let failure = restart::run(restart, &named, limit).err();
+                failure.iter().for_each(|why| println!("{}", without_secrets(&parts, why)));
+                return ExitCode::from(u8::from(failure.is_some()));
+            }
             let named = options::merge_addresses(&parts, named);
             let role = args.last().map(String::as_str).filter(|_| event == ROLE);
             ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))

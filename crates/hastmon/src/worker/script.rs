@@ -262,6 +262,7 @@ impl HookProcesses {
             .args(call.hook.arguments(&resource.name))
             .envs(worker.epoch().map(|epoch| ("HASTMON_EPOCH", epoch.to_string())))
             .envs(worker.address_change(call.hook).map(addresses::variable))
+            .envs(worker.part_restart(call.hook).map(crate::helper::parts::restart::variable))
             .env(MARK, mark.unwrap_or_default())
             // The worker's own standard input is `/dev/null`, which saves opening it for each run.
             .stdin(Stdio::inherit())

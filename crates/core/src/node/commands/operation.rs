@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::io::caller::Credentials;
 use crate::node::{ConnId, Daemon, DaemonStep, STOPPING, WorkerId};
 use crate::pause::sanitize_operator;
+use crate::report::switch_off;
 use crate::resource::{Progress, RECONNECT_TIME};
 use crate::time::{Duration, Instant};
 use crate::wire::operation::Operation;
@@ -97,7 +98,13 @@ impl Daemon {
         match self.resource(name) {
             _ if self.common.stopping => Some(STOPPING.to_string()),
             None => Some(format!("there is no resource {name} on this node")),
-            Some(supervisor) => supervisor.may_operate(now, operation).err().map(|why| format!("{name}: {why}")),
+            Some(supervisor) => {
+                let why = match operation {
+                    Operation::CheckOff(node) => switch_off::why_needed(now, supervisor, node),
+                    _ => supervisor.may_operate(now, operation).err(),
+                };
+                why.map(|why| format!("{name}: {why}"))
+            }
         }
     }
 
@@ -106,7 +113,7 @@ impl Daemon {
         let now = step.now;
         let (mut resources, mut until) = (Vec::new(), now);
         for name in names {
-            if !matches!(operation, Operation::CheckDrain(_)) {
+            if !matches!(operation, Operation::CheckDrain(_) | Operation::CheckOff(_)) {
                 step.log_command(Some(&name), &operation.to_string(), &format!("{by} on {node}"));
             }
             self.with_named(step, &name, |supervisor, cx| {

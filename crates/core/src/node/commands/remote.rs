@@ -53,7 +53,11 @@ impl Daemon {
             }
             Ok(Request::Operate {
                 resources,
-                operation: operation @ (Operation::Restart | Operation::Restrict(Scope::Everywhere)),
+                operation:
+                    operation @ (Operation::Restart
+                    | Operation::RestartPart(_)
+                    | Operation::CheckOff(_)
+                    | Operation::Restrict(Scope::Everywhere)),
                 ..
             }) if resources.iter().all(|name| self.may_change(from, name)) => {
                 return self.on_operation(step, conn, &auth, (&resources, operation), (&from.by, &from.node));

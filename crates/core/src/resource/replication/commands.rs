@@ -5,13 +5,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-use hastmon_replica::Refusal;
+use hastmon_replica::{Rebuild, Refusal};
 
 use super::{Facts, Replicas};
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyState, Goal, Member, Position, ReplicaCommand};
+use crate::replication::{CopyId, CopyState, Goal, Member, Position, ReplicaCommand};
 use crate::resource::Context;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -34,6 +34,8 @@ pub(super) struct PendingCommand {
     conn: ConnId,
     command: ReplicaCommand,
     began: Instant,
+    /// The copy that this command has ordered replaced, and the reply for when that has begun.
+    ordered: Option<(CopyId, String)>,
 }
 
 impl PendingCommand {
@@ -56,7 +58,7 @@ impl Replicas {
         conn: ConnId,
         command: ReplicaCommand,
     ) {
-        let pending = PendingCommand { conn, command, began: cx.now };
+        let pending = PendingCommand { conn, command, began: cx.now, ordered: None };
         if let Err(why) = self.may_run(facts, &pending.command) {
             return pending.reply(cx, Err(why));
         }
@@ -117,7 +119,7 @@ impl Replicas {
                 ControlFlow::Break(outcome) => outcome,
                 ControlFlow::Continue(wanted) => return self.propose_set(facts, facts.in_sync.newest(), wanted),
             },
-            (_, ReplicaCommand::Rebuild) => self.begin_rebuild(facts),
+            (_, ReplicaCommand::Rebuild) => self.check_rebuild(facts)?,
             (_, ReplicaCommand::Confirm) => self.confirm_loss(facts),
             (_, ReplicaCommand::Restart) => {
                 let report = self.current_report().filter(|_| self.goal() == Some(&Goal::Stop))?;
@@ -145,6 +147,26 @@ impl Replicas {
             Some(other) => Err(other.explain(&facts.settings.name, facts.me)),
             None => Err("nothing on this node waits for a confirmation".into()),
         }
+    }
+
+    /// Orders a rebuild, and succeeds only once it has begun.
+    fn check_rebuild(&mut self, facts: &Facts<'_>) -> Option<Outcome> {
+        let Some((copy, message)) = &self.command.as_ref()?.ordered else {
+            match self.begin_rebuild(facts) {
+                Ok(message) if self.leader(facts).is_some() => {
+                    self.command.as_mut()?.ordered = Some((self.rebuild?, message))
+                }
+                // Before a first start, the order only chooses the other copy.
+                outcome => return Some(outcome),
+            }
+            return None;
+        };
+        let is_ordered = matches!(self.goal(), Some(Goal::Follow { rebuild: Rebuild::Replace(_), .. }));
+        let has_begun = self.current_report().filter(|_| is_ordered).is_some_and(|report| {
+            report.state != CopyState::Failed
+                && (report.copy != Some(*copy) || (report.approved.is_some() && report.state == CopyState::Preparing))
+        });
+        (has_begun || self.rebuild.is_none()).then(|| Ok(message.clone()))
     }
 
     fn begin_rebuild(&mut self, facts: &Facts<'_>) -> Outcome {

@@ -69,11 +69,7 @@ impl<'a> Facts<'a> {
 
     /// The replicating part that should have a helper process on this node.
     pub(super) fn managed_part(&self) -> Option<&'a Part> {
-        let has_copy = match self.role {
-            Role::Primary | Role::Secondary => true,
-            Role::Init => self.settings.role_on_start != Role::Witness,
-            Role::Witness => false,
-        };
+        let has_copy = crate::reload_plan::has_copy(self.role, self.settings.role_on_start);
         self.program.replicated_part().filter(|_| has_copy && !self.is_removed && self.settings.replication.is_some())
     }
 
