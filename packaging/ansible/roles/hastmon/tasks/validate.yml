@@ -17,6 +17,22 @@
       changed_when: false
       no_log: true
 
+    - name: Stage the key for hastmonctl apply
+      ansible.builtin.copy:
+        content: "{{ hastmon_apply_secret }}\n"
+        dest: "{{ hastmon_staging.path }}/apply.key"
+        mode: "0600"
+      when: hastmon_apply_secret | length > 0 and inventory_hostname in hastmon_apply_hosts
+      changed_when: false
+      no_log: true
+
+    - name: Compute its public half
+      ansible.builtin.command:
+        argv: [/usr/sbin/hastmonctl, apply, --make-key, -c, "{{ hastmon_staging.path }}/hastmon.conf"]
+      when: hastmon_apply_secret | length > 0 and inventory_hostname in hastmon_apply_hosts
+      register: hastmon_apply_key
+      changed_when: false
+
     - name: Stage the configuration
       ansible.builtin.template:
         src: hastmon.conf.j2
