@@ -8,6 +8,7 @@ mod lock;
 mod message;
 mod outdated;
 mod preview;
+mod rename;
 mod round;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,7 @@ pub fn plan<'a>(me: &str, previews: &BTreeMap<&'a str, &'a Preview>, absent: &[&
     faults.extend(stops.iter().filter(|(_, node)| !previews.contains_key(*node)).map(|(resource, node)| {
         format!("resource {resource} would be removed, but may still run on {node}, which cannot be asked to stop it. Next: hastmonctl explain {resource}")
     }));
+    faults.extend(rename::faults(previews, absent));
     let own = previews.get(me);
     let differs =
         |(name, hash): (&String, &u64)| own.and_then(|own| own.secrets.get(name)).is_some_and(|own| own != hash);

@@ -10,17 +10,25 @@ use super::preview::{Effect, Preview, RenameObstacle};
 /// Why the renames in these previews are refused.
 pub(super) fn faults(previews: &BTreeMap<&str, &Preview>, absent: &[&str]) -> Vec<String> {
     // A rename that has reached one node must be allowed to reach the others.
-    let is_new = |name| previews.values().all(|of| matches!(of.effects.get(name), Some(Effect::Added | Effect::Started)));
-    let renames: BTreeMap<_, _> = previews.values().flat_map(|of| &of.renames).filter(|(_, new)| is_new(*new)).collect();
+    let is_new =
+        |name| previews.values().all(|of| matches!(of.effects.get(name), Some(Effect::Added | Effect::Started)));
+    let renames: BTreeMap<_, _> =
+        previews.values().flat_map(|of| &of.renames).filter(|(_, new)| is_new(*new)).collect();
     let fault = |(old, new): (&String, &String)| {
         let why = match previews.values().filter_map(|of| of.rename_obstacles.get(old)).min() {
-            Some(RenameObstacle::Replicated) => "that would stop all copies of its data, and forget which are in sync. Keep the name".into(),
+            Some(RenameObstacle::Replicated) => {
+                "that would stop all copies of its data, and forget which are in sync. Keep the name".into()
+            }
             Some(RenameObstacle::Paused) => format!("its pause would be lost. First run hastmonctl resume {old}"),
-            Some(RenameObstacle::Stopped) => format!("it is stopped, and would start. First run hastmonctl start {old}"),
+            Some(RenameObstacle::Stopped) => {
+                format!("it is stopped, and would start. First run hastmonctl start {old}")
+            }
             None if absent.is_empty() => return None,
             None => format!("{} would keep the old name. Wait until all nodes answer", absent.join(" and ")),
         };
-        Some(format!("resource {old} would be renamed to {new}, but {why}, or remove {old} with one apply and add {new} with the next"))
+        Some(format!(
+            "resource {old} would be renamed to {new}, but {why}, or remove {old} with one apply and add {new} with the next"
+        ))
     };
     renames.into_iter().filter_map(fault).collect()
 }

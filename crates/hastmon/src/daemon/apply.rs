@@ -1,17 +1,18 @@
 //! One node's side of `hastmonctl apply`: authorizes each step, and runs its file I/O outside the main loop.
 
 mod disk;
+mod host;
 mod revision;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::config::{Config, Key, Resource};
+use hastmon_core::config::{Config, Key};
 use hastmon_core::event::Event;
 use hastmon_core::node::Daemon;
 use hastmon_core::rollout::ApplyLock;
+use hastmon_core::rollout::RenameObstacle;
 use hastmon_core::time::Instant;
-use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use tokio::sync::oneshot;
 
@@ -23,7 +24,6 @@ use crate::cluster::apply_key::Verifier;
 use crate::cluster::call::{Call, Caller, failure, json_of, with_json};
 use crate::config_file::expiry;
 use crate::config_file::snapshot::Snapshot;
-use crate::helper::probes;
 use crate::os::{clock, thread};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
@@ -74,13 +74,19 @@ pub(super) struct Validated {
     config: Box<Config>,
     report: Report,
     salt: u64,
+    /// An `apply` is running or was interrupted.
+    is_locked: bool,
     reply: oneshot::Sender<List>,
 }
 
 impl Validated {
     pub(super) fn answer(self, daemon: &Daemon) {
-        let Self { config, report, salt, reply } = self;
-        let preview = daemon.preview(clock::now(), &config, salt);
+        let Self { config, report, salt, is_locked, reply } = self;
+        let mut preview = daemon.preview(clock::now(), &config, salt);
+        if let (Ok(preview), true) = (&mut preview, is_locked) {
+            // An `apply` itself stops the resource that it renames.
+            preview.rename_obstacles.retain(|_, obstacle| *obstacle != RenameObstacle::Stopped);
+        }
         answer(reply, preview.map(|preview| with_json(List::new(), &Report { preview, ..report })));
     }
 }
@@ -154,28 +160,35 @@ impl Shell {
         Disk { source: self.source.clone(), statedir, in_effect: self.apply.in_effect.clone() }
     }
 
-    /// Runs all checks of a reload.
+    /// Runs all checks of a reload. Those of the host refuse only an `apply`, and are warnings for a reload.
     fn validate(&self, daemon: &Daemon, files: Option<Snapshot>, salt: u64, reply: oneshot::Sender<List>) {
         let (disk, generation) = (self.disk(daemon), self.apply.generation);
         let known = daemon.resources().iter().map(|of| of.settings().name.clone()).collect();
-        let primaries = daemon.resources().iter().filter(|of| of.role() == Role::Primary);
-        let primaries: Vec<Resource> = primaries.map(|of| of.settings().clone()).collect();
+        let (in_use, is_apply) = (host::InUse::of(daemon), files.is_some());
         let load = move || {
             let (config, mut report) = match files {
                 Some(files) => disk.validate(&files, &known),
                 None => disk.validate_own(),
             }?;
-            report.warnings.extend(primaries.iter().filter_map(|old| warn_of_new_probe(old, &config)));
-            Ok((config, report))
+            match in_use.faults(&config) {
+                faults if is_apply && !faults.is_empty() => return Err(reload::ReloadError::Parts(faults)),
+                faults => report.warnings.extend(faults),
+            }
+            Ok((config, (report, in_use)))
         };
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
         let lineage = self.apply.revision.lineage();
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
+        let (starter, is_locked) = (Rc::clone(&self.starter), self.apply.lock.is_held(clock::now()));
         tokio::task::spawn_local(async move {
             // New sockets are closed again at once.
-            match read.await.map(|(config, _, report)| (config, Report { generation, lineage, ..report })) {
-                Ok((config, report)) => {
-                    let validated = Box::new(Validated { config, report, salt, reply });
+            match read.await.map(|(config, _, (report, in_use))| (config, Report { generation, ..report }, in_use)) {
+                Ok((config, mut report, in_use)) => {
+                    match in_use.try_probes(&starter, &config).await {
+                        Err(why) if is_apply => return answer(reply, Err(why)),
+                        tried => report.warnings.extend(tried.unwrap_or_else(|why| vec![why])),
+                    }
+                    let validated = Box::new(Validated { config, report, salt, is_locked, reply });
                     let _ = to_loop.send(LoopEvent::Validated(validated)).await;
                 }
                 Err(error) => answer(reply, Err(error.report())),
@@ -183,16 +196,6 @@ impl Shell {
             drop(counted);
         });
     }
-}
-
-/// A mistyped probe takes a healthy service down, although the reload itself stops nothing.
-fn warn_of_new_probe(old: &Resource, config: &Config) -> Option<String> {
-    let new = config.resource(&old.name)?;
-    let (kind, probe) = probes::all(new).find(|added| probes::all(old).all(|known| known != *added))?;
-    Some(format!(
-        "{}: {kind} {} has not been tried, and can move or restart the resource if it fails. To try it, run hastmonctl check --run with the new file on that node",
-        old.name, probe.target
-    ))
 }
 
 /// Returns the node on which the operator runs `apply`. Even a validation runs programs that the configuration names,

@@ -52,7 +52,9 @@ impl InUse {
                 settings: of.settings().clone(),
                 role: of.role(),
                 is_healthy: runs && of.probes().all(|(probe, _)| probe.state != ProbeState::Failing),
-                has_spare_copy: !of.is_stopped() && !of.is_paused() && others.any(|copy| copy.is_in_sync && copy.state.is_some()),
+                has_spare_copy: !of.is_stopped()
+                    && !of.is_paused()
+                    && others.any(|copy| copy.is_in_sync && copy.state.is_some()),
             };
             (of.settings().name.clone(), in_use)
         };
@@ -72,16 +74,26 @@ impl InUse {
         for (text, address) in paths(new.resources.iter().flat_map(|new| &new.own_addresses)) {
             // Behind a router that forwards its address, the host does not have the old one either.
             if !own.contains_key(&text) && own.values().all(|old| is_own(old)) && !is_own(address) {
-                faults.push(format!("{text} is not an address of this host: correct it, or add it to an interface first"));
+                faults.push(format!(
+                    "{text} is not an address of this host: correct it, or add it to an interface first"
+                ));
             }
         }
         let added = paths(new.resources.iter().flat_map(|new| &new.remotes)).into_iter();
-        faults.extend(added.filter(|(text, _)| !peers.contains_key(text)).filter_map(|(_, peer)| peer_fault(peer, new)));
-        let mut scripts: BTreeSet<_> = new.resources.iter().filter(|new| new.role_on_start != Role::Witness).flat_map(|new| &new.notify).collect();
+        faults
+            .extend(added.filter(|(text, _)| !peers.contains_key(text)).filter_map(|(_, peer)| peer_fault(peer, new)));
+        let mut scripts: BTreeSet<_> =
+            new.resources.iter().filter(|new| new.role_on_start != Role::Witness).flat_map(|new| &new.notify).collect();
         scripts.retain(|path| Path::new(path).is_absolute() && old().all(|old| old.notify.as_ref() != Some(path)));
-        faults.extend(scripts.iter().filter_map(|path| Some(format!("notify {path}: {}", why_it_cannot_start(Path::new(path))?))));
+        faults.extend(
+            scripts.iter().filter_map(|path| Some(format!("notify {path}: {}", why_it_cannot_start(Path::new(path))?))),
+        );
         let device = new.hardware_watchdog.as_ref().filter(|_| new.hardware_watchdog != self.config.hardware_watchdog);
-        faults.extend(device.filter(|path| !Path::new(path).exists()).map(|path| format!("hardware_watchdog: {path} does not exist")));
+        faults.extend(
+            device
+                .filter(|path| !Path::new(path).exists())
+                .map(|path| format!("hardware_watchdog: {path} does not exist")),
+        );
         faults
     }
 
@@ -90,10 +102,14 @@ impl InUse {
         let (mut warnings, mut subjects, mut runs) = (Vec::new(), Vec::new(), Vec::new());
         let untried = |about| format!("{about} has not been tried, and can move or restart the resource if it fails");
         for (old, new) in self.kept(config) {
-            for (kind, probe) in probes::all(new).filter(|added| probes::all(&old.settings).all(|known| known != *added)) {
+            for (kind, probe) in
+                probes::all(new).filter(|added| probes::all(&old.settings).all(|known| known != *added))
+            {
                 let about = format!("{}: {kind} {}", new.name, probe.target);
                 let (can_try, reacts) = match kind {
-                    ProbeKind::Check => (old.is_healthy && old.settings.exec == new.exec, new.on_check_failure != CheckFailure::Log),
+                    ProbeKind::Check => {
+                        (old.is_healthy && old.settings.exec == new.exec, new.on_check_failure != CheckFailure::Log)
+                    }
                     ProbeKind::Require => (matches!(old.role, Role::Primary | Role::Secondary), true),
                 };
                 if can_try {
@@ -108,9 +124,13 @@ impl InUse {
             match outcome {
                 Some(Outcome::Passed(_)) => {}
                 Some(Outcome::Failed(why)) if interrupts => {
-                    return Err(format!("{about} fails ({why}), which would interrupt the resource. Correct the line, or make it pass first"));
+                    return Err(format!(
+                        "{about} fails ({why}), which would interrupt the resource. Correct the line, or make it pass first"
+                    ));
                 }
-                Some(Outcome::Failed(why)) if kind == ProbeKind::Require => warnings.push(format!("{about} fails ({why}), so this node will NOT take over")),
+                Some(Outcome::Failed(why)) if kind == ProbeKind::Require => {
+                    warnings.push(format!("{about} fails ({why}), so this node will NOT take over"))
+                }
                 Some(Outcome::Failed(why)) => warnings.push(format!("{about} fails ({why})")),
                 Some(Outcome::Skipped(_)) | None => warnings.push(untried(about)),
             }
@@ -125,13 +145,19 @@ fn paths<'a>(addresses: impl Iterator<Item = &'a Address>) -> BTreeMap<String, &
 }
 
 fn is_own(address: &Address) -> bool {
-    let is_here = |at: &SocketAddr| !UdpSocket::bind((at.ip(), 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable);
+    let is_here = |at: &SocketAddr| {
+        !UdpSocket::bind((at.ip(), 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    };
     listen_addresses(address).is_ok_and(|found| found.iter().any(is_here))
 }
 
 /// Why no other node can be reached at this address. Sends nothing to it.
 fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
-    let is_self = |at: &SocketAddr| !at.ip().is_loopback() && at.port() == config.listen.port && source_to(at.ip()).is_ok_and(|from| from == at.ip());
+    let is_self = |at: &SocketAddr| {
+        !at.ip().is_loopback()
+            && at.port() == config.listen.port
+            && source_to(at.ip()).is_ok_and(|from| from == at.ip())
+    };
     let why = match listen_addresses(peer) {
         Err(_) => "cannot be looked up",
         Ok(found) if found.iter().all(|at| source_to(at.ip()).is_err()) => "has no route from this host",
@@ -148,13 +174,16 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
     else {
         return None;
     };
-    let is_same = from == to || Path::new(to).canonicalize().is_ok_and(|to| Path::new(from).canonicalize().is_ok_and(|from| from == to));
+    let is_same = from == to
+        || Path::new(to).canonicalize().is_ok_and(|to| Path::new(from).canonicalize().is_ok_and(|from| from == to));
     if is_same || !matches!(old.role, Role::Primary | Role::Secondary) || new.role_on_start == Role::Witness {
         return None;
     }
     let ours = Postgresql::new(from, before).system_identifier()?;
     let why = match Postgresql::new(to, options).system_identifier() {
-        None if !Path::new(to).is_dir() => "does not exist. Correct the path; to move the data, first create the directory",
+        None if !Path::new(to).is_dir() => {
+            "does not exist. Correct the path; to move the data, first create the directory"
+        }
         Some(theirs) if theirs != ours => "holds another database. Correct the path",
         _ if !old.has_spare_copy => "could not be filled, because no other copy is running and in sync",
         _ => return None,
