@@ -212,7 +212,7 @@ impl Supervisor {
                 let value = self.restrictions().next(scope, is_lifted, by, self.inbound.me(), unix_now_s);
                 self.change_restriction(cx, scope.clone(), value);
             }
-            Operation::Restart => self.restart_resource(cx, "an operator restarts it"),
+            Operation::Restart => self.restart_as_planned(cx, "an operator restarts it"),
             Operation::RestartPart(part) => {
                 let program = self.program().clone();
                 if let Ok(parts) = program.parts_to_restart(part) {

@@ -55,6 +55,8 @@ pub(super) struct Replicas {
     last_leader: Option<(Instant, String)>,
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
+    /// The primary is being restarted on purpose, and its copy has not been writable since.
+    is_restarting: bool,
     /// The status that was last sent at once, without the values that change all the time.
     announced: ReplicaStatus,
     /// The facts that the role machine last got.
@@ -72,6 +74,10 @@ pub(super) struct Replicas {
 impl Replicas {
     pub(super) fn new(now: Instant) -> Self {
         Self { began: now, ..Self::default() }
+    }
+
+    pub(super) const fn expect_restart(&mut self) {
+        self.is_restarting = true;
     }
 
     pub(super) fn report(&self) -> Option<&Report> {

@@ -283,7 +283,7 @@ impl Supervisor {
             return;
         }
         if restart {
-            self.restart_resource(cx, NEW_PROGRAM);
+            self.restart_as_planned(cx, NEW_PROGRAM);
         } else {
             self.reconfigure_role(cx);
         }
@@ -350,7 +350,15 @@ impl Supervisor {
         if self.keeps_running() {
             return self.reconfigure_role(cx);
         }
-        self.restart_resource(cx, NEW_PROGRAM);
+        self.restart_as_planned(cx, NEW_PROGRAM);
+    }
+
+    /// A planned restart. A primary waits for its own database, although a standby would be ready sooner.
+    pub(super) fn restart_as_planned(&mut self, cx: &mut Context<'_>, reason: &str) {
+        if let Some(replicas) = self.replicas.as_mut().filter(|_| self.role == Role::Primary) {
+            replicas.expect_restart();
+        }
+        self.restart_resource(cx, reason);
     }
 
     /// Replaces the worker. The old one stops the resource, and the new one starts it if this node is primary.

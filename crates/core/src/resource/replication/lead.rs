@@ -15,7 +15,7 @@ use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
 use crate::resource::Context;
 use crate::time::{Duration, Instant};
-use crate::types::State;
+use crate::types::{Role, State};
 
 /// The warning about the only in-sync copy waits this long. After a switchover, the old primary is back sooner.
 const ONLY_COPY_DELAY: Duration = Duration::from_secs(5);
@@ -72,6 +72,7 @@ impl Replicas {
     }
 
     pub(in crate::resource) fn check_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {
+        self.is_restarting &= facts.role == Role::Primary;
         let machine = facts.machine.filter(|machine| machine.is_active_primary() && facts.has_active_worker);
         let is_promoting = machine.is_some_and(|machine| machine.base.has_hook(Hook::Start));
         if machine.is_none_or(|machine| machine.base.has_hook(Hook::Stop)) || !facts.holds_lease {
@@ -106,6 +107,7 @@ impl Replicas {
             return was_writable.then_some(LeadStep::CopyFailed(report));
         }
         lead.was_writable |= report.state == CopyState::Writable;
+        self.is_restarting &= !lead.was_writable;
         let set = if lead.was_writable && lead.holder.is_new() {
             self.propose_first_set(facts)
         } else if lead.was_writable && self.goal() == self.lead_goal(facts).as_ref() {

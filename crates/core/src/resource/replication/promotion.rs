@@ -289,8 +289,10 @@ impl Replicas {
             Err(_) if is_primary && facts.machine.is_none() => return checking(),
             Err(Obstacle::Pending(why)) => (why, !is_primary),
             Err(Obstacle::Unready(why)) => {
+                let waited = facts.quorum().map_or(Duration::ZERO, |quorum| facts.now.since(quorum.began()));
+                let is_expected = self.is_restarting && waited < facts.settings.start_timeout;
                 // A server that ran through a restart of the daemon may just have been slow to answer.
-                let may_leave = facts.state() != Some(State::Run)
+                let may_leave = (facts.state() != Some(State::Run) && !is_expected)
                     || self.report().is_some_and(|report| report.state == CopyState::Failed);
                 let has_alternative = facts.quorum().is_some_and(|quorum| quorum.has_alternative());
                 (why, !is_primary || (may_leave && has_alternative && !facts.runs_by_force))

@@ -199,6 +199,47 @@ fn rebuild_on_the_unwanted_node_decides_a_first_start() {
 }
 
 #[test]
+fn restarted_primary_waits_for_its_own_copy_for_a_limited_time() {
+    for (down_ms, primary) in [(2000, A), (9000, B)] {
+        let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nstart_timeout 5"));
+        let operation = crate::wire::operation::Operation::Restart;
+        cluster.net.control(A, &Request::Operate { resources: [RESOURCE.into()].into(), operation, by: "root".into() });
+        cluster.stores[A].is_down = true;
+        cluster.report(A);
+        cluster.run(down_ms);
+        cluster.stores[A].is_down = false;
+        assert!(cluster.run(3000));
+        assert_eq!(cluster.primary(), Some(primary));
+    }
+}
+
+#[test]
+fn node_may_be_switched_off_only_if_votes_and_writes_continue() {
+    for (mode, is_witness_off, why) in
+        [("sync", false, ""), ("sync", true, "no vote from c"), ("strict", false, "writes would wait")]
+    {
+        let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication {mode}"));
+        if is_witness_off {
+            cluster.power_off(C);
+            cluster.run(8000);
+        }
+        let needed =
+            |node| crate::report::switch_off::why_needed(cluster.net.now, cluster.net.resource(A, RESOURCE), node);
+        assert_eq!(needed("b").map(|found| found.contains(why)), (!why.is_empty()).then_some(true), "{why}");
+        assert!(needed("a").is_some() && needed("c").is_none());
+    }
+}
+
+#[test]
+fn rebuild_that_never_begins_fails() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.stores[B].is_cut_off = true;
+    cluster.command(B, ReplicaCommand::Rebuild);
+    cluster.run(62_000);
+    cluster.assert_shows(B, "not finished after");
+}
+
+#[test]
 fn replica_takes_over_at_once_when_the_server_dies() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.crash_server(A);
