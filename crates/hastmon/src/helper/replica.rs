@@ -5,18 +5,21 @@
 //! It is separate from the worker, which is replaced at each role change. Servers run in their own sessions and outlive
 //! it. Its other children are killed with it.
 
+mod outbox;
+
 use std::fs::{DirBuilder, File};
-use std::io::{self, BufRead as _, BufReader, Lines, Write as _};
+use std::io::{self, BufRead as _, BufReader, Lines};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use hastmon_core::config::Part;
-use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
+use hastmon_parts::postgresql::{DiskWatch, Postgresql, PostgresqlReplica};
 use hastmon_parts::redis::{RedisLine, RedisReplica};
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;
@@ -25,6 +28,7 @@ use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
 use rustix::process::{FlockType, Signal, fcntl_getlk, getpid, kill_process_group};
 use serde::{Deserialize, Serialize};
 
+use self::outbox::Outbox;
 use super::parts;
 use crate::os::{clock, file, process::self_program, sysexits, thread, title};
 
@@ -95,16 +99,22 @@ fn run() -> io::Result<()> {
     rustix::stdio::dup2_stdout(&null)?;
     let setup: HelperSetup = serde_json::from_str(&input.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
     let (sender, goals) = mpsc::channel();
-    thread::spawn("goals", move || read_goals(input, &sender))?;
-    serve(&setup, &goals, output);
+    let outbox = Arc::new(Outbox::new(output));
+    let (for_goals, for_disk) = (Arc::clone(&outbox), Arc::clone(&outbox));
+    thread::spawn("goals", move || read_goals(input, &sender, &for_goals))?;
+    if matches!(setup.part, Part::Postgresql { .. }) {
+        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps())?;
+    }
+    serve(&setup, &goals, &outbox);
     Ok(())
 }
 
 /// Passes goals on, and `None` at the end of the input. Then it ends the process, even in the middle of a step.
-fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<HelperOrder>>) {
+fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<HelperOrder>>, outbox: &Outbox) {
     let mut is_stop = false;
     for order in input.map_while(|line| serde_json::from_str::<HelperOrder>(&line.ok()?).ok()) {
         is_stop = order.1 == Goal::Stop;
+        outbox.on_goal(&order.1);
         let _ = sender.send(Some(order));
     }
     if is_stop && sender.send(None).is_ok() {
@@ -114,11 +124,11 @@ fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<HelperOrder>
     exit_with_children();
 }
 
-fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, mut output: File) {
+fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox) {
     let Ok(Some(HelperOrder(mut id, mut goal, mut evidence))) = goals.recv() else { return };
     let is_script = matches!(setup.part, Part::ReplicatedExec(_));
     let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
-    let (mut opened, mut last, mut is_ending) = (open(setup), None::<(u64, Report)>, false);
+    let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk), None::<(u64, Report)>, false);
     let [mut changed_at, mut step_at, mut send_at] = [clock::now(); 3];
     loop {
         let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
@@ -130,7 +140,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, mut output:
             (changed_at, step_at) = (clock::now(), clock::now());
         }
         if clock::now() >= step_at {
-            opened = opened.or_else(|_| open(setup));
+            opened = opened.or_else(|_| open(setup, &outbox.disk));
             let mut report = match &mut opened {
                 Ok((_lock, replica)) => {
                     replica.set_evidence(&evidence);
@@ -153,8 +163,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, mut output:
             }
         }
         if clock::now() >= send_at {
-            // If the daemon is gone, the other thread decides when to exit.
-            let _ = output.write_all((serde_json::to_string(&last).unwrap_or_default() + "\n").as_bytes());
+            last.iter().for_each(|(id, report)| outbox.send(*id, report));
             send_at = clock::now() + REPEAT_INTERVAL;
         }
     }
@@ -169,9 +178,9 @@ fn without_secrets(setup: &HelperSetup, text: &str) -> String {
     setup.password.iter().fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"))
 }
 
-fn open(setup: &HelperSetup) -> Result<(File, Box<dyn Replica>), String> {
+fn open(setup: &HelperSetup, disk: &DiskWatch) -> Result<(File, Box<dyn Replica>), String> {
     let lock = take_lock(&setup.state_dir).map_err(|error| format!("{}: {error}", setup.state_dir.display()))?;
-    Ok((lock, build(setup.clone())?))
+    Ok((lock, build(setup.clone(), disk.clone())?))
 }
 
 /// Kills an earlier helper of this resource, and waits until it is gone.
@@ -186,13 +195,13 @@ fn take_lock(directory: &Path) -> io::Result<File> {
     Ok(lock)
 }
 
-fn build(setup: HelperSetup) -> Result<Box<dyn Replica>, String> {
+fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
     let HelperSetup { part, resource, node, peers, own_hosts, state_dir, synchronous, password, .. } = setup;
     let launcher = parts::launcher;
     let setup = ReplicaSetup { resource, node, peers, own_hosts, state_dir, synchronous, password, launcher };
     Ok(match part {
         Part::Postgresql { directory, options } => {
-            Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup))
+            Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup).with_disk_watch(disk))
         }
         Part::Redis { config, options } => Box::new(RedisReplica::new(RedisLine::new(config, options)?, setup)),
         Part::ReplicatedExec(path) => Box::new(ScriptReplica::new(path, setup)),

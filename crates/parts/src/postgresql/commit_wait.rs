@@ -13,6 +13,7 @@ use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::settings::{BLOCKED, Replication};
+use super::stand_in::{self, StandIn};
 use super::wal::parse_lsn;
 use crate::program::{now, sleep};
 
@@ -22,6 +23,15 @@ const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true, 'hastmon', '')"
 const STEP_BUDGET: Duration = Duration::from_millis(400);
 /// The first polling interval during a change. It doubles.
 const FIRST_POLL: Duration = Duration::from_millis(2);
+/// The checkpointer has this long to release the commits. During an ordinary checkpoint, it checks every 100 ms.
+const RELEASE_TIME: Duration = Duration::from_millis(150);
+/// The delay after a stand-in has failed, for example because all WAL senders are in use.
+const STAND_IN_RETRY: Duration = Duration::from_secs(2);
+
+/// Whether the checkpointer would notice a reload, and whether it is certain not to be in the middle of one.
+const CHECKPOINTER: &str =
+    "SELECT bool_or(wait_event = 'CheckpointerMain'), bool_or(wait_event_type IN ('IO', 'Timeout'))
+    FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'";
 
 #[derive(Default)]
 enum Stage {
@@ -34,7 +44,10 @@ enum Stage {
     Loading { members: Vec<Member>, since: u64 },
     /// The list is empty, and the probe returns when the checkpointer has seen that. A proof that began earlier could
     /// be undone afterwards.
-    Releasing { probe: Connection, since: u64 },
+    Releasing { probe: Connection, since: u64, until: Duration },
+    /// The checkpointer is too busy for that, so the list names a stand-in. `may_prove` is set once the checkpointer
+    /// can no longer be about to apply the empty list.
+    Bypassing { stand_in: StandIn, since: u64, may_prove: bool },
     /// The list is in effect.
     Settled { members: Vec<Member>, since: u64 },
 }
@@ -48,6 +61,7 @@ impl CommitWait {
     pub(super) fn proven(&self, wanted: &[Member]) -> Option<u64> {
         match &self.0 {
             Stage::Settled { members, since } if members == wanted => Some(*since),
+            Stage::Bypassing { since, .. } if wanted.is_empty() => Some(*since),
             _ => None,
         }
     }
@@ -86,16 +100,11 @@ impl CommitWait {
         let set = |names: &str, in_effect| Replication::primary(names).apply(instance, postmaster, in_effect);
         let load =
             |since| set(&names(wanted), false).map(|()| Some(Stage::Loading { members: wanted.to_vec(), since }));
-        let open_probe = || -> Result<Connection, QueryError> {
-            let mut probe = Connection::open(instance, postmaster)?;
-            probe.query("SET synchronous_commit = on")?;
-            Ok(probe)
-        };
         let [live] = connection.row("SHOW synchronous_standby_names")?;
         Ok(match &mut self.0 {
             Stage::Unknown | Stage::Blocking(_) if wanted.is_empty() => load(flushed(connection)?)?,
             Stage::Unknown => {
-                let probe = open_probe()?;
+                let probe = open_probe(instance, postmaster)?;
                 set(BLOCKED, live == BLOCKED)?;
                 Some(Stage::Blocking(probe))
             }
@@ -109,18 +118,40 @@ impl CommitWait {
             }
             Stage::Loading { members, .. } if live != names(members) => set(&names(members), false).map(|()| None)?,
             Stage::Loading { members, since } if members.is_empty() => {
-                let mut probe = open_probe()?;
+                let mut probe = open_probe(instance, postmaster)?;
                 probe.send(EMPTY_COMMIT)?;
-                Some(Stage::Releasing { probe, since: *since })
+                Some(Stage::Releasing { probe, since: *since, until: now() + RELEASE_TIME })
             }
             Stage::Loading { members, since } => {
                 // Waiting commits are released only by a standby's next reply, so cause one.
                 connection.send(EMPTY_COMMIT)?;
                 Some(Stage::Settled { members: members.clone(), since: *since })
             }
-            Stage::Releasing { probe, since } => {
+            Stage::Releasing { probe, since, until } => {
                 set("", live.is_empty())?;
-                probe.is_idle()?.then_some(Stage::Settled { members: Vec::new(), since: *since })
+                if probe.is_idle()? {
+                    Some(Stage::Settled { members: Vec::new(), since: *since })
+                } else if wanted.is_empty() && now() > *until {
+                    *until = now() + STAND_IN_RETRY;
+                    let Ok(stand_in) = StandIn::start(instance, postmaster, flushed(connection)?) else {
+                        return Ok(None);
+                    };
+                    set(stand_in::NAME, false)?;
+                    Some(Stage::Bypassing { stand_in, since: *since, may_prove: false })
+                } else {
+                    None
+                }
+            }
+            Stage::Bypassing { stand_in, since, may_prove } => {
+                let [is_idle, is_elsewhere] = connection.row(CHECKPOINTER)?;
+                *may_prove |= is_elsewhere == "t";
+                if is_idle == "t" || stand_in.has_ended() {
+                    set("", false).map(|()| Some(Stage::Loading { members: Vec::new(), since: *since }))?
+                } else if *may_prove && !wanted.is_empty() {
+                    Some(Stage::Unknown)
+                } else {
+                    set(stand_in::NAME, live == stand_in::NAME).map(|()| None)?
+                }
             }
             Stage::Settled { members, .. } if live != names(members) => Some(Stage::Unknown),
             // This removes an ALTER SYSTEM, usually before a reload puts it into effect.
@@ -129,6 +160,12 @@ impl CommitWait {
             Stage::Settled { .. } => Some(Stage::Unknown),
         })
     }
+}
+
+fn open_probe(instance: &Instance, postmaster: &Postmaster) -> Result<Connection, QueryError> {
+    let mut probe = Connection::open(instance, postmaster)?;
+    probe.query("SET synchronous_commit = on")?;
+    Ok(probe)
 }
 
 /// Whether the probe's commit waits, and no WAL sender can release it.

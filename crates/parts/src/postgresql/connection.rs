@@ -113,6 +113,11 @@ impl Connection {
         })
     }
 
+    /// Gives up the non-blocking socket, for a caller that reads the result of [`send`](Self::send) itself.
+    pub(super) fn into_stream(self) -> UnixStream {
+        self.stream
+    }
+
     /// Sets the time limit of each query.
     pub(super) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

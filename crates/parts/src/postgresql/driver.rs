@@ -7,9 +7,11 @@ use hastmon_replica::{
 };
 
 use super::archive::backlog::{self, Archiver};
+use super::checkpoint::EarlyCheckpoint;
 use super::cluster::Cluster;
 use super::decide::{Observed, Server, Step, decide, may_act};
 use super::directory::{Data, Directory};
+use super::disk::DiskWatch;
 use super::follow::Follower;
 use super::instance::Instance;
 use super::launch::{self, Launcher};
@@ -38,6 +40,8 @@ pub(super) struct Driver {
     recovery: Unchanged<Option<String>>,
     kept: KeptData,
     archiver: Archiver,
+    disk: DiskWatch,
+    checkpoint: EarlyCheckpoint,
     /// The end of the data whose unlogged tables may be emptied. It spares a repeated start a second confirmation.
     approved_start: Option<Position>,
     /// The data that this step has found.
@@ -46,7 +50,7 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(instance: Instance, cluster: Cluster) -> Self {
+    pub(super) fn new(instance: Instance, cluster: Cluster, disk: DiskWatch) -> Self {
         Self {
             kept: instance.kept(),
             instance,
@@ -57,6 +61,8 @@ impl Driver {
             running: None,
             recovery: Unchanged::default(),
             archiver: Archiver::default(),
+            disk,
+            checkpoint: EarlyCheckpoint::default(),
             approved_start: None,
             data: None,
             last: Report::default(),
@@ -86,6 +92,7 @@ impl Driver {
         }
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
+        self.disk.set_running(&self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
         let directory =
             Directory::read(&self.instance, &self.cluster.node, !matches!(goal, Goal::Observe | Goal::Stop));
         let server = classify(&self.instance, postmaster.as_ref(), is_launched);
@@ -109,6 +116,10 @@ impl Driver {
         if self.data.is_some() && !matches!(goal, Goal::Observe | Goal::Stop) {
             self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
             report.detail = report.detail.or_else(|| self.archiver.problem());
+        }
+        if let Some(postmaster) = &postmaster {
+            let is_done = self.checkpoint.step(&self.instance, postmaster, evidence.wants_checkpoint);
+            report.needs_checkpoint = report.state == CopyState::Writable && !is_done;
         }
         if let Some(refusal) = refused {
             report.detail.take_if(|_| refusal.needs_operator());

@@ -5,15 +5,16 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::archive::backlog;
-use super::archive::restore::Reservations;
+use super::archive::restore::{self, Reservations};
 use super::connection::{Connection, QueryError};
 use super::control::Control;
 use super::instance::Instance;
 use super::processes::{self, Phase, Postmaster};
 use super::rebuild::Mark;
+use super::replay::END_READERS;
 use super::session::HANG_TIMEOUT;
 use super::settings::BLOCKED;
-use super::{files, unlogged};
+use super::{checkpoint, files, unlogged};
 use crate::PartState;
 use crate::program::{now, sleep};
 
@@ -21,16 +22,10 @@ use crate::program::{now, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time that readers on the standby may delay a promotion.
 const READER_GRACE: Duration = Duration::from_millis(100);
-/// A server that does not accept a login in this time gets only [`HANDOVER_TIMEOUT`] to shut down.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a call of `restore_command` may delay a promotion.
+const ARCHIVE_GRACE: Duration = Duration::from_secs(1);
 /// The time for standbys and the archiver to take the last WAL after the shutdown checkpoint.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Ends the sessions of clients if replay is waiting for one of them.
-const END_READERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-    WHERE backend_type = 'client backend' AND application_name <> 'hastmon' AND EXISTS (
-        SELECT FROM pg_stat_activity WHERE backend_type = 'startup'
-        AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%'))";
 
 /// Promotes the standby. PostgreSQL first stops its WAL receiver and replays all that it has acknowledged.
 pub(super) fn promote(instance: &Instance) -> Result<(), String> {
@@ -55,7 +50,7 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
         warn("WAL may be archived twice", backlog::hand_back(instance));
     }
     connection.query("SELECT pg_promote(false) WHERE pg_is_in_recovery()")?;
-    let mut readers_until = now() + READER_GRACE;
+    let (mut readers_until, archive_until) = (now() + READER_GRACE, now() + ARCHIVE_GRACE);
     // The hook's timeout limits this loop.
     loop {
         match connection.row("SELECT pg_is_in_recovery()") {
@@ -66,6 +61,9 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
             Ok(_) if now() > readers_until => {
                 // A failure shows in the next query.
                 let _ = connection.query(END_READERS);
+                if now() > archive_until {
+                    warn("cannot interrupt restore_command", restore::interrupt(instance));
+                }
                 readers_until = now() + READER_GRACE;
             }
             Ok(_) => {}
@@ -90,7 +88,7 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
         return Ok(());
     }
     if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
-        let hangs = matches!(checkpoint(instance, &postmaster, within / 4), Err(QueryError::Timeout));
+        let hangs = matches!(checkpoint::run(instance, &postmaster, within / 4), Err(QueryError::Timeout));
         postmaster.shut_down();
         let mut until = began + within * 3 / 4;
         while Postmaster::find(instance).is_some_and(|found| found.pid == postmaster.pid) {
@@ -114,18 +112,6 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
     {
         let _ = files::create(&instance.standby_signal());
     }
-    Ok(())
-}
-
-/// Archives WAL and writes buffers while clients can still work, to shorten the shutdown. Fails if the login does.
-fn checkpoint(instance: &Instance, postmaster: &Postmaster, within: Duration) -> Result<(), QueryError> {
-    let until = now() + within;
-    let mut connection = Connection::open(instance, postmaster)?.with_timeout(within);
-    connection.finish(LOGIN_TIMEOUT.min(within))?;
-    if connection.row("SHOW archive_mode").is_ok_and(|mode| mode != ["off"]) {
-        backlog::await_archiver(instance, within / 2);
-    }
-    let _ = connection.with_timeout(until.saturating_sub(now())).query("CHECKPOINT");
     Ok(())
 }
 

@@ -5,7 +5,8 @@
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
 //! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
-//! - `leader`, `commit_wait`: synchronous replication on the primary
+//! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
+//! - `disk`, `replay`, `checkpoint`: when a primary must give way, and what would delay that
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
@@ -17,6 +18,7 @@ use std::time::Duration;
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 
 use self::cluster::Cluster;
+pub use self::disk::DiskWatch;
 use self::driver::Driver;
 use self::instance::Instance;
 use self::writer::Writer;
@@ -25,6 +27,7 @@ use crate::{Part, PartState};
 
 mod archive;
 mod check;
+mod checkpoint;
 mod cluster;
 mod commit_wait;
 mod compare;
@@ -32,6 +35,7 @@ mod connection;
 mod control;
 mod decide;
 mod directory;
+mod disk;
 mod driver;
 mod files;
 mod follow;
@@ -45,9 +49,11 @@ mod need;
 mod origin;
 mod processes;
 mod rebuild;
+mod replay;
 mod running;
 mod session;
 mod settings;
+mod stand_in;
 mod standby;
 mod subscriptions;
 mod task;
@@ -167,6 +173,7 @@ pub struct PostgresqlReplica {
     /// `None` until the server's user and directory exist.
     driver: Option<Driver>,
     evidence: Evidence,
+    disk: DiskWatch,
 }
 
 impl PostgresqlReplica {
@@ -179,7 +186,13 @@ impl PostgresqlReplica {
             peers: setup.peers,
             password: setup.password.unwrap_or_default(),
         };
-        Self { server, cluster, driver: None, evidence: Evidence::default() }
+        Self { server, cluster, driver: None, evidence: Evidence::default(), disk: DiskWatch::default() }
+    }
+
+    /// Uses a watch that the caller can also ask while a step is stuck.
+    #[must_use]
+    pub fn with_disk_watch(self, disk: DiskWatch) -> Self {
+        Self { disk, ..self }
     }
 
     fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
@@ -188,7 +201,7 @@ impl PostgresqlReplica {
         }
         let mut driver = match self.driver.take() {
             Some(driver) => driver,
-            None => Driver::new(self.server.instance()?, self.cluster.clone()),
+            None => Driver::new(self.server.instance()?, self.cluster.clone(), self.disk.clone()),
         };
         let report = driver.step(goal, &self.evidence)?;
         self.driver = Some(driver);
@@ -198,7 +211,8 @@ impl PostgresqlReplica {
 
 impl Replica for PostgresqlReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why))
+        let report = self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why));
+        self.disk.complete(report)
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {

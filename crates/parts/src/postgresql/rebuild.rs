@@ -17,7 +17,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use hastmon_replica::{Approval, Upstream};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
 pub(super) use self::contents::Contents;
@@ -51,7 +51,10 @@ pub(super) struct Rebuilder {
 impl Rebuilder {
     /// The progress of the rebuild that is running, if any.
     pub(super) fn progress(&mut self, instance: &Instance) -> Result<Option<String>, String> {
-        if flock(files::open(&lock_file(instance))?, FlockOperation::NonBlockingLockShared).is_ok() {
+        // Opening the file for writing would fail on a read-only disk, and wait on a frozen one.
+        let path = lock_file(instance);
+        let lock = crate::files::open(&path, OFlags::RDONLY).or_else(|_| files::open(&path))?;
+        if flock(lock, FlockOperation::NonBlockingLockShared).is_ok() {
             return Ok(None);
         }
         self.last_active = now();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, LeaderReport, Report, authorize};
+use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, Report, authorize};
 
 use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
@@ -10,6 +10,7 @@ use super::follow::Follower;
 use super::instance::Instance;
 use super::leader::Leader;
 use super::processes::Postmaster;
+use super::replay::END_READERS;
 use super::session::{HANG_TIMEOUT, Session};
 use super::settings::Replication;
 use super::standby::{Sample, Standby};
@@ -97,12 +98,17 @@ impl Running {
             Err(error) if self.session.is_lost() => return Err(error.into()),
             Err(error) => return Ok(repeat(last, error.into())),
         };
-        let mut report = self.standby.report(instance, &sample);
+        let mut report = self.standby.report(instance, &sample, follower.is_some());
         if !may_act {
             return Ok(report);
         }
         if sample.is_paused && self.needs_higher_limits(server) {
             postmaster.shut_down();
+            report.state = CopyState::Preparing;
+        }
+        if follower.is_none() && report.state == CopyState::Preparing && sample.interrupted_for.is_some() {
+            // The primary is lost, and replay must catch up before a promotion. A failure shows in the next sample.
+            let _ = self.session.run(server, |connection| connection.query(END_READERS));
         }
         if let Some(follower) = &mut follower {
             if let Some((torn_record, relation)) = follower.on_sample(instance, &sample)
@@ -168,8 +174,7 @@ fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
 /// The report for a server that gave no new answer. It proves nothing, because the goal may have changed.
 fn repeat(last: &Report, detail: String) -> Report {
     let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
-    let leader = last.leader.clone().map(|leader| LeaderReport { waits_since: None, floor: None, ..leader });
-    Report { state, detail: Some(detail), leader, approved: None, refused: None, ..last.clone() }
+    Report { state, detail: Some(detail), leader: None, approved: None, refused: None, ..last.clone() }
 }
 
 fn hang_message() -> String {

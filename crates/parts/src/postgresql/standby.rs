@@ -5,15 +5,16 @@ use std::time::Duration;
 use hastmon_replica::{CopyState, Position, Report};
 
 use super::connection::{Connection, QueryError};
+use super::disk::MIN_FREE_BYTES;
 use super::instance::Instance;
+use super::replay::ReplayRate;
 use super::settings::{BLOCKED, Source};
 use super::unchanged::Unchanged;
 use super::wal::parse_lsn;
+use crate::program::now;
 
 /// With more received WAL than this still to replay, a promotion could exceed the default `start_timeout`.
 const MAX_REPLAY_BACKLOG: u64 = 1 << 30;
-/// With less free space than this, a promotion would fail.
-const MIN_FREE_BYTES: u64 = 1 << 20;
 
 const STATE: &str = "SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'
         AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')),
@@ -25,6 +26,7 @@ const STATE: &str = "SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE
 pub(super) struct Sample {
     pub(super) replayed: Position,
     received: u64,
+    backlog: Option<u64>,
     /// The server has replayed all the WAL that it has.
     pub(super) awaits_wal: bool,
     pub(super) is_paused: bool,
@@ -42,6 +44,7 @@ pub(super) struct Standby {
     /// Replay has reached the end of the local WAL since the start. Until then that end is unknown.
     knows_end: bool,
     last_receiver: Option<String>,
+    rate: ReplayRate,
     stream: Unchanged<(bool, Source)>,
 }
 
@@ -60,10 +63,13 @@ impl Standby {
         let is_streaming = has_lasted && status == "streaming" && receiver_slot == slot;
         let source = Source { conninfo, slot };
         let age = self.stream.age((is_streaming, source.clone()));
+        // After a restart, the received position falls back to the start of a segment.
+        let received = parse_lsn(&received).unwrap_or_default().max(offset);
         Ok(Sample {
             replayed: Position { generation, offset },
-            // After a restart, the received position falls back to the start of a segment.
-            received: parse_lsn(&received).unwrap_or_default().max(offset),
+            received,
+            // The rest of an incomplete record cannot be replayed.
+            backlog: self.rate.backlog(now(), offset, received).filter(|_| awaits_wal != "t"),
             awaits_wal: awaits_wal == "t",
             is_paused: is_paused == "t",
             blocks_commits: names == BLOCKED,
@@ -73,14 +79,17 @@ impl Standby {
         })
     }
 
-    pub(super) fn report(&self, instance: &Instance, sample: &Sample) -> Report {
+    /// A promotion ends a pause of replay, so a paused standby is offered for one unless it `has_primary`.
+    pub(super) fn report(&self, instance: &Instance, sample: &Sample, has_primary: bool) -> Report {
         let backlog = sample.received - sample.replayed.offset;
         let wal = instance.data.join("pg_wal");
         let disk = rustix::fs::statvfs(&wal);
         let (state, detail) = if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES) {
             (CopyState::Failed, Some(format!("the file system of {} is full", wal.display())))
         } else if sample.is_paused {
-            (CopyState::Preparing, Some("replay is paused: run SELECT pg_wal_replay_resume()".to_owned()))
+            let is_offered = !has_primary && self.knows_end && backlog <= MAX_REPLAY_BACKLOG;
+            let state = if is_offered { CopyState::Standby } else { CopyState::Preparing };
+            (state, Some("replay is paused: run SELECT pg_wal_replay_resume()".to_owned()))
         } else if !self.knows_end {
             (CopyState::Preparing, Some("replaying the local WAL".to_owned()))
         } else if backlog > MAX_REPLAY_BACKLOG {
@@ -91,6 +100,6 @@ impl Standby {
             (CopyState::Streaming, None)
         };
         let position = self.knows_end.then_some(Position { offset: sample.received, ..sample.replayed });
-        Report { state, detail, position, ..Report::default() }
+        Report { state, detail, position, backlog: sample.backlog, ..Report::default() }
     }
 }

@@ -31,6 +31,11 @@ impl Error {
         matches!(self, Self::Refused(reply) if reply.starts_with("BUSY"))
     }
 
+    /// Whether the server refuses writes because it cannot save.
+    pub(super) fn is_unsaved(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("MISCONF"))
+    }
+
     /// Whether the command is renamed, or forbidden by an ACL.
     pub(super) fn is_disabled(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR unknown command") || reply.starts_with("NOPERM"))

@@ -6,7 +6,9 @@ mod follow;
 use std::process::Child;
 use std::time::Duration;
 
-use hastmon_replica::{Approval, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Replica, Report};
+use hastmon_replica::{
+    Approval, CopyState, DiskFault, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Replica, Report,
+};
 use rustix::process::Pid;
 
 use self::follow::host_index;
@@ -84,6 +86,17 @@ impl Replica for RedisReplica {
 
     fn set_evidence(&mut self, evidence: &Evidence) {
         self.evidence.clone_from(evidence);
+    }
+}
+
+/// A primary may be configured to take writes although it cannot save. Otherwise it refuses PING too.
+fn disk_fault(client: &mut Client, info: &Info) -> Result<Option<DiskFault>, String> {
+    if !info.cannot_save() || !info.is_writable() {
+        return Ok(info.cannot_save().then_some(DiskFault::Unwritable));
+    }
+    match client.call(&["PING"]) {
+        Err(error @ Error::Io(_)) => Err(error.into()),
+        reply => Ok(reply.is_err_and(|error| error.is_unsaved()).then_some(DiskFault::Unwritable)),
     }
 }
 
@@ -197,7 +210,10 @@ impl RedisReplica {
         // A full disk must not prevent a failover. The error is reported below.
         let _ = self.history.save_generations();
         client.deadline = now() + TIMEOUT;
-        let acted = self.act(goal, keeper, &mut client, &info);
+        let acted = disk_fault(&mut client, &info).and_then(|disk| {
+            self.last.disk = disk;
+            self.act(goal, keeper, &mut client, &info)
+        });
         self.client = acted.is_ok().then_some(client);
         let mut report = acted.unwrap_or_else(|why| self.last_with(self.last.state, why));
         if !info.is_writable() || !self.instance.has(BLOCKED) {

@@ -95,5 +95,5 @@ fn standby_catches_up_from_the_archive_across_a_promotion_and_is_promoted_while_
     a.part.kill(LIMIT).unwrap();
     b.lead_alone();
     assert_eq!(b.sql(ROWS), "1,2,3,4,5,6");
-    assert!(b.side_file("server.log").contains("restore_command has not delivered"));
+    assert!(!b.side_file("restore.suspended").is_empty());
 }

@@ -88,6 +88,36 @@ fn commits_wait_for_all_members_despite_alter_system() {
 }
 
 #[test]
+fn neither_paused_replay_nor_a_busy_checkpointer_holds_up_commits_after_a_failover() {
+    let (mut a, mut b) = pair();
+    a.wait_for(&[b.member()]);
+    b.sql("SELECT pg_wal_replay_pause()");
+    until(&mut [&mut b], |b| b.report.state == CopyState::Preparing);
+    a.sql("INSERT INTO t VALUES (2); CREATE TABLE more AS SELECT generate_series(1, 80000)");
+    until(&mut [&mut b], |b| b.report.backlog.is_some());
+    a.part.stop(LIMIT).unwrap();
+    b.promote();
+    let client = blocked_insert(&mut b, 3);
+    // The checkpoint after a promotion is spread over many seconds, and the checkpointer holds no lock in its pauses.
+    let busy = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'CheckpointWriteDelay'";
+    let mut checkpointer = String::new();
+    until(&mut [&mut b], |b| {
+        checkpointer = b.sql(busy);
+        !checkpointer.is_empty()
+    });
+    b.shell(&format!("kill -STOP {checkpointer}"));
+    b.wait_for(&[]);
+    finish(client);
+    b.sql("INSERT INTO t VALUES (4)");
+    assert_eq!([b.sql(ROWS), b.sql("SHOW synchronous_standby_names")], ["1,2,3,4", "hastmon_writes_alone"]);
+    b.shell(&format!("kill -CONT {checkpointer}"));
+    b.wait_for(&[a.member()]);
+    let client = blocked_insert(&mut b, 5);
+    b.wait_for(&[]);
+    finish(client);
+}
+
+#[test]
 fn crashed_primary_is_rewound_only_when_allowed_and_keeps_its_configuration() {
     let (mut a, mut b) = pair();
     a.configure("work_mem = 77MB");

@@ -4,7 +4,9 @@
 use std::cell::LazyCell;
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+
+use rustix::process::Signal;
 
 use super::shell;
 use crate::postgresql::connection::Connection;
@@ -12,6 +14,7 @@ use crate::postgresql::control::Control;
 use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::processes;
 use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::now;
 
@@ -86,6 +89,22 @@ pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, Stri
     files::replace_unsynced(&instance.side.join("restore.sh"), include_str!("restore.sh"))?;
     let bin = shell::quote(&instance.bin(instance.major())?.to_string_lossy()).replace('%', "%%");
     Ok(format!("{} {bin} {} %f %p %r", wrapper(instance), newest_timeline(instance)))
+}
+
+/// Ends a running call and suspends further ones. All WAL that the standby has acknowledged is in its own `pg_wal`.
+pub(in crate::postgresql) fn interrupt(instance: &Instance) -> Result<(), String> {
+    let mut calls = processes::of_server(instance)?;
+    calls.retain(|pid| {
+        let line = files::text(format!("/proc/{pid}/cmdline").as_ref());
+        line.starts_with("timeout\0") && line.contains(&*command_file(instance).to_string_lossy())
+    });
+    if !calls.is_empty() {
+        let since = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        files::replace_unsynced(&instance.side.join("restore.suspended"), &format!("{since}\n"))?;
+        // timeout(1) takes this signal for the end of its time.
+        processes::signal(&calls, Signal::ALARM);
+    }
+    Ok(())
 }
 
 /// Takes over a changed `restore_command`. Returns whether the server needs a restart to use the wrapper.
