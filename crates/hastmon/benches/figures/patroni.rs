@@ -12,8 +12,8 @@ use crate::support::command::run;
 use crate::support::time::wait_for;
 use crate::support::web::get;
 
-pub(crate) fn start(nodes: &[&'static str]) -> Option<Database> {
-    let db = Database::create(nodes, "", "")?;
+pub(crate) fn start(db: Database) -> Database {
+    let nodes = &db.nodes;
     db.shell(nodes[0], "echo 'host replication postgres samenet trust' >>disk/data/pg_hba.conf");
     nodes.iter().for_each(|node| spawn_etcd(&db, node));
     db.start_clients();
@@ -24,7 +24,7 @@ pub(crate) fn start(nodes: &[&'static str]) -> Option<Database> {
         db.await_write(|_| true);
     }
     wait_for("the standby is synchronous", || patronictl(&db, nodes[0], &["list"]).contains("Sync Standby"));
-    Some(db)
+    db
 }
 
 pub(crate) fn boot(db: &Database, node: &str) {

@@ -1,12 +1,13 @@
 //! Measures how long PostgreSQL takes no writes after a fault, under hastmon and under Patroni. Both run the same
 //! synchronous pair with the same clients.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::cluster::await_moment;
-use crate::database::Database;
+use crate::database::{Database, Disk};
 use crate::figure::{Figure, Measurement, Peer};
 use crate::patroni;
 use crate::support::process;
@@ -15,13 +16,13 @@ use crate::support::time::{now_ns, pause, seconds, wait_for};
 /// The operations that differ between the two products.
 struct Manager {
     /// Starts a cluster, and waits until the standby is synchronous.
-    start: fn(&[&'static str]) -> Option<Database>,
+    start: fn(Database) -> Database,
     boot: fn(&Database, &str),
     switch_from: fn(&Database, &str),
 }
 
 const HASTMON: Manager = Manager {
-    start: |nodes| Database::start(nodes, "", ""),
+    start: Database::boot,
     boot: Database::start_daemon,
     switch_from: |db, node| assert_eq!(db.ctl(node, &["switchover", "db"]).code, 0),
 };
@@ -57,7 +58,90 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         measure: |_| outage(&HASTMON, lose_standby),
         peer: Some((Peer::Patroni, |_| outage(&PATRONI, lose_standby))),
     },
+    Measurement {
+        figures: &[Figure { name: "PostgreSQL: the primary's disk hangs", unit: "s", goal: Some(12.0) }],
+        measure: |_| hung_disk(&HASTMON),
+        peer: Some((Peer::Patroni, |_| hung_disk(&PATRONI))),
+    },
+    Measurement {
+        figures: &[Figure { name: "PostgreSQL: the primary's disk is full", unit: "s", goal: Some(5.0) }],
+        measure: |_| full_disk(&HASTMON),
+        peer: Some((Peer::Patroni, |_| full_disk(&PATRONI))),
+    },
+    Measurement {
+        figures: &[Figure { name: "PostgreSQL: switchover with a replay backlog", unit: "s", goal: Some(1.0) }],
+        measure: |_| replay_backlog(&HASTMON),
+        peer: Some((Peer::Patroni, |_| replay_backlog(&PATRONI))),
+    },
+    Measurement {
+        figures: &[Figure { name: "PostgreSQL: switchover with 500 MB of dirty buffers", unit: "s", goal: Some(1.0) }],
+        measure: |_| dirty_buffers(&HASTMON),
+        peer: Some((Peer::Patroni, |_| dirty_buffers(&PATRONI))),
+    },
+    Measurement {
+        figures: &[Figure { name: "PostgreSQL: standby lost during a forced checkpoint", unit: "s", goal: Some(5.0) }],
+        measure: |_| forced_checkpoint(&HASTMON),
+        peer: Some((Peer::Patroni, |_| forced_checkpoint(&PATRONI))),
+    },
 ];
+
+fn hung_disk(manager: &Manager) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Ext4);
+    checked_gap(&db, || _ = db.while_frozen(primary, || db.await_write(|server| server != primary)))
+}
+
+fn full_disk(manager: &Manager) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Ext4);
+    // Each row needs a new page, so writes fail at once.
+    sql(&db, primary, "ALTER TABLE written ADD pad text DEFAULT repeat('x', 7000)");
+    sql(&db, primary, "ALTER TABLE written ALTER pad SET STORAGE plain");
+    checked_gap(&db, || {
+        db.shell(primary, "! fallocate -l 4G disk/filler");
+        db.await_write(|server| server != primary);
+    })
+}
+
+fn replay_backlog(manager: &Manager) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Ext4);
+    slow_down(&db, db.data_nodes().find(|node| *node != primary).unwrap(), "startup", "pread64");
+    sql(&db, primary, "SELECT pg_logical_emit_message(true, '', repeat('x', 100000)) FROM generate_series(1, 1000)");
+    checked_gap(&db, || (manager.switch_from)(&db, primary))
+}
+
+fn dirty_buffers(manager: &Manager) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Ext4);
+    change_buffers(&db, primary, 500);
+    checked_gap(&db, || (manager.switch_from)(&db, primary))
+}
+
+fn forced_checkpoint(manager: &Manager) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Ext4);
+    change_buffers(&db, primary, 50);
+    slow_down(&db, primary, "checkpointer", "pwrite64,pwritev");
+    let mut session = db.session(primary).unwrap();
+    std::thread::spawn(move || session.query("CHECKPOINT"));
+    checked_gap(&db, || lose_standby(&db, primary))
+}
+
+fn sql(db: &Database, node: &str, sql: &str) -> String {
+    db.session(node).unwrap().query(sql).unwrap().concat()
+}
+
+/// Each row takes a page of 8 kB.
+fn change_buffers(db: &Database, primary: &str, megabytes: u32) {
+    sql(db, primary, "CREATE TABLE pages (pad text) WITH (fillfactor = 10, autovacuum_enabled = off)");
+    sql(db, primary, &format!("INSERT INTO pages SELECT repeat('x', 500) FROM generate_series(1, {megabytes} * 128)"));
+}
+
+/// Adds 3 ms to these system calls in one process of a server, as a slow disk would.
+fn slow_down(db: &Database, node: &str, backend: &str, calls: &str) {
+    let pid = sql(db, node, &format!("SELECT pid FROM pg_stat_activity WHERE backend_type = '{backend}'"));
+    let arguments = format!("-p{pid} -etrace={calls} -einject={calls}:delay_exit=3000");
+    let mut strace = db.hosts.command(node, "strace").args(arguments.split(' ')).stderr(Stdio::null()).spawn().unwrap();
+    std::thread::spawn(move || strace.wait());
+    let status = format!("/proc/{pid}/status");
+    wait_for("strace is attached", || !std::fs::read_to_string(&status).unwrap().contains("TracerPid:\t0"));
+}
 
 fn kill_postmaster(db: &Database, primary: &str) {
     process::signal(db.pid(primary, "disk/data/postmaster.pid"), Signal::KILL);
@@ -67,29 +151,41 @@ fn lose_standby(db: &Database, primary: &str) {
     db.power_off(db.data_nodes().find(|node| *node != primary).unwrap());
 }
 
-/// Injects a fault into a new cluster. Returns the cluster, its first primary, and the longest time without writes.
-fn inject(manager: &Manager, fault: fn(&Database, &str)) -> (Database, &'static str, f64) {
-    let db = (manager.start)(&["a", "b", "w"]).expect("figures need hosts of their own");
+/// Returns a new cluster and its primary.
+fn start(manager: &Manager, disk: Disk) -> (Database, &'static str) {
+    let db = Database::create_on(disk, &["a", "b", "w"], "", "").expect("figures need hosts of their own");
+    let db = (manager.start)(db);
     let primary = db.await_write(|_| true);
+    (db, primary)
+}
+
+/// Injects a fault, and returns the longest time without writes.
+fn gap(db: &Database, fault: impl FnOnce()) -> f64 {
+    db.await_write(|_| true);
     pause(INTERVAL * 2);
     await_moment(INTERVAL);
     let began = now_ns();
-    fault(&db, primary);
+    fault();
     db.await_write(|_| true);
     pause(AFTERMATH);
     db.await_write(|_| true);
-    let gap = db.clients.longest_gap(began);
-    (db, primary, gap)
+    db.clients.longest_gap(began)
 }
 
-fn outage(manager: &Manager, fault: fn(&Database, &str)) -> Vec<f64> {
-    let (db, _, gap) = inject(manager, fault);
+fn checked_gap(db: &Database, fault: impl FnOnce()) -> Vec<f64> {
+    let gap = gap(db, fault);
     assert_eq!(db.lost(0).len(), 0, "acknowledged rows are lost");
     vec![gap]
 }
 
+fn outage(manager: &Manager, fault: fn(&Database, &str)) -> Vec<f64> {
+    let (db, primary) = start(manager, Disk::Memory);
+    checked_gap(&db, || fault(&db, primary))
+}
+
 fn power_loss(manager: &Manager) -> Vec<f64> {
-    let (db, old, gap) = inject(manager, Database::power_off);
+    let (db, old) = start(manager, Disk::Memory);
+    let gap = gap(&db, || db.power_off(old));
     let lost = f64::from(u32::try_from(db.lost(0).len()).unwrap());
     let mut session = db.session(db.await_write(|_| true)).unwrap();
     db.hosts.heal();

@@ -1,5 +1,5 @@
 //! A replicated database on separate hosts, with hastmon's default timing. `w` is a witness, and `x` has only clients.
-//! Each host has its own /run, and its data on a small file system in memory.
+//! Each host has its own /run, and its data on a file system of its own.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
@@ -24,6 +24,14 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const SERVER_SETTINGS: &str = "shared_buffers = 16MB\nmax_wal_size = 16MB\nmin_wal_size = 2MB\nwal_keep_size = 8MB\n\
     dynamic_shared_memory_type = mmap\nunix_socket_directories = '..'\n";
 
+/// The kind of the data nodes' disks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disk {
+    Memory,
+    /// A sparse image of 4 GB, and a server with ordinary sizes.
+    Ext4,
+}
+
 pub(crate) struct Database {
     pub(crate) clients: Clients,
     pub(crate) hosts: Hosts,
@@ -46,15 +54,31 @@ impl Database {
     /// Creates a database on the first node, starts all nodes and the clients, and waits until all copies are in sync.
     /// `globals` and `lines` are added to the file and to the resource. `None` if tests that need root are skipped.
     pub(crate) fn start(nodes: &[&'static str], globals: &str, lines: &str) -> Option<Self> {
-        let database = Self::create(nodes, globals, lines)?;
-        nodes.iter().for_each(|node| database.start_daemon(node));
-        database.start_clients();
-        database.settle();
-        Some(database)
+        Self::create(nodes, globals, lines).map(Self::boot)
+    }
+
+    /// The second half of `start`.
+    pub(crate) fn boot(self) -> Self {
+        self.nodes.iter().for_each(|node| self.start_daemon(node));
+        self.start_clients();
+        self.settle();
+        self
     }
 
     /// Like `start`, but starts nothing.
     pub(crate) fn create(nodes: &[&'static str], globals: &str, lines: &str) -> Option<Self> {
+        Self::create_on(Disk::Memory, nodes, globals, lines)
+    }
+
+    pub(crate) fn create_on(disk: Disk, nodes: &[&'static str], globals: &str, lines: &str) -> Option<Self> {
+        let (mount, segment_mb, sizes) = match disk {
+            Disk::Memory => ("mount -t tmpfs -o size=256m,mode=755 none disk", 1, ""),
+            Disk::Ext4 => (
+                "truncate -s 4G image; mkfs.ext4 -q image; mount -o loop,noinit_itable image disk; rm image",
+                16,
+                "shared_buffers = 700MB\nmax_wal_size = 1GB\nmin_wal_size = 80MB\nwal_keep_size = 128MB",
+            ),
+        };
         let hosts = Hosts::new(nodes.iter().chain(&["x"]).map(|host| (host.to_string(), address(host))).collect())?;
         let directory = tempfile::Builder::new().prefix("hastmon-pg").tempdir().unwrap();
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
@@ -63,14 +87,13 @@ impl Database {
         database.configure(globals, lines);
         for node in nodes {
             fs::create_dir(database.path(node, "")).unwrap();
-            database
-                .shell(node, "mkdir run disk; mount -t tmpfs -o size=256m,mode=755 none disk; chown postgres: disk");
+            database.shell(node, &format!("mkdir run disk; {mount}; chown postgres: disk"));
         }
         database.shell(
             nodes[0],
             &format!(
-                "runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust disk/data
-                 echo \"{SERVER_SETTINGS}\" >>disk/data/postgresql.conf
+                "runuser -u postgres -- initdb --no-sync --wal-segsize={segment_mb} --locale=C --auth=trust disk/data
+                 echo \"{SERVER_SETTINGS}{sizes}\" >>disk/data/postgresql.conf
                  echo 'host all postgres 10.78.0.0/24 trust' >>disk/data/pg_hba.conf
                  echo '{TABLE}' | runuser -u postgres -- postgres --single -D disk/data postgres"
             ),
@@ -157,6 +180,18 @@ impl Database {
     pub(crate) fn power_on(&self, node: &str) {
         assert_eq!(run(self.hosts.command(node, "iptables").args(["-w", "-F"])).code, 0);
         self.start_daemon(node);
+    }
+
+    /// Makes all changes to a node's `Disk::Ext4` wait. A separate process thaws it, even if this one is killed.
+    pub(crate) fn while_frozen<T>(&self, node: &str, work: impl FnOnce() -> T) -> T {
+        self.shell(node, "mountpoint disk");
+        let mut command = Command::new("setsid");
+        command.args(["sh", "-c", "timeout 150 cat; fsfreeze -u disk"]).current_dir(self.path(node, ""));
+        let mut guard = command.stdin(Stdio::piped()).spawn().unwrap();
+        self.shell(node, "fsfreeze -f disk");
+        let result = work();
+        assert!(guard.wait().unwrap().success());
+        result
     }
 
     pub(crate) fn session(&self, node: &str) -> std::io::Result<Session> {

@@ -6,6 +6,7 @@
 //! | `HASTMON_TEST_ROUNDS` | how often `every_fault` runs each fault (1) |
 //! | `HASTMON_TEST_MINUTES` | how long `random_mix` runs (5) |
 //! | `HASTMON_TEST_FAULTS` | the names of the faults for these two, separated by commas (all) |
+//! | `HASTMON_TEST_BUSY_MINUTES`, `HASTMON_TEST_RATE` | how long `busy_disk` runs (30), and its transactions per second (no limit) |
 //! | `HASTMON_TEST_COPIES` | 3 for three data nodes, instead of two and a witness |
 //! | `HASTMON_TEST_SEED` | the seed of all random choices |
 //! | `HASTMON_TEST_PG_BIN`, `HASTMON_TEST_PROGRAMS` | the directories of PostgreSQL's and hastmon's programs |
@@ -25,6 +26,7 @@ mod support {
 }
 mod clients;
 mod database;
+mod disks;
 mod faults;
 mod haproxy;
 #[path = "../endurance/random.rs"]
