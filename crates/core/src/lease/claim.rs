@@ -19,6 +19,10 @@ const FORCED_EPOCH_JUMP: u64 = 1 << 20;
 /// round would not extend it.
 const MAX_ROUNDS: usize = 32;
 
+/// A candidate that can repeat its request does not win with less than the lease divided by this number. It needs that
+/// time to become primary and renew.
+const MIN_REMAINDER_DIVISOR: u32 = 8;
+
 /// This node's claim to the lease, as a candidate or as the holder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Claim {
@@ -78,6 +82,7 @@ struct Round {
     epoch: u64,
     terms: LeaseTerms,
     granted: BTreeSet<String>,
+    is_repeat: bool,
     pinned_until: Option<Instant>,
 }
 
@@ -295,6 +300,38 @@ impl Claim {
         self.start_round(now, kind, epoch, self.configured_terms)
     }
 
+    /// Repeats the request of an undecided campaign. A vote counts from the time of the request, so one that was slow to
+    /// write is useless until it is granted again. `None` if there is no campaign, or a higher epoch is known.
+    pub fn repeat_request(&mut self, now: Instant) -> Option<VoteRequest> {
+        let ClaimPhase::Campaigning { epoch, .. } = self.phase else { return None };
+        let terms = self.rounds.front().filter(|_| epoch == self.highest_epoch)?.terms;
+        if self.rounds.len() == MAX_ROUNDS {
+            // The first round stays, because its replies are awaited.
+            self.rounds.remove(1);
+        }
+        let request = self.start_round(now, VoteKind::Repeat, epoch, terms);
+        let round = self.rounds.back_mut()?;
+        // A repeat changes no pin, and gains no voter.
+        round.pinned_until = None;
+        round.granted.retain(|node| self.votes.contains_key(node));
+        Some(request)
+    }
+
+    /// Whether this round repeats the request of a campaign.
+    pub fn is_repeat(&self, round: u64) -> bool {
+        self.rounds.iter().any(|known| known.number == round && known.is_repeat)
+    }
+
+    /// Whether the latest request was a repeat.
+    pub fn has_repeated(&self) -> bool {
+        self.is_repeat(self.last_round)
+    }
+
+    /// Whether this voter has not answered the campaign's first request yet.
+    pub fn awaits(&self, node: &str) -> bool {
+        matches!(&self.phase, ClaimPhase::Campaigning { pending, .. } if pending.contains(node))
+    }
+
     /// Continues a lease that was already won for this node.
     pub fn resume(&mut self, grant: Grant) {
         self.clear_votes();
@@ -415,7 +452,8 @@ impl Claim {
             self.first_pin_round = round;
         }
         self.pinned_until = pinned_until;
-        self.rounds.push_back(Round { number: round, started: now, epoch, terms, granted, pinned_until });
+        let is_repeat = kind == VoteKind::Repeat;
+        self.rounds.push_back(Round { number: round, started: now, epoch, terms, granted, is_repeat, pinned_until });
         match pinned_until {
             Some(until) => self.pinned.values_mut().for_each(|known| *known = until.min(*known)),
             None => self.unpin(now, terms),
@@ -472,6 +510,10 @@ impl Claim {
         let Some(round) = self.rounds.iter_mut().find(|round| round.number == reply.round) else {
             return VoteOutcome::Undecided;
         };
+        // Only the grant of the first request shows that the epoch was new to the voter.
+        if round.is_repeat && (reply.refused.is_some() || !self.votes.contains_key(from)) {
+            return VoteOutcome::Undecided;
+        }
         // The peer is back and votes again. A refusal that names no higher epoch does not count: it comes from a
         // promise that the peer made earlier.
         let votes_again = reply.refused.is_none() || reply.highest_epoch > round.epoch;
@@ -507,7 +549,9 @@ impl Claim {
                 let epoch = *epoch;
                 pending.remove(from);
                 self.count(&round);
-                match self.quorum_until().filter(|until| now < *until) {
+                let needed =
+                    if self.has_repeated() { round.terms.lease / MIN_REMAINDER_DIVISOR } else { Duration::ZERO };
+                match self.quorum_until().filter(|until| now + needed < *until) {
                     Some(until) => {
                         self.phase = ClaimPhase::Holding { epoch, until, next_epoch: self.epoch_for_new_terms() };
                         VoteOutcome::Won

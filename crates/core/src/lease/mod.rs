@@ -198,6 +198,9 @@ pub enum VoteKind {
     Bootstrap,
     /// An extension of the lease that the requester holds.
     Renew,
+    /// An extension of the vote that a candidate has requested in this epoch, while it waits for a slow voter. Earlier
+    /// releases read it as [`Vote`](Self::Vote), and refuse it as stale.
+    Repeat,
 }
 
 /// A voter's reply to a vote request.

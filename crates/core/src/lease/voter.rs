@@ -501,6 +501,7 @@ impl Voter {
             return Ok((record, deferred));
         }
         let is_stale = match request.kind {
+            VoteKind::Repeat => return self.extend_vote(now, request).map(|()| (None, None)),
             VoteKind::Vote | VoteKind::Bootstrap => request.epoch <= self.highest_epoch,
             // A renewal may equal the highest epoch: its sender, and no other node, has won that epoch without this
             // vote.
@@ -517,6 +518,14 @@ impl Voter {
             return Err(Refusal::Reserved { successor: reserved.successor.clone(), left: reserved.until.since(now) });
         }
         Ok((Some(self.bind(now, request)), None))
+    }
+
+    /// Keeps a candidate's vote bound, also while it is still being written. The record of the first request covers this.
+    fn extend_vote(&mut self, now: Instant, request: &VoteRequest) -> Result<(), Refusal> {
+        let vote = self.vote.as_mut().filter(|vote| vote.epoch == request.epoch && request.hold <= vote.hold);
+        let vote = vote.ok_or(Refusal::Stale)?;
+        vote.until = vote.until.max(now + with_drift(request.hold));
+        if vote.is_recorded { Ok(()) } else { Err(Refusal::NotRecorded) }
     }
 
     /// Checks whether unknown promises from before the start forbid a vote. A renewal is always allowed: its sender has

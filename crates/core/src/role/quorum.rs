@@ -37,6 +37,7 @@ mod receive;
 mod release;
 mod replies;
 mod report;
+mod slow_voter;
 mod steady;
 mod terms;
 pub(crate) mod unreachable;
@@ -145,6 +146,9 @@ struct Candidacy {
     claimed_at: Option<Instant>,
     /// When an undecided round is abandoned.
     round_ends: Instant,
+    round_began: Instant,
+    /// When the request of an undecided round is repeated.
+    repeat_at: Instant,
 }
 
 impl Quorum {
@@ -227,7 +231,11 @@ impl Quorum {
         });
         let silence = answer.min().map(|since| since + base.reply_timeout());
         let candidacy = self.candidacy.as_ref().map(|candidacy| {
-            let due = if self.lease.claim.is_campaigning() { Some(candidacy.round_ends) } else { candidacy.next_check };
+            let due = if self.lease.claim.is_campaigning() {
+                Some(candidacy.round_ends.min(candidacy.repeat_at))
+            } else {
+                candidacy.next_check
+            };
             due.map_or(candidacy.until, |due| due.min(candidacy.until))
         });
         let next_beat = if hears_primary && self.may_rest(base) && self.missing().next().is_none() {

@@ -51,6 +51,9 @@ pub(crate) struct Node {
     /// Incremented whenever the node's daemon exits.
     generation: u64,
     records: BTreeMap<String, VoteRecord>,
+    /// How long the disk takes for one vote record.
+    pub(crate) write_time: Duration,
+    disk_free_at: Instant,
     /// If set, the node does not support bundles.
     pub(crate) is_old: bool,
     /// If set, connection attempts from and to the node time out.
@@ -171,7 +174,12 @@ impl Net {
             self.on_wires(at, &action);
             self.on_host(at, &action);
             let answer = self.answer(at, &action);
-            answer.into_iter().for_each(|input| self.post(at, s(0), input));
+            let (node, mut takes) = (&mut self.nodes[at], s(0));
+            if matches!(action, Action::RecordVote { .. }) {
+                node.disk_free_at = node.disk_free_at.max(self.now) + node.write_time;
+                takes = node.disk_free_at.since(self.now);
+            }
+            answer.into_iter().for_each(|input| self.post(at, takes, input));
             if matches!(action, Action::Exit | Action::Leave) {
                 self.kill(at);
             }

@@ -24,6 +24,7 @@ const BASE_BOUNDS: Bounds = Bounds {
     is_held: false,
     candidates: 2,
     rounds: 2,
+    repeats: 0,
     restarts: 0,
     disk_faults: 0,
     duplicates: 0,
@@ -71,6 +72,14 @@ fn safe_when_candidates_release_and_campaign_again() {
 #[test]
 fn safe_with_restarts_and_failed_writes() {
     search("restarts", Bounds { restarts: 1, disk_faults: 1, horizon: 0, ..BASE_BOUNDS });
+}
+
+#[test]
+#[ignore = "minutes; to be run with --release"]
+fn safe_when_a_candidate_repeats_its_request() {
+    let repeats = Bounds { repeats: 1, ..BASE_BOUNDS };
+    search("repeats", repeats);
+    search("repeats and restarts", Bounds { candidates: 1, restarts: 1, disk_faults: 1, horizon: 0, ..repeats });
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub(crate) struct Bounds {
     pub(crate) candidates: usize,
     /// The number of campaigns, renewals and releases, each with its messages to all nodes.
     pub(crate) rounds: u8,
+    /// The number of repeated requests of candidates.
+    pub(crate) repeats: u8,
     /// The number of killed daemons and power losses.
     pub(crate) restarts: u8,
     /// The number of failed writes.
@@ -112,6 +114,7 @@ pub(crate) struct World {
     pub(crate) nodes: [Node; 3],
     pub(crate) messages: BTreeMap<u64, NetMessage>,
     rounds: u8,
+    repeats: u8,
     restarts: u8,
     disk_faults: u8,
     duplicates: u8,
@@ -141,6 +144,8 @@ pub(crate) enum Action {
         knows_all: bool,
         disk: Disk,
     },
+    /// A candidate repeats its request.
+    Repeat(usize),
     Renew {
         node: usize,
         disk: Disk,
@@ -189,6 +194,7 @@ impl World {
             }),
             messages: BTreeMap::new(),
             rounds: bounds.rounds,
+            repeats: bounds.repeats,
             restarts: bounds.restarts,
             disk_faults: bounds.disk_faults,
             duplicates: bounds.duplicates,
@@ -398,6 +404,14 @@ impl World {
         self.release(node, &release, disk, flaw)
     }
 
+    fn repeat(&mut self, node: usize, flaw: Option<Flaw>) -> Option<()> {
+        let now = self.now(node);
+        let request = self.nodes[node].claim.repeat_request(now)?;
+        // `send` counts a round.
+        (self.repeats, self.rounds) = (self.repeats - 1, self.rounds + 1);
+        self.send(node, &request, Disk::Writes, flaw)
+    }
+
     fn act(&mut self, bounds: &Bounds, action: &Action, flaw: Option<Flaw>) -> Option<()> {
         match action {
             Action::Time(moment) => self.advance_to(*moment),
@@ -414,6 +428,7 @@ impl World {
                 let request = claim.campaign(now, NAMES.map(String::from));
                 self.send(*node, &request, *disk, flaw)?;
             }
+            Action::Repeat(node) => self.repeat(*node, flaw)?,
             Action::Renew { node, disk } => {
                 let now = self.now(*node);
                 let request = self.nodes[*node].claim.renew(now)?;
@@ -498,6 +513,9 @@ impl LeaseModel {
         }
         if world.rounds > 0 && claim.is_campaigning() {
             actions.push(Action::Release { node, successor: None, disk: Disk::Writes });
+        }
+        if world.repeats > 0 && claim.is_campaigning() {
+            actions.push(Action::Repeat(node));
         }
         if world.reloads > 0 {
             actions.extend((0..OTHER_TERMS.len()).map(|terms| Action::Reload { node, terms }));

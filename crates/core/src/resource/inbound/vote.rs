@@ -115,7 +115,10 @@ impl Inbound {
         match record {
             None => self.send_vote_reply(cx, settings, to, reply, local),
             Some(record) => {
-                let id = self.write_record(cx, settings, record);
+                // Each renewal asks for the record until it is written, which would queue up on a slow disk.
+                let record = VoteRecord { in_sync: self.in_sync.newest().cloned(), ..record };
+                let queued = self.writing.last().filter(|(_, last)| *last == record).map(|(id, _)| *id);
+                let id = queued.unwrap_or_else(|| self.write_record(cx, settings, record));
                 if is_disabled(Rule::RecordFirst) {
                     self.send_vote_reply(cx, settings, to, reply, local);
                 } else {

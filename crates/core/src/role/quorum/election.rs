@@ -8,7 +8,7 @@ use super::{Candidacy, Quorum, STAGGER_DIVISOR};
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::lease::claim::VoteOutcome;
-use crate::lease::{Refusal, VoteReply};
+use crate::lease::{Refusal, VoteReply, VoteRequest};
 use crate::readiness::NoTakeover;
 use crate::role::action::Action;
 use crate::role::shared::RoleShared;
@@ -95,6 +95,7 @@ impl Quorum {
         if self.lease.claim.is_campaigning() && now >= candidacy.round_ends {
             self.lose_round(now, base, None);
         }
+        self.repeat_if_due(now, base);
         let Some(candidacy) = self.candidacy.as_ref().filter(|_| !self.lease.claim.is_campaigning()) else { return };
         let asks_at = candidacy.request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
@@ -121,10 +122,15 @@ impl Quorum {
         } else {
             self.lease.claim.campaign(now, asked)
         };
-        self.limit_earlier_lease(now, &request);
+        let (round_ends, repeat_at) = (now + self.round_time(base), now + self.repeat_interval(base));
         if let Some(candidacy) = &mut self.candidacy {
-            candidacy.round_ends = now + base.resource.timeout.min(self.lease.claim.terms().lease);
+            (candidacy.round_began, candidacy.round_ends, candidacy.repeat_at) = (now, round_ends, repeat_at);
         }
+        self.send_request(now, base, request);
+    }
+
+    pub(super) fn send_request(&mut self, now: Instant, base: &mut RoleShared, request: VoteRequest) {
+        self.limit_earlier_lease(now, &request);
         let voters = self.configured();
         for peer in &mut self.peers {
             peer.beat(now, base, voters, Some(request.clone()));
@@ -210,12 +216,20 @@ impl Quorum {
 
     /// Handles the reply of a voter, which may be a peer or this node.
     pub(crate) fn on_vote_reply(&mut self, now: Instant, base: &mut RoleShared, node: &str, reply: &VoteReply) {
+        let was_awaited = self.lease.claim.awaits(node);
+        if let Some(why) = reply.refused.as_ref().filter(|_| self.lease.claim.is_repeat(reply.round)) {
+            if was_awaited && *why == Refusal::NotRecorded {
+                self.extend_round(now, base);
+            }
+            return;
+        }
         match &reply.refused {
             Some(why) if self.candidacy.is_some() => _ = self.refusals.insert(node.to_string(), (why.clone(), now)),
             _ => _ = self.refusals.remove(node),
         }
         self.relay_release(now, base, node, reply.refused.as_ref());
         match self.lease.claim.on_reply(now, node, reply) {
+            VoteOutcome::Undecided if was_awaited && !self.lease.claim.awaits(node) => self.on_first_reply(now, base),
             VoteOutcome::Undecided => {}
             VoteOutcome::Won => {
                 self.candidacy = None;

@@ -28,7 +28,7 @@ const SHUTTING_DOWN: u8 = 8;
 
 pub(super) fn with_vote_request(list: List, request: &VoteRequest) -> List {
     let kind = match request.kind {
-        VoteKind::Vote | VoteKind::Bootstrap => REQUEST_VOTE,
+        VoteKind::Vote | VoteKind::Bootstrap | VoteKind::Repeat => REQUEST_VOTE,
         VoteKind::Renew => REQUEST_RENEW,
     };
     list.with_u8("ask", kind)
@@ -37,6 +37,7 @@ pub(super) fn with_vote_request(list: List, request: &VoteRequest) -> List {
         .with_u64("round", request.round)
         .with_u64("voters", request.voters)
         .with_flag("first", request.kind == VoteKind::Bootstrap)
+        .with_flag("repeated", request.kind == VoteKind::Repeat)
         .with_flag("kept", request.pinned)
         .with_some(request.has_quorum, |list, flag| list.with_u8("carried", u8::from(flag)))
         .with_some(request.pinned_for, |list, span| list.with_u64("kept_us", micros(span)))
@@ -45,6 +46,7 @@ pub(super) fn with_vote_request(list: List, request: &VoteRequest) -> List {
 pub(super) fn decode_vote_request(list: &List, kind: u8, node: &str) -> Result<VoteRequest, MissingField> {
     let kind = match kind {
         REQUEST_VOTE if list.flag("first") => VoteKind::Bootstrap,
+        REQUEST_VOTE if list.flag("repeated") => VoteKind::Repeat,
         REQUEST_VOTE => VoteKind::Vote,
         REQUEST_RENEW => VoteKind::Renew,
         _ => return Err(MissingField::field("ask")),
