@@ -19,6 +19,7 @@ mod ping;
 #[cfg_attr(target_os = "linux", allow(dead_code))]
 mod polled;
 mod probe;
+mod response;
 mod runner;
 mod serve;
 mod tcp;

@@ -6,13 +6,14 @@ use std::{fs, io};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
 use crate::context::Context;
@@ -65,18 +66,19 @@ fn configure(http: &Http) -> Step<Arc<ClientConfig>> {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| Outcome::Failed(format!("cannot set up TLS: {error}")))?;
-    let builder = if http.insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(algorithms)))
-    } else {
-        builder.with_root_certificates(http.ca_file.as_deref().map_or_else(system_roots, file_roots)?)
+    let trust = match &http.ca_file {
+        _ if http.insecure => None,
+        Some(path) => Some(file_roots(path)?),
+        None => Some(Trust { roots: system_roots()?, listed: Vec::new() }),
     };
-    let mut config = builder.with_no_client_auth();
+    let verifier = Arc::new(Verifier { algorithms, trust });
+    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     // A resumed session would hide a certificate that has expired or changed.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }
 
-fn file_roots(path: &str) -> Step<Arc<RootCertStore>> {
+fn file_roots(path: &str) -> Step<Trust> {
     let unreadable = |error| Outcome::from_error(&format!("cannot read CA file {path}"), &error);
     let invalid = || Outcome::Failed(format!("CA file {path} is not a file of PEM certificates"));
     let metadata = fs::metadata(path).map_err(unreadable)?;
@@ -84,8 +86,9 @@ fn file_roots(path: &str) -> Step<Arc<RootCertStore>> {
         return Err(invalid());
     }
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&fs::read(path).map_err(unreadable)?).flatten());
-    if roots.is_empty() { Err(invalid()) } else { Ok(Arc::new(roots)) }
+    let listed: Vec<_> = CertificateDer::pem_slice_iter(&fs::read(path).map_err(unreadable)?).flatten().collect();
+    roots.add_parsable_certificates(listed.iter().cloned());
+    if roots.is_empty() { Err(invalid()) } else { Ok(Trust { roots: Arc::new(roots), listed }) }
 }
 
 fn system_roots() -> Step<Arc<RootCertStore>> {
@@ -111,8 +114,14 @@ fn system_roots() -> Step<Arc<RootCertStore>> {
 }
 
 fn failure(error: &io::Error) -> Outcome {
-    let Some(Error::InvalidCertificate(fault)) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
-        return Outcome::from_error("TLS handshake failed", error);
+    let fault = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Error::InvalidCertificate(fault)) => fault,
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
+            let text = "TLS handshake failed: the server may have a P-521 key, only old ciphers, or need a client \
+                        certificate; use a command probe with curl";
+            return Outcome::Failed(text.into());
+        }
+        _ => return Outcome::from_error("TLS handshake failed", error),
     };
     Outcome::Failed(match fault {
         CertificateError::UnknownIssuer => "certificate is not signed by a trusted CA: give its CA file".into(),
@@ -120,49 +129,81 @@ fn failure(error: &io::Error) -> Outcome {
             "certificate is for another name: set the host option to a name that it has".into()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "certificate has expired".into(),
-        // rustls has no variant for this fault, which `openssl req -x509` causes by default.
-        other if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "certificate is a CA certificate: issue one with CA:FALSE, or use insecure".into()
-        }
+        other if is_ca_certificate(other) => "certificate is a CA certificate: give it as the CA file".into(),
         other => format!("invalid certificate: {other}"),
     })
 }
 
-/// The verifier for `insecure`. It does not parse the certificate, so old version 1 certificates pass too.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+/// rustls has no variant for this fault, which `openssl req -x509` causes by default.
+fn is_ca_certificate(fault: &CertificateError) -> bool {
+    matches!(fault, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
+}
 
-impl ServerCertVerifier for AnyCertificate {
+#[derive(Debug)]
+struct Trust {
+    roots: Arc<RootCertStore>,
+    /// The certificates of the CA file. A server may present one of them as its own.
+    listed: Vec<CertificateDer<'static>>,
+}
+
+#[derive(Debug)]
+struct Verifier {
+    algorithms: WebPkiSupportedAlgorithms,
+    /// `None` for `insecure`. The certificate is then not parsed, so old version 1 certificates pass too.
+    trust: Option<Trust>,
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(Trust { roots, listed }) = &self.trust {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all) {
+                // The period of validity is checked before this fault is found.
+                Err(Error::InvalidCertificate(fault)) if is_ca_certificate(&fault) && listed.contains(certificate) => {}
+                other => other?,
+            }
+            verify_server_name(&parsed, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
+        match self.trust {
+            Some(_) => crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn verify_tls13_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
+        match self.trust {
+            Some(_) => crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        let mut schemes = self.algorithms.supported_schemes();
+        if self.trust.is_none() {
+            // ring cannot verify these.
+            schemes.extend([SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448]);
+        }
+        schemes
     }
 }

@@ -73,6 +73,30 @@ fn text_is_found_across_chunks() {
 }
 
 #[test]
+fn sloppy_responses_pass() {
+    for response in [
+        "HTTP/1.1 200 OK\r\nPolicy: a;\n    b\r\nOdd name : \x01\r\n\r\nup",
+        "HTTP/1.1  200\nContent-Length: 1\nContent-Length: 2\n\nup",
+        "HTTP/1.1 103 Hints\r\nContent-Length: 0\r\n\r\nHTTP/2 200\r\n\r\nup",
+        "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1;x\r\nu\r\n1\r\np\r\n0\r\n\r\n",
+        &format!("HTTP/1.1 200 OK\r\n{}\r\nup", "Set-Cookie: a\r\n".repeat(500)),
+    ] {
+        passed(get(expecting("up", answering(response))), "HTTP 200");
+    }
+    passed(get(answering("HTTP/1.1 200 OK\n")), "HTTP 200");
+    failed(get(expecting("up", answering("HTTP/1.1 200 OK\nContent-Length: 1\n\nup"))), "not in the body");
+}
+
+#[test]
+fn an_answer_may_come_before_the_request() {
+    let address = listen("127.0.0.1:0", |mut stream| {
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+        read_request(&mut stream);
+    });
+    (0..50).for_each(|_| passed(get(url(format!("http://{address}"))), "HTTP 200"));
+}
+
+#[test]
 fn a_closed_port_is_refused() {
     // Bound without listening, so that no other test can take the port.
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();

@@ -51,7 +51,10 @@ fn the_issuer_and_the_name_are_verified_unless_insecure() {
     failed(get(Http { host: None, ..http.clone() }), "another name");
     failed(get(Http { ca_file: Some(other_ca.clone()), ..http }), "not signed by a trusted CA");
     passed(get(Http { host: None, insecure: true, ..plain.clone() }), "HTTP 200");
-    failed(get(Http { ca_file: Some(ca.clone()), ..server(&ca) }), "is a CA certificate");
+    let self_signed = Http { ca_file: Some(ca.clone()), ..server(&ca) };
+    passed(get(self_signed.clone()), "HTTP 200");
+    failed(get(Http { host: None, ..self_signed.clone() }), "another name");
+    failed(get(Http { ca_file: Some(other_ca.clone()), ..self_signed }), "is a CA certificate");
 
     let with_system_roots = |file: &str| {
         let mut helper = Helper::with(|command| _ = command.env("SSL_CERT_FILE", file).env_remove("SSL_CERT_DIR"));
