@@ -1,5 +1,7 @@
 //! Finds passwords inside a word of a part: in a list of mount options, a connection string or a URL.
 
+pub(super) mod short_options;
+
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -64,6 +66,7 @@ pub(super) fn remove_from(message: &str, word: &str) -> String {
 
 /// Masks the passwords among a program's arguments wherever a message repeats them.
 pub(super) fn remove_arguments(message: String, words: &[String]) -> String {
+    let message = short_options::values(words).fold(message, |message, value| remove_value(&message, value));
     words.iter().zip(words.iter().skip(1)).fold(message, |message, (before, word)| {
         let is_secret = announces_secret(before) && !word.starts_with('-');
         if is_secret { remove_value(&message, word) } else { remove_from(&message, word) }

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::lexer::Lexer;
+use super::mask::short_options::Scanner;
 use super::mask::{self, is_like_secret};
 use super::secret::MASK;
 
@@ -11,7 +12,11 @@ use super::secret::MASK;
 pub fn masked_text(text: &str) -> String {
     let (mut shown, mut from, mut is_secret) = (String::new(), 0, false);
     let mut tokens = Lexer::new(text).peekable();
+    let mut scanner = Scanner::default();
     while let Some(token) = tokens.next() {
+        if token.first_on_line {
+            scanner = Scanner::default();
+        }
         let mut span = token.span.clone();
         // `name="some value"` is two tokens.
         while let Some(next) = tokens.next_if(|next| token.is_word() && next.is_word() && next.span.start == span.end) {
@@ -20,7 +25,7 @@ pub fn masked_text(text: &str) -> String {
         push_comments(&mut shown, text.get(from..span.start).unwrap_or_default());
         from = span.end;
         let word = text.get(span).unwrap_or_default();
-        shown += &if is_secret && token.is_word() { MASK.into() } else { masked_word(word) };
+        shown += &if is_secret && token.is_word() { MASK.into() } else { masked_word(word, &mut scanner) };
         let bare = word.trim_matches('"');
         is_secret = bare == "secret" || (bare.starts_with('-') && !bare.contains('=') && is_like_secret(bare));
     }
@@ -30,8 +35,9 @@ pub fn masked_text(text: &str) -> String {
 
 /// Appends the text between two tokens. A comment may be a disabled line with a secret that is still valid.
 fn push_comments(shown: &mut String, between: &str) {
+    let has_secret = |comment: &str| masked_word(comment, &mut Scanner::default()) != comment;
     for line in between.split_inclusive('\n') {
-        match line.split_once('#').filter(|(_, comment)| is_like_secret(comment) || masked_word(comment) != *comment) {
+        match line.split_once('#').filter(|(_, comment)| is_like_secret(comment) || has_secret(comment)) {
             Some((indent, _)) => shown.extend([indent, "# ", MASK, if line.ends_with('\n') { "\n" } else { "" }]),
             None => shown.push_str(line),
         }
@@ -39,14 +45,15 @@ fn push_comments(shown: &mut String, between: &str) {
 }
 
 /// Masks a word from its first secret on, because the end of a secret depends on the program that reads it.
-fn masked_word(word: &str) -> String {
+fn masked_word(word: &str, scanner: &mut Scanner) -> String {
     let in_url = word.split_once("://").and_then(|(scheme, rest)| {
         if rest.contains('@') { Some(scheme.len() + "://".len()) } else { word.find('?').map(|at| at + 1) }
     });
     let after = |name: &str| word.to_ascii_lowercase().find(name).map(|at| at + name.len());
     let named = mask::secrets(word).first().map(|secret| secret.start);
     let attached = word.starts_with("secret\"").then_some("secret".len());
-    match [in_url, named, attached, after("authorization:"), after("community=")].into_iter().flatten().min() {
+    let short = scanner.secret_start(word);
+    match [in_url, named, short, attached, after("authorization:"), after("community=")].into_iter().flatten().min() {
         Some(start) => format!("{}{MASK}", word.get(..start).unwrap_or_default()),
         None => word.into(),
     }

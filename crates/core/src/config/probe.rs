@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{format_duration, in_quotes, quote};
 use super::limits::{DEFAULT_PROBE_FALL, DEFAULT_PROBE_INTERVAL, DEFAULT_PROBE_RISE, DEFAULT_PROBE_TIMEOUT};
-use super::mask::{masked_arguments, remove_arguments};
+use super::mask::{masked_arguments, remove_arguments, short_options};
 use super::url::Url;
 use crate::time::Duration;
 
@@ -186,6 +186,16 @@ impl Probe {
 
     /// The configuration text after `check` or `require`. With `masked`, possible secrets are hidden.
     pub(super) fn line(&self, masked: bool) -> String {
+        match &self.target {
+            ProbeTarget::Command(words) if masked => {
+                Self { target: ProbeTarget::Command(short_options::masked(words)), ..*self }.compared_line(masked)
+            }
+            _ => self.compared_line(masked),
+        }
+    }
+
+    /// The line without masks in short options. Nodes of all releases compare its digest.
+    pub(super) fn compared_line(&self, masked: bool) -> String {
         let after = |kind: &str, words: &[String]| {
             [kind.to_owned()].into_iter().chain(words.iter().map(|word| argument(word))).collect::<Vec<_>>()
         };

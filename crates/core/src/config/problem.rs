@@ -295,6 +295,9 @@ pub(super) enum Problem<'a> {
     #[error("this file holds the secret and is readable by all users")]
     #[strum(message = "restrict it with chmod 600")]
     PublicSecretFile,
+    #[error("the secret in this file includes {0}")]
+    #[strum(message = "the whole line is the secret; correct the file unless all nodes have exactly this line")]
+    StrayTextInSecret(&'a str),
     #[error("the secret is also set by `secret` or `key`")]
     #[strum(message = "leave out one of them")]
     SecretAndFile,
@@ -532,6 +535,7 @@ impl Problem<'_> {
             | Self::ShortInterval { .. }
             | Self::LongTimeout { .. }
             | Self::PublicSecretFile
+            | Self::StrayTextInSecret(_)
             | Self::NoFenceAgent { is_needed: false, .. }
             | Self::OnlyWitnesses
             | Self::TwoPorts { .. }

@@ -295,6 +295,7 @@ impl Part {
                     .collect(),
             ),
             Self::Process(words) => {
+                let words = if masking == Masking::All { mask::short_options::masked(words) } else { words.clone() };
                 let mut is_secret = false;
                 let shown = |text: &String| {
                     let hidden = masked.then(|| without_secret(text, is_secret)).flatten();

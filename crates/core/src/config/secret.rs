@@ -39,6 +39,26 @@ pub(super) fn classify_rest(rest: &str, bare: bool, closes_here: bool) -> AfterS
     }
 }
 
+/// The part of a secret file's line that was probably not meant as part of the secret. It is not removed, because a
+/// cluster may already use it.
+pub(super) fn stray_text(line: &str) -> Option<&'static str> {
+    let is_blank = |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    let quotes = ['"', '\'', '“', '”', '„', '‘', '’'];
+    let name = line.split_once([' ', '=', ':']).map(|(name, _)| name.to_ascii_lowercase());
+    [
+        (name.is_some_and(|name| name.ends_with("secret")), "the word `secret` at its start"),
+        (
+            line.starts_with(is_blank) || line.ends_with(is_blank),
+            "a space or an invisible character at its start or end",
+        ),
+        (line.starts_with(quotes) && line.ends_with(quotes), "the quotes around it"),
+        (line.contains(" #"), "the comment after it"),
+        (line.contains("\\\"") || line.contains("\\\\") || line.ends_with("\\n"), "the backslash of an escape"),
+    ]
+    .into_iter()
+    .find_map(|(is_found, what)| is_found.then_some(what))
+}
+
 /// Whether a word is `secret` or a typo of it.
 pub(super) fn is_like_secret(word: &str) -> bool {
     const SECRET: &str = "secret";
@@ -81,6 +101,21 @@ mod tests {
         assert_eq!(classify_rest("}", true, false), AfterSecret::Touches('}'));
         assert_eq!(classify_rest("}", false, false), AfterSecret::Separate);
         assert_eq!(classify_rest("# new", false, true), AfterSecret::Separate);
+    }
+
+    #[test]
+    fn stray_text_in_a_secret_file_is_named() {
+        for (line, what) in [
+            ("x ", "space"),
+            ("\u{200b}x", "invisible"),
+            ("'x'", "quotes"),
+            ("secret \"x\"", "word"),
+            ("x # new", "comment"),
+            ("x\\n", "backslash"),
+        ] {
+            assert!(stray_text(line).unwrap().contains(what), "{line}");
+        }
+        assert_eq!(["a secret of ours", "Wq8+/#k'=="].map(stray_text), [None; 2]);
     }
 
     #[test]

@@ -16,8 +16,9 @@ use sha2::{Digest as _, Sha256};
 use super::Resource;
 use super::dump;
 use super::format::format_duration;
+use super::mask::short_options;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
-use super::program::Program;
+use super::program::{Part, Program};
 use crate::time::Duration;
 
 /// The maximum number of compared settings of one resource. Further ones from a peer are ignored.
@@ -67,19 +68,23 @@ impl SharedSettings {
         nodes.sort_unstable();
         pairs.push(("nodes".to_owned(), shorten(nodes.join(" "))));
         pairs.push((format!("lease{REVISED}"), format_duration(resource.lease)));
-        if let Program::Parts(_) = &resource.exec {
+        if let Program::Parts(parts) = &resource.exec {
             let exec = resource.exec.without_local_paths();
             let shown = exec.to_string();
             // The other form would reveal a password.
             if shown == exec.beta_display() {
                 pairs.push((PARTS.to_owned(), shorten(shown.clone())));
             }
-            pairs.push((format!("{PARTS}{REVISED}"), shorten(shown)));
+            // Earlier releases do not mask short options, so their value would differ.
+            let is_masked =
+                |part: &Part| matches!(part, Part::Process(words) if short_options::masked(words) != *words);
+            let again = if parts.iter().any(is_masked) { REVISED } else { "" };
+            pairs.push((format!("{PARTS}{REVISED}{again}"), shorten(shown)));
         }
         if !resource.checks.is_empty() || !resource.requirements.is_empty() {
             for (name, probes) in [("check", &resource.checks), ("require", &resource.requirements)] {
                 // Always a digest: differences are logged, and a query string or an argument may be confidential.
-                let lines: Vec<String> = probes.iter().map(|probe| probe.line(true)).collect();
+                let lines: Vec<String> = probes.iter().map(|probe| probe.compared_line(true)).collect();
                 pairs.push((name.to_owned(), digest(&lines.join("\n"))));
             }
         }
@@ -112,7 +117,7 @@ impl SharedSettings {
         self.iter().filter_map(move |(name, here)| {
             let (_, theirs) = there.iter().find(|(known, _)| *known == name)?;
             let differs = here != theirs && !(self.revises(name) && there.revises(name));
-            differs.then(|| (name.strip_suffix(REVISED).unwrap_or(name), here, theirs))
+            differs.then(|| (name.trim_end_matches(REVISED), here, theirs))
         })
     }
 

@@ -359,6 +359,9 @@ impl<'t> Parser<'t, '_> {
     fn secret_file(&mut self, path: &Word<'_>) -> Option<Value> {
         let why = match self.files.secrets.get(&*path.text) {
             Some(Ok(file)) => {
+                if let Some(what) = str::from_utf8(file.secret.as_bytes()).ok().and_then(super::secret::stray_text) {
+                    self.problems.report(path.span.clone(), &Problem::StrayTextInSecret(what));
+                }
                 if file.is_public {
                     self.problems.report(path.span.clone(), &Problem::PublicSecretFile);
                 }
