@@ -1,5 +1,7 @@
 //! Starts the server as a standby, and stops a standby.
 
+mod start_error;
+
 use std::os::unix::process::CommandExt as _;
 use std::process::Child;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
 use super::{control, files};
-use crate::program::{last_lines, now};
+use crate::program::now;
 
 /// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
 const QUICK_ATTEMPTS: u32 = 2;
@@ -50,10 +52,7 @@ impl Launcher {
     /// Why the server, which does not run, keeps exiting.
     pub(super) fn failure(&self, instance: &Instance) -> Option<String> {
         (self.attempts >= QUICK_ATTEMPTS).then(|| {
-            let log = instance.log_file();
-            let tail = files::tail(&log, self.log_offset);
-            let fatal = tail.lines().find_map(|line| line.split_once("PANIC:").or_else(|| line.split_once("FATAL:")));
-            let reason = last_lines(fatal.map_or(&tail, |(_, reason)| reason));
+            let (reason, log) = start_error::read(&instance.data, instance.log_file(), self.log_offset);
             let reason = if reason.is_empty() { "it logs no error, so something may be killing it" } else { &reason };
             format!("the server keeps exiting: {reason}; see {}", log.display())
         })

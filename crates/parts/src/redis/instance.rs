@@ -211,7 +211,7 @@ impl Instance {
     fn log_tail(&self) -> Option<String> {
         let (settings, account) = self.line.load().ok()?;
         let path = settings.path("logfile")?;
-        Some(last_lines(account.act(|| Ok(files::tail(&path, 0))).ok()?.lines().last()?))
+        Some(last_lines(&account.act(|| Ok(files::tail(&path, 0))).ok()?))
     }
 }
 
