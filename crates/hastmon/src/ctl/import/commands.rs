@@ -2,6 +2,7 @@
 
 use hastmon_core::config::word;
 
+use super::remarks::Remarks;
 use super::syntax::split;
 
 /// A probe for a command that runs as `user`: a native one if that means the same, otherwise `command`.
@@ -32,6 +33,20 @@ pub(super) fn arguments(command: &str, user: &[String]) -> Vec<String> {
     as_user.into_iter().map(str::to_owned).chain(words).collect()
 }
 
+/// Names the differences in how a command is run.
+pub(super) fn note_differences(command: &str, user: &[String], remarks: &mut Remarks) {
+    if user.is_empty() {
+        remarks.note("Commands without a user run as root. keepalived uses the user keepalived_script if it exists.");
+    }
+    if needs_shell(command) {
+        remarks
+            .note("A command with shell syntax runs in /bin/sh. keepalived 2 passes that syntax as plain arguments.");
+    }
+    if command.contains('\\') {
+        remarks.note("Backslashes in a command are kept. keepalived reads them as escapes.");
+    }
+}
+
 /// Whether there is shell syntax outside of quotes. keepalived 1 passed commands to a shell.
 fn needs_shell(command: &str) -> bool {
     let mut quote = None;
@@ -60,10 +75,8 @@ fn native(command: &str) -> Option<String> {
     let is_name =
         |name: &str| !name.starts_with('-') && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
     match (program.rsplit('/').next()?, rest) {
-        ("killall" | "pkill", ["-0", name])
-        | ("pidof" | "pgrep", [name])
-        | ("pgrep", ["-x", name])
-        | ("pidof", ["-s" | "-q", name])
+        // Without -x, pgrep and pkill also match a part of a name.
+        ("killall", ["-0", name]) | ("pidof", [name]) | ("pgrep", ["-x", name]) | ("pidof", ["-s" | "-q", name])
             if is_name(name) =>
         {
             Some(format!("process {}", word(name)))

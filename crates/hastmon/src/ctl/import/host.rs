@@ -44,14 +44,16 @@ pub(super) struct Service {
 impl Host {
     pub(super) fn of(file: &Statement, remarks: &mut Remarks) -> Self {
         let all = |keyword: &'static str| file.block.iter().filter(move |statement| statement.keyword() == keyword);
+        let grouped: BTreeSet<&str> = all("vrrp_sync_group").flat_map(members).map(String::as_str).collect();
         let mut host = Self::default();
         for statement in &file.block {
             let name = statement.word(1);
             match statement.keyword() {
-                "vrrp_instance" if all("vrrp_sync_group").flat_map(members).any(|member| member == name) => {}
+                "vrrp_instance" if grouped.contains(name) => {}
                 "vrrp_instance" => host.add_service(statement, &[statement], file),
                 "vrrp_sync_group" => {
-                    let is_member = |instance: &&Statement| members(statement).any(|member| member == instance.word(1));
+                    let names: BTreeSet<&str> = members(statement).map(String::as_str).collect();
+                    let is_member = |instance: &&Statement| names.contains(instance.word(1));
                     let blocks: Vec<_> = all("vrrp_instance").filter(is_member).chain([statement]).collect();
                     if blocks.len() <= members(statement).count() {
                         statement.not_converted("one of its instances is not defined", remarks);
@@ -113,6 +115,7 @@ impl Host {
                 }
             }
         }
+        service.add_implied(blocks);
         self.services.push(service);
     }
 }
@@ -131,18 +134,40 @@ impl Service {
             .ok()
     }
 
+    /// Applies the rules of keepalived that no single statement shows.
+    fn add_implied(&mut self, blocks: &[&Statement]) {
+        if !self.preempts && (self.starts_as_master || self.priority == u8::MAX) {
+            self.preempts = true;
+            self.remarks.note("nopreempt is left out: keepalived ignores it with `state MASTER` or priority 255.");
+        }
+        for keyword in ["priority", "advert_int"] {
+            if blocks.iter().filter_map(|block| block.value(keyword)).collect::<BTreeSet<_>>().len() > 1 {
+                self.remarks.loss(&self.location, &format!("{keyword} differs within the group; the last one is used"));
+            }
+        }
+        // An instance tracks its interface even if its addresses are on others.
+        let tracking = blocks.iter().filter(|block| block.find("dont_track_primary").is_none());
+        for interface in tracking.filter_map(|block| block.value("interface")).map(word) {
+            let line = format!("require link {interface}");
+            let is_used = self.addresses.iter().any(|(_, line)| line.split(' ').nth(2) == Some(&interface));
+            if !is_used && !self.addresses.is_empty() && !self.requirements.contains(&line) {
+                self.requirements.push(line);
+            }
+        }
+    }
+
     /// Converts one statement of an instance or a group.
     fn add(&mut self, statement: &Statement, block: &Statement, file: &Statement) {
         let value = statement.word(1);
         match statement.keyword() {
-            "interface" | "group" | "preempt" => {}
+            "interface" | "group" => {}
+            "preempt" => self.preempts = true,
             "state" => self.starts_as_master = value == "MASTER",
             "nopreempt" => self.preempts = false,
             "priority" => match value.parse() {
-                Ok(priority) => self.priority = priority,
-                Err(_) => {
-                    statement.not_converted("not a number up to 255; check the order of the nodes", &mut self.remarks)
-                }
+                Ok(priority @ 1..) => self.priority = priority,
+                _ => statement
+                    .not_converted("not a number from 1 to 255; check the order of the nodes", &mut self.remarks),
             },
             "advert_int" => self.heartbeat = (value != "1").then(|| word(value).into_owned()),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" if statement.values().is_empty() => {
@@ -205,6 +230,10 @@ impl Service {
         let user = tracking::user(script.words.get(2..).unwrap_or_default(), file);
         let words: Vec<_> = commands::arguments(script.word(1), user).iter().map(|word| shell_quote(word)).collect();
         let command = words.join(" ");
+        commands::note_differences(script.word(1), user, &mut self.remarks);
+        if script.words.len() > 2 && !script.word(1).contains(' ') {
+            self.remarks.note("As in keepalived, a word after a notify script is its user. Arguments need quotes.");
+        }
         // hastmon has one `stop` for all three ways to cease being master.
         let stop = ["notify_backup", "notify_fault", "notify_stop"].into_iter().find_map(|keyword| block.find(keyword));
         match (script.keyword(), stop) {
@@ -212,11 +241,20 @@ impl Service {
                 let kind = if block.keyword() == "vrrp_instance" { "INSTANCE" } else { "GROUP" };
                 let call =
                     |state| format!("{command} {kind} {} {state} {DEFAULT_PRIORITY}", shell_quote(block.word(1)));
+                self.remarks
+                    .note("The notify script gets BACKUP in place of FAULT and STOP, and always the priority 100.");
                 self.on_master.push(call("MASTER"));
                 self.on_backup.push(call("BACKUP"));
             }
             ("notify_master", _) => self.on_master.push(command),
-            (keyword, Some(stop)) if stop.keyword() == keyword => self.on_backup.push(command),
+            ("notify_backup", _) => self.on_backup.push(command),
+            (keyword, Some(stop)) if stop.keyword() == keyword => {
+                script.not_converted(
+                    "it is the `backup` command below, so a planned move runs it too",
+                    &mut self.remarks,
+                );
+                self.on_backup.push(command);
+            }
             (_, Some(stop)) if stop.values() == script.values() => {}
             _ => script.not_converted(
                 "the `backup` command below runs at every stop; add this one to it if needed",

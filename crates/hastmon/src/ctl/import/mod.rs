@@ -2,6 +2,7 @@
 //! that the files name, and writes a comment for everything that it leaves out.
 
 mod advice;
+mod blocks;
 mod commands;
 mod host;
 mod remarks;
@@ -33,6 +34,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<u8, ControlError> {
     for (at, path) in args.files.iter().enumerate() {
         let name = args.hosts.get(at).map(|host| host.name.as_str());
         let file = syntax::read(path, name, &mut remarks)
+            .and_then(|file| blocks::resolve(file, &mut remarks))
             .map_err(|source| LoadError::Unreadable { path: path.clone(), source })?;
         if file.find("vrrp_instance").is_none() {
             let found: String = remarks.lines().into_iter().map(|line| line + "\n").collect();

@@ -69,6 +69,8 @@ fn remarks(first: &Service, copies: &Copies<'_>) -> Remarks {
         }
     }
     if !first.on_backup.is_empty() {
+        remarks.note("The backup command runs whenever a node gives the addresses up, also for a fault or a shutdown.");
+        remarks.note("Unlike in keepalived, the backup command does not run when a node starts as a standby.");
         remarks.add_task(
             "a node that is cut off gives the backup command less than one heartbeat. If it needs longer, set `kill_timeout`; a failover then takes that much longer.",
         );

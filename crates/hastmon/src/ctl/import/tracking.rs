@@ -23,9 +23,12 @@ pub(super) fn user<'a>(own: &'a [String], file: &'a Statement) -> &'a [String] {
 /// The line for one entry of the block `kind`.
 pub(super) fn requirement(kind: &str, entry: &Statement, file: &Statement, remarks: &mut Remarks) -> Option<String> {
     let name = entry.keyword();
-    let definition = file.block.iter().find(|any| DEFINITIONS.contains(&(kind, any.keyword())) && any.word(1) == name);
+    let definition = file.block.iter().find(|any| any.word(1) == name && DEFINITIONS.contains(&(kind, any.keyword())));
     let weight = entry.values().get(1..).or_else(|| Some(definition?.find("weight")?.values())).unwrap_or_default();
     let mut loss = |text: &str| remarks.loss(&entry.location, &format!("{kind} {name}: {text}"));
+    if definition.is_some_and(|definition| definition.order > entry.order) {
+        loss("keepalived ignores it, because it is defined after its use; remove the `require` line if it is unwanted");
+    }
     if weight.iter().any(|word| word == "reverse") {
         loss("a probe cannot be reversed; write `require command` with a script");
         return None;
@@ -46,7 +49,18 @@ pub(super) fn requirement(kind: &str, entry: &Statement, file: &Statement, remar
             &format!("{kind} {name}: its definition is missing or incomplete; add a `require` line"),
         );
     }
-    Some(format!("require {}", probe?))
+    let probe = probe?;
+    if kind != "track_interface" && definition.is_none_or(|it| it.find("fall").and(it.find("rise")).is_none()) {
+        remarks
+            .note("`fall` and `rise` default to 2. Add `fall 1 rise 1` to act on a single result, as keepalived does.");
+    }
+    if probe.starts_with("process ") {
+        remarks.note(
+            "`require process` matches the whole name of a process or its program, but no zombie or stopped one.",
+        );
+    }
+    remarks.note("If a `require` fails on all nodes, the addresses stay. keepalived removes them.");
+    Some(format!("require {probe}"))
 }
 
 fn leave_out_others(definition: &Statement, converted: &[&str], remarks: &mut Remarks) {
@@ -58,8 +72,17 @@ fn leave_out_others(definition: &Statement, converted: &[&str], remarks: &mut Re
 fn of_script(script: &Statement, file: &Statement, remarks: &mut Remarks) -> Option<String> {
     leave_out_others(script, &["script", "user", "interval", "timeout", "fall", "rise"], remarks);
     let user = user(script.find("user").map(Statement::values).unwrap_or_default(), file);
-    let mut probe = commands::probe(&script.find("script")?.values().join(" "), user);
+    let line = script.find("script")?;
+    if line.values().len() > 1 {
+        line.not_converted(
+            "keepalived ignores arguments outside of quotes; they are passed now, so check them",
+            remarks,
+        );
+    }
+    let command = line.values().join(" ");
+    let mut probe = commands::probe(&command, user);
     if probe.starts_with("command ") {
+        commands::note_differences(&command, user, remarks);
         remarks
             .note("Check the commands below: each must report a failure by its exit code, not by stopping keepalived.");
     }

@@ -39,6 +39,7 @@ fn usual_checks_become_native_probes_and_others_stay_commands() {
     for (command, probe) in [
         ("/usr/bin/killall -0 nginx", "process nginx"),
         ("pgrep -x named >/dev/null 2>&1", "process named"),
+        ("pgrep php-fpm", "command pgrep php-fpm"),
         ("pgrep -f java", "command pgrep -f java"),
         ("systemctl is-active --quiet haproxy", "unit haproxy"),
         ("curl -fsk https://127.0.0.1/ -o /dev/null", "https://127.0.0.1/ insecure"),
@@ -51,6 +52,26 @@ fn usual_checks_become_native_probes_and_others_stay_commands() {
         let text = format!("vrrp_script c {{ script \"{command}\" }}\n{}", instance("track_script { c }"));
         let output = import(&[("k", &text)], "k");
         assert!(output.code == 0 && output.stdout.contains(&format!("\trequire {probe}\n")), "{output:?}");
+    }
+}
+
+/// Each case follows a run of keepalived 2.2.7.
+#[test]
+fn meaning_is_kept_or_the_difference_is_named() {
+    for (before, inside, expected) in [
+        ("global_defs { script_user nobody }\nglobal_defs { router_id x }", "notify_master /x", "-u nobody -- /x"),
+        ("$N=1\n$IP=10.0.${N}.1 # ours\n$N=2", "virtual_ipaddress { ${IP}/24 }", "address 10.0.2.1/24"),
+        ("$BOTH=priority 7 \\\nadvert_int 3", "$BOTH", "heartbeat_interval 3"),
+        ("", "state MASTER\nnopreempt", "failback on"),
+        ("", "nopreempt\npreempt", "failback on"),
+        ("", "notify_fault /x", "a planned move runs it too"),
+        ("vrrp_script c { script /x y }", "track_script { c }", "ignores arguments"),
+        ("vrrp_script c { script \"/x || /y\" }", "track_script { c }", "as plain arguments"),
+        ("", "track_script { c }\n}\nvrrp_script c { script /x", "defined after its use"),
+        (&instance(""), "", "defined twice"),
+    ] {
+        let output = import(&[("k", &format!("{before}\n{}", instance(inside)))], "k");
+        assert!(output.code == 0 && output.stdout.contains(expected), "{expected}: {output:?}");
     }
 }
 
@@ -72,7 +93,12 @@ fn faulty_input_is_reported_and_no_file_is_overwritten() {
         (instance("notify /a\nnotify /b"), "k", 0, "given twice"),
         (instance("advert_int soon"), "k", 78, "is not a duration"),
         (instance(""), "k -o k", 73, "File exists"),
-        ("{".repeat(100_000), "k", 66, "too many open braces"),
+        ("{\n".repeat(100_000), "k", 66, "too many open braces"),
+        ("$A=$A\n$A".into(), "k", 66, "limit of 1048576 bytes"),
+        ("$A=$A $A\n$A".into(), "k", 66, "bytes in a line (k:2)"),
+        ("$A=$A \\\nx\n$A".into(), "k", 66, "16 nested variables"),
+        ("include gone\n".repeat(3000), "k", 66, "2000 includes"),
+        (instance("").repeat(3000), "k", 66, "2000 top-level blocks"),
         (String::new(), "k", 78, "has no vrrp_instance"),
     ] {
         let output = import(&[("k", &text)], arguments);
