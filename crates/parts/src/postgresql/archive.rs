@@ -2,4 +2,4 @@
 
 pub(super) mod backlog;
 pub(super) mod restore;
-mod shell;
+pub(super) mod shell;

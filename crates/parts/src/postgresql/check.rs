@@ -173,7 +173,7 @@ fn has_data(instance: &Instance) -> bool {
 }
 
 /// The major and minor version of the programs, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.
-fn version(instance: &Instance) -> Option<(u32, u32)> {
+pub(super) fn version(instance: &Instance) -> Option<(u32, u32)> {
     let line = output(instance.tool("postgres").ok()?.arg("--version")).ok()?;
     let (major, minor) = line.split_whitespace().nth(2)?.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))

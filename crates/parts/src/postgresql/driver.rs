@@ -23,7 +23,7 @@ use super::rebuild::{self, Mark, Rebuilder};
 use super::running::Running;
 use super::settings::{self, Replication, Source};
 use super::unchanged::Unchanged;
-use super::{check, control, files, mounts, unlogged};
+use super::{admin, check, control, debian, files, mounts, unlogged};
 use crate::kept::KeptData;
 
 /// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
@@ -47,6 +47,7 @@ pub(super) struct Driver {
     /// The data that this step has found.
     data: Option<Data>,
     last: Report,
+    has_drop_ins: bool,
 }
 
 impl Driver {
@@ -66,12 +67,20 @@ impl Driver {
             approved_start: None,
             data: None,
             last: Report::default(),
+            has_drop_ins: false,
         }
     }
 
     /// Takes one step as the server's user.
     pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
+        let mark = admin::detached_mark(&self.instance);
+        if mark.exists() {
+            return Err(format!("the server is detached; to manage it again, remove {}", mark.display()));
+        }
+        if !std::mem::replace(&mut self.has_drop_ins, true) && debian::has_systemd() {
+            debian::begin_drop_ins(self.instance.clone(), self.cluster.resource.clone());
+        }
         self.instance.create_directories(matches!(goal, Goal::Follow { .. }))?;
         self.data = None;
         let found = account.act(|| {
@@ -278,8 +287,8 @@ impl Driver {
         let failure = self.launcher.failure(instance);
         if let Some(follower) = self.follower.as_mut().filter(|_| failure.is_some()) {
             // Most causes, such as a wrong setting, are no reason to touch the data.
-            let rewound = Mark::unproven(instance).filter(|mark| mark.method == Method::Rewind);
-            let otherwise = rewound.map(|_| (Method::Clone, "it does not start after a rewind"));
+            let rewound = Mark::unproven(instance).filter(Mark::is_doubtful);
+            let otherwise = rewound.map(|_| (Method::Clone, "it does not start after its rebuild"));
             follower.examine(instance, || Some(data.least_end(instance)), otherwise);
         }
         if !self.launcher.is_due() || !launch::kill_remains(instance)? {
@@ -350,7 +359,8 @@ impl Driver {
     fn await_recovery(&mut self, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         let instance = &self.instance;
         let segment = processes::recovering_segment(instance);
-        let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL && segment.is_some();
+        let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL
+            && (segment.is_some() || Mark::unproven(instance).is_some_and(|mark| mark.is_from_backup()));
         if let Some(follower) = &mut self.follower {
             Replication::standby(follower.source(instance), is_stalled).apply(instance, postmaster, true)?;
             if is_stalled {

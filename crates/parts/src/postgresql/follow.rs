@@ -147,6 +147,13 @@ impl Follower {
                     found => found?,
                 };
                 found.need = found.need.filter(|_| !is_ordered).or(otherwise);
+                let is_standby = local.is_some_and(|end| !end.is_own) && Mark::unproven(&instance).is_none();
+                if let Some((_, why)) = found.need.filter(|_| is_standby && !is_ordered)
+                    && instance.configured("recovery_min_apply_delay").is_ok_and(|delay| delay != "0")
+                {
+                    let obstacle = "that would end its delay, so it waits for hastmonctl replica rebuild";
+                    return Ok(Finding::NeedsRebuild(why, Err(obstacle.to_owned())));
+                }
                 conclude(&instance, &primary, found, local, earlier)
             }));
             wait = COMPARISON_WAIT;
@@ -179,9 +186,9 @@ fn conclude(
     earlier: Option<Plan>,
 ) -> Result<Finding, String> {
     let Some((method, why)) = found.need else { return Ok(Finding::CanStream(found)) };
-    // A second rewind would fail like the first.
-    let was_rewound = Mark::unproven(instance).is_some_and(|mark| mark.method == Method::Rewind);
-    let method = if was_rewound { Method::Clone } else { method };
+    // A second rewind would fail like the first, and a backup that does not fit is not worth one.
+    let is_repeat = Mark::unproven(instance).is_some_and(|mark| mark.is_doubtful());
+    let method = if is_repeat { Method::Clone } else { method };
     if method == Method::Rewind && !found.can_rewind {
         return Ok(Finding::NeedsRebuild(why, Err("waiting for the primary's first checkpoint".to_owned())));
     }

@@ -11,7 +11,7 @@ use crate::kept::KeptData;
 use crate::program::{PATH, run};
 
 /// Debian keeps the configuration in VERSION/NAME below this directory.
-const DEBIAN_CONFIG: &str = "/etc/postgresql";
+pub(super) const DEBIAN_CONFIG: &str = "/etc/postgresql";
 /// The user that distributions create for PostgreSQL.
 const DEFAULT_USER: &str = "postgres";
 /// Added to the name of the data directory, this names the directory of hastmon's own files.
@@ -57,6 +57,12 @@ impl Instance {
         if with_data { self.account.create_directory(directory) } else { Ok(()) }
     }
 
+    /// The same server with other data and another postgresql.conf.
+    pub(super) fn moved_to(&self, data: &Path, config: &Path) -> Self {
+        let options = [&[("config".to_owned(), config.display().to_string())], &self.options[..]].concat();
+        Self { data: resolve(data), directory: data.to_owned(), options, ..self.clone() }
+    }
+
     pub(super) fn option(&self, name: &str) -> Option<&str> {
         self.options.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -98,7 +104,7 @@ impl Instance {
     }
 
     /// Debian's name for this server, such as `15-main`.
-    fn debian_name(&self) -> Option<String> {
+    pub(super) fn debian_name(&self) -> Option<String> {
         Some(self.debian_directory()?.strip_prefix(DEBIAN_CONFIG).ok()?.to_str()?.replace('/', "-"))
     }
 

@@ -10,6 +10,7 @@
 //! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
+//! - `admin`, `debian`: restore, upgrade and detach; the commands of Debian's units
 //! - `connection`, `session`: queries
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 
+pub use self::admin::Task;
 use self::cluster::Cluster;
 pub use self::disk::DiskWatch;
 use self::driver::Driver;
@@ -25,6 +27,7 @@ use self::writer::Writer;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
+mod admin;
 mod archive;
 mod check;
 mod checkpoint;
@@ -33,6 +36,7 @@ mod commit_wait;
 mod compare;
 mod connection;
 mod control;
+mod debian;
 mod decide;
 mod directory;
 mod disk;
@@ -100,9 +104,9 @@ impl Postgresql {
         instance.account.act(|| work(&instance))
     }
 
-    /// Whether this node has neither data nor a user to run a server.
+    /// Whether this node has neither data nor a user to run a server, or the server is detached.
     fn is_absent(&self) -> bool {
-        files::is_empty(&self.directory) && self.instance().is_err()
+        self.instance().map_or_else(|_| files::is_empty(&self.directory), |found| admin::detached_mark(&found).exists())
     }
 }
 
@@ -121,12 +125,12 @@ impl Part for Postgresql {
     }
 
     fn take_control(&self) -> Result<(), String> {
-        const MANUAL: &str = "# hastmon starts this server. The other values are auto and disabled.\nmanual\n";
         if self.is_absent() {
             return Ok(());
         }
         self.act(|instance| {
-            check::automatic_start(instance).map_or(Ok(()), |path| files::replace_with_backup(&path, MANUAL).map(drop))
+            check::automatic_start(instance)
+                .map_or(Ok(()), |path| files::replace_with_backup(&path, debian::MANUAL_START).map(drop))
         })
     }
 

@@ -1,6 +1,7 @@
 //! Runs a rewind or a clone. All its state is in files, and PostgreSQL's tools outlive hastmon, so a rebuild continues
 //! through a restart. `steps` has the order of the work, and `job` does it.
 
+mod backup;
 mod contents;
 mod job;
 mod mark;
@@ -11,12 +12,12 @@ mod steps;
 mod tests;
 mod tree;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use hastmon_replica::{Approval, Upstream};
+use hastmon_replica::{Act, Approval, Evidence, Facts, Position, Upstream, authorize};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
@@ -26,6 +27,8 @@ pub(super) use self::mark::Mark;
 pub(super) use self::plan::Plan;
 use self::steps::Stage;
 use self::tree::Cancel;
+pub(super) use self::tree::create_directory;
+use super::archive::shell::quote;
 use super::cluster::{conninfo, slot_name};
 use super::instance::Instance;
 use super::need::Method;
@@ -59,10 +62,15 @@ impl Rebuilder {
         }
         self.last_active = now();
         let line = last_lines(files::tail(&log_file(instance), 0).lines().next_back().unwrap_or("starting"));
+        let mark = Mark::read(&instance.rebuilding_mark())?;
+        // A backup tool may print nothing for hours.
+        if mark.as_ref().is_some_and(Mark::is_from_backup) {
+            return Ok(Some(format!("cloning from the backup: {line}")));
+        }
         if self.output.age(line.clone()) > STALL_TIMEOUT {
             kill_tools(instance)?;
         }
-        Ok(Some(match Mark::read(&instance.rebuilding_mark())? {
+        Ok(Some(match mark {
             Some(Mark { method: Method::Rewind, node, .. }) => format!("rewinding to follow {node}: {line}"),
             Some(Mark { method: Method::Clone, node, .. }) => format!("cloning from {node}: {line}"),
             None => format!("rebuilding: {line}"),
@@ -89,6 +97,7 @@ impl Rebuilder {
         let order = Order {
             approval,
             bytes,
+            command: if method == Method::Clone { backup::next_command(instance) } else { None },
             bin: instance.bin(Some(found.major))?,
             // A short network fault must not undo hours of copying.
             conninfo: conninfo(instance, primary) + " tcp_user_timeout=30000",
@@ -99,7 +108,7 @@ impl Rebuilder {
         let mark = Mark {
             method,
             database: found.database,
-            source: primary.member.copy,
+            source: if order.command.is_some() { Mark::BACKUP } else { primary.member.copy },
             node: file_name(&primary.member.node),
             stage: Stage::Saving,
             ground: Some(approval.ground),
@@ -135,6 +144,45 @@ impl Rebuilder {
         self.cancel.request();
         kill_tools(instance)
     }
+}
+
+/// Sets the data aside and moves `restored` into its place, on an operator's order. Blocks.
+pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -> Result<(), String> {
+    let is_empty = Contents::read(instance)?.is_empty();
+    // The caller has stopped the resource, and will replace the in-sync set.
+    let facts = Facts { is_empty, is_ordered: true, has_left_set: true, has_room: true, ..Facts::default() };
+    let order = Order {
+        approval: authorize(Act::Clone, &facts, &Evidence::default()).map_err(|refusal| format!("{refusal:?}"))?,
+        command: Some(format!("mv {}/* \"$PGDATA\"", quote(&restored.data.to_string_lossy()))),
+        bytes: 0,
+        bin: restored.bin(restored.major())?,
+        conninfo: String::new(),
+        slot: String::new(),
+        major: restored.major().unwrap_or_default(),
+        tablespaces: Vec::new(),
+    };
+    let mark = Mark {
+        method: Method::Clone,
+        database: database.to_string(),
+        source: Mark::BACKUP,
+        node: "backup".to_owned(),
+        stage: Stage::Saving,
+        ground: Some(order.approval.ground),
+        fork: Position::default(),
+        control_file: control::file_identity(instance).unwrap_or_default(),
+    };
+    let (lock, log) = (files::open(&lock_file(instance))?, files::open(&log_file(instance))?);
+    // A helper that finds the lock taken in the role init would kill the tools that read it. So they read another file.
+    flock(&lock, FlockOperation::LockExclusive).map_err(|error| format!("cannot lock the data: {error}"))?;
+    let input = files::open(&instance.side.join("restore.input"))?;
+    Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(Some(&order));
+    let is_done = !instance.rebuilding_mark().exists() && restored.major().is_none();
+    if is_done { Ok(()) } else { Err(failure(instance)) }
+}
+
+/// Removes files that the running command has created itself, and that no client has written to.
+pub(super) fn remove_unused(path: &Path) -> Result<(), String> {
+    tree::remove(path)
 }
 
 fn kill_tools(instance: &Instance) -> Result<(), String> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(
 enum Finding {
     InEffect,
     IgnoresReloads(String),
-    NeedsRestart,
+    /// With the change that needs it.
+    NeedsRestart(&'static str),
 }
 
 /// Runs the rounds of upkeep for one server in one role.
@@ -68,10 +70,13 @@ impl Upkeep {
             (self.task, self.due) = (None, now() + delay);
             self.problem = match result {
                 Ok(Finding::InEffect) => None,
-                Ok(Finding::NeedsRestart) => Some(format!(
-                    "restore_command needs a restart: run on {}: hastmonctl replica restart {}",
-                    cluster.node, cluster.resource
-                )),
+                Ok(Finding::NeedsRestart(what)) => {
+                    let command = if self.is_promoted { "switchover" } else { "replica restart" };
+                    Some(format!(
+                        "{what} needs a restart: run on {}: hastmonctl {command} {}",
+                        cluster.node, cluster.resource
+                    ))
+                }
                 Ok(Finding::IgnoresReloads(why)) | Err(why) => Some(why),
             };
         }
@@ -94,7 +99,12 @@ impl Upkeep {
             }
             Ok(match slots.and_then(|()| why_reloads_fail(&mut connection))? {
                 Some(why) => Finding::IgnoresReloads(why),
-                None if restore::refresh(&instance, &mut connection)? && !is_promoted => Finding::NeedsRestart,
+                None if restore::refresh(&instance, &mut connection)? && !is_promoted => {
+                    Finding::NeedsRestart("restore_command")
+                }
+                None if fs::metadata(format!("/proc/{}/exe", postmaster.pid)).is_ok_and(|file| file.nlink() == 0) => {
+                    Finding::NeedsRestart("the upgraded package")
+                }
                 None => Finding::InEffect,
             })
         }));

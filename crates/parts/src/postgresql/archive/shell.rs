@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::postgresql::instance::Instance;
 use crate::program::{RunOutput, run};
 
-pub(super) fn quote(text: &str) -> String {
+pub(in crate::postgresql) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 

@@ -64,7 +64,7 @@ pub(super) fn links(instance: &Instance) -> PathBuf {
 
 /// The files of one copy, without an unfinished clone.
 pub(in crate::postgresql) struct Contents {
-    pub(super) own: Vec<PathBuf>,
+    pub(in crate::postgresql) own: Vec<PathBuf>,
     /// The other entries of the data directory, except `pg_wal`, which may be a link or a mount point.
     pub(super) data: Vec<PathBuf>,
     pub(super) wal: Vec<PathBuf>,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use hastmon_replica::Approval;
 
+use super::backup;
 use super::contents::{self, Contents, STAGING};
 use super::mark::Mark;
 use super::steps::{self, Change, Cleanup, Stage};
@@ -31,6 +32,8 @@ pub(super) struct Order {
     /// The space that is needed beside the kept data.
     pub(super) bytes: u64,
     pub(super) bin: PathBuf,
+    /// The shell command that makes the clone instead of `pg_basebackup`.
+    pub(super) command: Option<String>,
     pub(super) conninfo: String,
     pub(super) slot: String,
     pub(super) major: u32,
@@ -241,6 +244,15 @@ impl Job {
         let private = |found: fs::Metadata| fs::Permissions::from_mode(found.permissions().mode() & !0o027);
         let restricted = instance.data.metadata().and_then(|found| fs::set_permissions(&instance.data, private(found)));
         restricted.map_err(cannot("set the permissions of", &instance.data))?;
+        if let Some(command) = &order.command {
+            return self.execute(&mut backup::process(
+                instance,
+                command,
+                &order.bin,
+                &self.mark.database,
+                &success_file(instance),
+            ));
+        }
         let mut command = self.tool(order, "pg_basebackup", &instance.data.join(STAGING));
         command.arg("--waldir").arg(wal.join(STAGING)).args(["--dbname", &order.conninfo, "--slot", &order.slot]);
         self.execute(command.args(["--checkpoint=fast", "--no-manifest", "--no-password"]))

@@ -46,6 +46,18 @@ pub(in crate::postgresql) struct Mark {
 }
 
 impl Mark {
+    /// The source of a clone from a backup. No primary has this ID, so the clone is compared before it is attached.
+    pub(super) const BACKUP: CopyId = CopyId(0);
+
+    pub(in crate::postgresql) fn is_from_backup(&self) -> bool {
+        self.source == Self::BACKUP
+    }
+
+    /// Whether a new clone of the primary may work where the result of this rebuild does not.
+    pub(in crate::postgresql) fn is_doubtful(&self) -> bool {
+        self.method == Method::Rewind || self.is_from_backup()
+    }
+
     /// The rebuild that has begun and not finished. Ends it if a database has been restored or mounted in its place.
     pub(in crate::postgresql) fn unfinished(instance: &Instance) -> Result<Option<Self>, String> {
         let path = instance.rebuilding_mark();

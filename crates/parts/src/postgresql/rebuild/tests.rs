@@ -63,6 +63,7 @@ impl Model {
         let order = Order {
             approval: authorize(method.act(), &facts, &Evidence::default()).unwrap(),
             bytes: 0,
+            command: None,
             bin: self.root.path().into(),
             conninfo: String::new(),
             slot: String::new(),

@@ -40,7 +40,7 @@ pub(super) fn is_directory(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 
-pub(super) fn create_directory(path: &Path) -> Result<(), String> {
+pub(in crate::postgresql) fn create_directory(path: &Path) -> Result<(), String> {
     if path.is_dir() {
         return Ok(());
     }

@@ -1,0 +1,68 @@
+//! Makes `systemctl reload postgresql` and `restart` reach a server that hastmon runs. Debian's postgresql.service only
+//! passes them on to the units that it has started. The drop-ins are gone after a boot.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::archive::shell::quote;
+use super::files;
+use super::instance::{Instance, output};
+use super::task::Task;
+use crate::files::{Replace, replace_file};
+use crate::names::file_name;
+
+/// The content of start.conf.
+pub(super) const MANUAL_START: &str = "# hastmon starts this server. The other values are auto and disabled.\nmanual\n";
+const UNITS: &str = "/run/systemd/system";
+
+pub(super) fn has_systemd() -> bool {
+    Path::new(UNITS).is_dir()
+}
+
+/// The script, and the drop-ins of the common unit and of the server's own. `name` is like `15-main`.
+fn paths(name: &str) -> [PathBuf; 3] {
+    let name = file_name(name);
+    [
+        format!("/run/hastmon/postgresql-{name}.sh"),
+        format!("{UNITS}/postgresql.service.d/zz-hastmon-{name}.conf"),
+        format!("{UNITS}/postgresql@{name}.service.d/zz-hastmon-server.conf"),
+    ]
+    .map(PathBuf::from)
+}
+
+/// Writes the drop-ins in a thread, because systemd takes its time to read them.
+pub(super) fn begin_drop_ins(instance: Instance, resource: String) {
+    Task::start(move || {
+        let name = instance.account.act(|| Ok(instance.debian_name()))?;
+        let written = name.map_or(Ok(()), |name| write_drop_ins(&name, &resource));
+        written.inspect_err(|why| eprintln!("systemctl cannot reload or restart the server: {why}"))
+    });
+}
+
+fn write_drop_ins(name: &str, resource: &str) -> Result<(), String> {
+    let paths = paths(name);
+    let run = format!("/bin/sh {}", paths[0].display()).replace('%', "%%");
+    let texts = [
+        format!("cluster={} resource={}\n{}", quote(name), quote(resource), include_str!("debian.sh")),
+        format!(
+            "# Written by hastmon.\n[Service]\nExecReload={run} reload\nExecStop={run} stop\nExecStart={run} start\n"
+        ),
+        format!("# Written by hastmon.\n[Service]\nExecStartPre={run} refuse\n"),
+    ];
+    let outdated: Vec<_> = paths.iter().zip(texts).filter(|(path, text)| files::text(path) != *text).collect();
+    for (path, text) in &outdated {
+        let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+        let how = Replace { mode: 0o644, ..Replace::UNSYNCED };
+        directory.and_then(|()| replace_file(path, text, how)).map_err(files::cannot("write", path))?;
+    }
+    if outdated.is_empty() { Ok(()) } else { reload_systemd() }
+}
+
+pub(super) fn remove_drop_ins(name: &str) -> Result<(), String> {
+    paths(name).iter().rev().try_for_each(|path| files::remove(path)).and_then(|()| reload_systemd())
+}
+
+fn reload_systemd() -> Result<(), String> {
+    output(Command::new("systemctl").arg("daemon-reload")).map(drop)
+}
