@@ -827,6 +827,20 @@ pub enum Event {
         /// The changes for each resource.
         changes: String,
     },
+    /// This node begins to undo an `apply`.
+    #[error("apply failed, returning to the previous configuration: {why}")]
+    ApplyFailed {
+        /// Why the change is undone.
+        why: String,
+    },
+    /// This node has given up undoing an `apply`.
+    #[error(
+        "cannot return to the previous configuration: {why}. Correct that and the file, then run hastmonctl reload"
+    )]
+    UndoFailed {
+        /// The last error.
+        why: String,
+    },
     /// A reload failed, and the previous configuration stays in effect.
     #[error("reload failed, the previous configuration stays in effect: {why}")]
     ReloadFailed {

@@ -2,26 +2,35 @@
 //! order. Each node contributes a [`Preview`].
 
 pub mod apply;
+mod ask;
+mod condition;
 pub mod drain;
+pub mod guard;
 mod lineage;
 mod lock;
 mod message;
 mod outdated;
 mod preview;
 mod rename;
+mod roll;
 mod round;
+mod terms;
+mod trial;
+mod trouble;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+pub use condition::{Condition, Conditions};
 pub use lineage::Lineage;
 pub use lock::{ApplyLock, LOCK_TIME};
 pub use message::{Report, Step};
 pub use outdated::{Lineages, LostUpdates};
 pub use preview::*;
 pub use round::{Failure, Next, Procedure, Replies};
+pub use terms::{GRACE, Order, Phase, Standing, Standings, Terms};
 
 /// The steps of an `apply`.
 #[derive(Debug, PartialEq, Eq)]

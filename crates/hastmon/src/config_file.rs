@@ -109,8 +109,12 @@ impl ConfigSource {
     /// # Errors
     /// If the file cannot be read or has errors.
     pub(crate) fn load_with_files(&self) -> Result<(Config, Snapshot), LoadError> {
-        let files = self.files()?;
-        let ((mut config, warnings), files) = (self.parse(&files)?, Snapshot::of(&files));
+        self.load_from(&self.files()?)
+    }
+
+    /// The same for files that have already been read.
+    pub(crate) fn load_from(&self, files: &ConfigFiles) -> Result<(Config, Snapshot), LoadError> {
+        let ((mut config, warnings), files) = (self.parse(files)?, Snapshot::of(files));
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         config.files_digest = config.remote_apply.then(|| files.digest());
         config.identity = config.remote_apply.then(|| files.identity(&config));

@@ -84,6 +84,7 @@ impl Event {
             Self::VotersDiffer { .. } | Self::VotersUnproven { .. } | Self::FenceFailed { .. } => Level::Error,
             Self::NotRecorded { .. } | Self::RecordUnreadable { .. } | Self::RecordLost { .. } => Level::Error,
             Self::PauseNotRecorded { .. } | Self::HistoryFailed { .. } | Self::ReloadFailed { .. } => Level::Error,
+            Self::ApplyFailed { .. } | Self::UndoFailed { .. } => Level::Error,
             Self::HardwareWatchdogMissing { .. } | Self::CannotTakeOver { .. } | Self::RunsNowhere { .. } => {
                 Level::Error
             }

@@ -1,6 +1,7 @@
 //! Handles configuration reloads: tracks the clients that requested one, and sends them the result.
 
 mod apply;
+mod conditions;
 mod inherit;
 mod losses;
 mod preview;

@@ -1,5 +1,5 @@
-//! The sequence of a confirmed `hastmonctl apply`: lock all nodes, stop the removed resources, write all files, and then
-//! reload one node after the other. Each step may be repeated, so an interrupted run needs no cleanup.
+//! The sequence of a confirmed `hastmonctl apply`: lock all nodes, run a [`Trial`], and unlock them. With `--at-once`,
+//! the trial is replaced by: stop the removed resources, write all files, and reload one node after the other.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -7,36 +7,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Plan;
+use super::ask::{self, Round, each};
+pub use super::ask::{Answer, Ask};
 use super::message::{Report, Step};
 use super::round::{Failure, Next, Procedure, Replies};
+pub use super::trial::Trial;
 use crate::time::Instant;
-
-/// A request to one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
-    /// The sender attaches the new files to [`Step::Write`].
-    Step(Step),
-    /// Stops these resources on all nodes.
-    Stop(Vec<String>),
-    /// An ordinary reload.
-    Reload,
-}
-
-/// The reply to an [`Ask`].
-#[derive(Clone, Debug)]
-pub enum Answer {
-    /// The request has succeeded.
-    Done,
-    /// The summary of a reload.
-    Reloaded(String),
-}
-
-/// Requests that run at the same time, each with its node.
-type Round = Vec<(String, Ask)>;
-
-fn each(nodes: impl IntoIterator<Item: ToString>, ask: &Ask) -> Round {
-    nodes.into_iter().map(|node| (node.to_string(), ask.clone())).collect()
-}
 
 /// A confirmed `apply`. A request can take longer than a lock lasts, so the sender also repeats [`Step::Renew`].
 #[derive(Clone, Debug, Default)]
@@ -48,6 +24,8 @@ pub struct Apply {
     /// The round whose replies are awaited, and those that follow unless it fails.
     sent: Round,
     rounds: VecDeque<Round>,
+    /// Runs when no round is left.
+    trial: Option<Trial>,
     reloaded: Vec<String>,
     /// The text for the operator, once a step has failed.
     failure: Option<String>,
@@ -59,11 +37,7 @@ impl Apply {
         // Every run locks in the order of the names, so one of two runs gets all locks.
         let locks = reports.iter().map(|(node, of)| each([node], &Ask::Step(Step::Lock { generation: of.generation })));
         let mut rounds: VecDeque<Round> = locks.collect();
-        for node in &plan.order {
-            let there = plan.stops.iter().filter(|(_, holder)| *holder == node);
-            let there: Vec<String> = there.map(|(name, _)| name.to_string()).collect();
-            rounds.extend((!there.is_empty()).then(|| each([node], &Ask::Stop(there))));
-        }
+        rounds.extend(ask::stops(&plan.order, &plan.stops));
         rounds.push_back(each(&plan.order, &Ask::Step(Step::Write)));
         for node in &plan.order {
             rounds.extend([each([node], &Ask::Step(Step::Renew)), each([node], &Ask::Reload)]);
@@ -72,6 +46,38 @@ impl Apply {
         let order = plan.order.iter().map(ToString::to_string).collect();
         let stops = plan.stops.keys().map(ToString::to_string).collect();
         Self { me: me.into(), is_rollback, order, stops, rounds, ..Self::default() }
+    }
+
+    /// Leaves the change itself to `trial`.
+    #[must_use]
+    pub fn with_trial(mut self, trial: Trial) -> Self {
+        self.rounds.retain(|round| matches!(round.as_slice(), [(_, Ask::Step(Step::Lock { .. }))]));
+        Self { trial: Some(trial), ..self }
+    }
+
+    fn next(&mut self, now: Instant, mut replies: Replies<Answer>, shown: &mut String) -> Next<(String, Ask)> {
+        let own = if self.sent.is_empty() { Vec::new() } else { core::mem::take(&mut replies) };
+        for ((node, ask), reply) in core::mem::take(&mut self.sent).into_iter().zip(own) {
+            match reply {
+                Ok(Answer::Reloaded(changes)) => {
+                    *shown += &format!("{node}: reloaded. Resources: {changes}\n");
+                    self.reloaded.push(node);
+                }
+                Ok(_) => {}
+                Err(failure) => self.on_failure(&node, &ask, &failure),
+            }
+        }
+        if let Some(trial) = self.trial.as_mut().filter(|_| self.rounds.is_empty()) {
+            match trial.step(now, replies, shown) {
+                Next::End(outcome) => self.end(outcome.err().map(|failure| failure.to_string())),
+                round => return round,
+            }
+        }
+        let Some(round) = self.rounds.pop_front() else {
+            return Next::End(self.failure.take().map_or(Ok(()), |text| Err(Failure::Refused(text))));
+        };
+        self.sent.clone_from(&round);
+        Next::now(round)
     }
 
     fn on_failure(&mut self, node: &String, ask: &Ask, failure: &Failure) {
@@ -94,8 +100,9 @@ impl Apply {
         }
     }
 
-    fn end(&mut self, failure: String) {
-        (self.failure, self.rounds) = (Some(failure), [each(&self.order, &Ask::Step(Step::Unlock))].into());
+    fn end(&mut self, failure: impl Into<Option<String>>) {
+        self.trial = None;
+        (self.failure, self.rounds) = (failure.into(), [each(&self.order, &Ask::Step(Step::Unlock))].into());
     }
 
     /// `unsure` is a node that may have reloaded.
@@ -126,25 +133,14 @@ impl Procedure for Apply {
     type Ask = (String, Ask);
     type Answer = Answer;
 
-    fn step(&mut self, _: Instant, replies: Replies<Answer>, shown: &mut String) -> Next<Self::Ask> {
-        for ((node, ask), reply) in core::mem::take(&mut self.sent).into_iter().zip(replies) {
-            match reply {
-                Ok(Answer::Done) => {}
-                Ok(Answer::Reloaded(changes)) => {
-                    *shown += &format!("{node}: reloaded. Resources: {changes}\n");
-                    self.reloaded.push(node);
-                }
-                Err(failure) => self.on_failure(&node, &ask, &failure),
-            }
-        }
-        let Some(round) = self.rounds.pop_front() else {
-            return Next::End(self.failure.take().map_or(Ok(()), |text| Err(Failure::Refused(text))));
-        };
-        if let [(node, Ask::Stop(names))] = round.as_slice() {
+    fn step(&mut self, now: Instant, replies: Replies<Answer>, shown: &mut String) -> Next<Self::Ask> {
+        let next = self.next(now, replies, shown);
+        if let Next::Round(_, round) = &next
+            && let [(node, Ask::Stop(names))] = round.as_slice()
+        {
             *shown += &format!("{node}: stopping {}\n", names.join(", "));
         }
-        self.sent.clone_from(&round);
-        Next::now(round)
+        next
     }
 }
 

@@ -28,6 +28,10 @@ pub enum Step {
     Renew,
     /// Writes the attached files. An ordinary reload follows.
     Write,
+    /// Begins a trial of the attached files, and returns its terms. Only for nodes that answer orders.
+    Begin,
+    /// Writes the files of that trial. An ordinary reload follows.
+    Install,
     /// Writes back the files that are in effect.
     Undo,
     /// Releases the lock.

@@ -237,6 +237,7 @@ zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
 fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 
 pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [--overwrite]
+           [--wait time] [--restart name] [--at-once]
                         [-dy] [-c config] [-n node]
        hastmonctl apply --make-key [-c config]";
 

@@ -161,7 +161,7 @@ fn rounds(word: &str) -> Result<u32, String> {
 }
 
 /// The arguments of `hastmonctl apply`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct ApplyArgs {
     /// Only show what would change
     #[arg(long)]
@@ -172,6 +172,15 @@ pub struct ApplyArgs {
     /// Return to the previous configuration
     #[arg(long)]
     pub rollback: bool,
+    /// Wait this long before undoing the change
+    #[arg(long, value_name = "TIME", value_parser = pause_duration)]
+    pub wait: Option<Duration>,
+    /// Also restart this database's servers, in turn
+    #[arg(long, value_name = "NAME")]
+    pub restart: Vec<String>,
+    /// Do not roll, wait or undo
+    #[arg(long, conflicts_with_all = ["wait", "restart"])]
+    pub at_once: bool,
     /// Apply even if this node has missed a change
     #[arg(long)]
     pub overwrite: bool,

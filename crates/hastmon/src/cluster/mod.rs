@@ -11,4 +11,5 @@ pub(crate) mod report;
 pub(crate) mod status;
 pub(crate) mod survey;
 pub(crate) mod transfer;
+pub(crate) mod trial;
 pub(crate) mod view;

@@ -15,7 +15,7 @@ const SECRET_LIFETIME: Duration = Duration::from_secs(48 * 3600);
 
 /// Removes the expired secrets that `in_effect` does not have. May block.
 pub(crate) fn remove_old_secrets(statedir: &Path, in_effect: &Snapshot) -> Result<(), String> {
-    for name in [PREVIOUS, REPLACED] {
+    for name in [PREVIOUS, REPLACED, install::UNDONE] {
         let path = statedir.join(name);
         let age = path.metadata().ok().and_then(|file| file.modified().ok()?.elapsed().ok());
         let Some(Ok(text)) = (age > Some(SECRET_LIFETIME)).then(|| text_file::read(&path)) else { continue };

@@ -18,6 +18,8 @@ use super::{includes, secret_file, text_file};
 pub(crate) const PREVIOUS: &str = "config.previous";
 /// The file in the state directory with overwritten edits that had never been in effect.
 pub(crate) const REPLACED: &str = "config.replaced";
+/// The file in the state directory with the configuration of an `apply` from this node that was undone.
+pub(crate) const UNDONE: &str = "config.undone";
 /// The permission bits of the owner and the group.
 const NOT_OTHERS: u32 = 0o770;
 

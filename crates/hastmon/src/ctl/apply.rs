@@ -11,34 +11,35 @@ use std::io;
 use std::path::Path;
 
 use hastmon_core::config::Config;
-use hastmon_core::rollout::apply::Apply;
-use hastmon_core::rollout::plan;
+use hastmon_core::rollout::apply::{Apply, Trial};
+use hastmon_core::rollout::{Standings, plan};
 use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::nodes::{Nodes, TIMEOUT};
-use super::client::{ControlError, call, confirm, control_in_use, done, print};
+use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
 use super::setup::key::KeyFile;
 use crate::cli::{ApplyArgs, CtlArgs};
 use crate::cluster::apply::{Report, Step, files, request};
 use crate::cluster::call::{CallError, checked, json_of};
 use crate::config_file::ConfigSource;
-use crate::config_file::install::Installation;
+use crate::config_file::install::{Installation, UNDONE};
 use crate::config_file::snapshot::Snapshot;
 use crate::os::file::open_own;
 use crate::os::{log as log_sink, sysexits};
 
+const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
 const DRY_RUN: &str = "This was a dry run: nothing was changed.\n";
 
 /// Runs `hastmonctl reload --dry-run`.
 pub(super) fn preview_reload(args: &CtlArgs) -> Result<u8, ControlError> {
     match checked(call(&control_in_use(args)?, None, &request(Step::Validate { salt: 0 }, None), TIMEOUT)?) {
-        Ok(reply) => done(&(summary::text(&[("this node", json_of(&reply)?)].into()) + DRY_RUN)),
+        Ok(reply) => done(&(summary::text(&[("this node", json_of(&reply)?)].into(), true) + DRY_RUN)),
         Err(why) => Ok(refuse(&[why.to_string()])),
     }
 }
 
 /// Runs `hastmonctl apply`.
-pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlError> {
+pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlError> {
     let source = ConfigSource::new(&args.common)?;
     if options.make_key {
         let key = KeyFile::beside(source.path())?;
@@ -50,7 +51,14 @@ pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlErr
         Ok(keys) => Nodes::of(&control, &config, &files, keys),
         Err(why) => return Ok(refuse(&[why])),
     };
-    let Validation { mut reports, absent, mut faults } = validate(&nodes, &files)?;
+    let mut found = validate(&nodes, &files)?;
+    if !options.dry_run
+        && !options.at_once
+        && commit::await_undo(&nodes, &Vec::from_iter(found.reports.keys().copied()))
+    {
+        found = validate(&nodes, &files)?;
+    }
+    let Validation { mut reports, absent, mut faults } = found;
     faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
     let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
     let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
@@ -58,11 +66,22 @@ pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlErr
         Err(faults) => return Ok(refuse(&faults)),
     };
     let reached = reports.keys().copied().collect::<Vec<_>>().join(", ");
-    if reports.values().all(|report| report.is_current && report.preview.is_same) {
+    let standings = commit::look(&nodes, &plan.order);
+    let is_idle = options.restart.is_empty() && standings.values().all(|of| !of.phase.is_open());
+    if is_idle && reports.values().all(|report| report.is_current && report.preview.is_same) {
         print(&format!("Nothing to do: the configuration is already in effect on {reached}.\n"))?;
         return Ok(report_absent(&absent));
     }
-    print(&(summary::text(&reports) + &notes(&config, &nodes, &reports, &absent)))?;
+    let (id, wait) = (random()?, options.wait.unwrap_or_default());
+    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, &reports, wait, &options.restart);
+    let method = match trial.forecast(&standings) {
+        Ok(_) if options.at_once => AT_ONCE.to_string(),
+        Ok(moves) => moves + undo_note(&standings),
+        Err(why) => return Ok(refuse(&[why])),
+    };
+    print(
+        &(summary::text(&reports, options.restart.is_empty()) + &method + &notes(&config, &nodes, &reports, &absent)),
+    )?;
     if options.dry_run {
         return print(DRY_RUN).map(|()| report_absent(&absent));
     }
@@ -71,8 +90,9 @@ pub(super) fn apply(args: &CtlArgs, options: ApplyArgs) -> Result<u8, ControlErr
     }
     let _lock = lock(&control)?;
     let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
+    let apply = if options.at_once { apply } else { apply.with_trial(trial) };
     if let Err(why) = commit::run(apply, &nodes, &plan.order, &files) {
-        log_sink::report(&why.to_string());
+        log_sink::report(&format!("{why}{}", saved_edits(&control, &files).unwrap_or_default()));
         return Ok(sysexits::REFUSED);
     }
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
@@ -101,7 +121,7 @@ struct Validation<'a> {
 }
 
 fn validate<'a>(nodes: &'a Nodes<'_>, files: &Snapshot) -> Result<Validation<'a>, ControlError> {
-    let salt = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+    let salt = random()?;
     let mut found = Validation::default();
     for (node, reply) in nodes.each(&nodes.names(), Step::Validate { salt }, Some(files)) {
         match reply.and_then(|reply| json_of(&reply)) {
@@ -131,6 +151,25 @@ fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, a
         text += "warning: without `remote_apply on`, a node accepts no further apply or rollback from another node\n";
     }
     text
+}
+
+fn undo_note(standings: &Standings) -> &'static str {
+    if standings.values().all(|of| of.is_earlier) {
+        "warning: all daemons run an earlier release, so a change that fails is not undone\n"
+    } else {
+        "If a healthy resource fails or the nodes lose contact, the change is undone.\n"
+    }
+}
+
+/// A line with the place of the operator's files, if an undo has replaced them.
+fn saved_edits(control: &Path, files: &Snapshot) -> Option<String> {
+    let path = Path::new(&about(control)?.statedir).join(UNDONE);
+    let is_saved = *crate::config_file::text_file::read(&path).ok()? == files.text();
+    is_saved.then(|| format!("\nYour edited files are saved in {}", path.display()))
+}
+
+fn random() -> io::Result<u64> {
+    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
 }
 
 fn refuse(faults: &[String]) -> u8 {

@@ -134,7 +134,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         }
         CtlCommand::Reload { dry_run: false } => reload(args),
         CtlCommand::Reload { dry_run: true } => crate::ctl::apply::preview_reload(args),
-        CtlCommand::Apply(options) => crate::ctl::apply::apply(args, *options),
+        CtlCommand::Apply(options) => crate::ctl::apply::apply(args, options),
     }
 }
 

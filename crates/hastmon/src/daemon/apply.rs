@@ -3,7 +3,9 @@
 mod disk;
 mod host;
 mod revision;
+mod trial;
 
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,12 +20,13 @@ use tokio::sync::oneshot;
 
 use self::disk::Disk;
 use self::revision::Revision;
+use self::trial::Trial;
 use super::{LoopEvent, Shell, reload, seed};
 use crate::cluster::apply::{self, Report, Step};
 use crate::cluster::apply_key::Verifier;
 use crate::cluster::call::{Call, Caller, failure, json_of, with_json};
-use crate::config_file::expiry;
 use crate::config_file::snapshot::Snapshot;
+use crate::config_file::{ConfigSource, LoadError, expiry};
 use crate::os::{clock, thread};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
@@ -41,6 +44,7 @@ pub(super) struct ApplyState {
     pub(super) loaded: Option<Snapshot>,
     generation: u64,
     lock: ApplyLock,
+    trial: Rc<Trial>,
     pub(super) revision: Revision,
     verifier: Verifier,
     next_expiry: Option<Instant>,
@@ -50,10 +54,37 @@ pub(super) struct ApplyState {
 }
 
 impl ApplyState {
-    pub(super) fn new(in_effect: Snapshot) -> Self {
+    /// Loads the configuration at startup. `statedir` overrides the configured one.
+    pub(super) fn load(source: &ConfigSource, statedir: Option<&Path>) -> Result<(Config, Self), LoadError> {
+        let (config, files, trial) = Trial::load(source, statedir)?;
+        let mut state = Self::new(files, Rc::new(trial));
+        state.revision.open(statedir, &config);
+        state.advance_revision(&config);
+        Ok((config, state))
+    }
+
+    /// A change counts once it is confirmed. A node that undoes one late must not seem to have the newest.
+    fn advance_revision(&mut self, config: &Config) {
+        if !self.trial.guard.borrow().record().phase.is_unproven() {
+            self.revision.advance(config);
+        }
+    }
+
+    fn new(in_effect: Snapshot, trial: Rc<Trial>) -> Self {
         let (readers, writers, lock) = Default::default();
         let (revision, verifier, next_expiry) = Default::default();
-        Self { in_effect, revision, verifier, next_expiry, loaded: None, generation: seed(), lock, readers, writers }
+        Self {
+            in_effect,
+            trial,
+            revision,
+            verifier,
+            next_expiry,
+            loaded: None,
+            generation: seed(),
+            lock,
+            readers,
+            writers,
+        }
     }
 
     /// Whether `origin` may take this step now. Takes, renews or releases the lock.
@@ -61,7 +92,7 @@ impl ApplyState {
         self.lock.admit(clock::now(), step, origin, self.generation)?;
         let is_busy = match step {
             Step::Previous | Step::Validate { .. } => Rc::strong_count(&self.readers) > MAX_READERS,
-            Step::Write | Step::Undo => Rc::strong_count(&self.writers) > 1,
+            Step::Write | Step::Undo | Step::Begin | Step::Install => Rc::strong_count(&self.writers) > 1,
             Step::Lock { .. } | Step::Renew | Step::Unlock => false,
         };
         if is_busy { Err(BUSY.to_string()) } else { Ok(()) }
@@ -107,6 +138,10 @@ impl Shell {
             self.apply.revision.note_sent(hash);
         }
         let (disk, files) = (self.disk(daemon), apply::files(&message));
+        let (trial, writers) = (Rc::clone(&self.apply.trial), &self.apply.writers);
+        if matches!((&admitted, &files), (Ok(Step::Write | Step::Begin), Some(_))) {
+            self.events.emit(daemon, None, Event::Commanded { command: "apply".into(), who: caller.to_string() });
+        }
         match (admitted, files) {
             (Err(why), _) => answer(reply, Err(why)),
             (Ok(Step::Lock { .. } | Step::Renew | Step::Unlock), _) => answer(reply, Ok(List::new())),
@@ -114,17 +149,19 @@ impl Shell {
             (Ok(Step::Previous), _) => {
                 in_thread(&self.apply.readers, reply, move || Ok(apply::with_files(List::new(), &disk.previous()?)));
             }
-            (Ok(Step::Write), None) => answer(reply, Err("the request has no configuration".to_string())),
-            (Ok(Step::Write), Some(files)) => {
-                self.events.emit(daemon, None, Event::Commanded { command: "apply".into(), who: caller.to_string() });
-                in_thread(&self.apply.writers, reply, move || disk.write(&files).map(|()| List::new()));
+            (Ok(Step::Write | Step::Begin), None) => answer(reply, Err("the request has no configuration".to_string())),
+            (Ok(Step::Write), Some(new)) => in_task(writers, reply, async move { trial.overwrite(disk, new).await }),
+            (Ok(Step::Begin), Some(new)) => {
+                in_task(writers, reply, async move { trial.begin(disk, &message, new).await })
             }
+            (Ok(Step::Install), _) => in_task(writers, reply, async move { trial.install(disk).await }),
             (Ok(Step::Undo), _) => in_thread(&self.apply.writers, reply, move || disk.undo().map(|()| List::new())),
         }
     }
 
     /// Does the periodic work on the records of earlier configurations.
     pub(super) fn maintain_revisions(&mut self, daemon: &Daemon) {
+        self.apply.advance_revision(daemon.config());
         self.apply.revision.save();
         if self.apply.lock.is_held(clock::now()) {
             return;
@@ -142,12 +179,13 @@ impl Shell {
 
     /// Records the files of a reload that has succeeded.
     pub(super) fn keep_loaded_files(&mut self, daemon: &Daemon) {
-        self.apply.revision.advance(daemon.config());
+        self.apply.loaded.iter().for_each(|files| self.apply.trial.on_reloaded(files));
+        self.apply.advance_revision(daemon.config());
         self.apply.generation = self.apply.generation.wrapping_add(1);
         let Some(loaded) = self.apply.loaded.take().filter(|loaded| *loaded != self.apply.in_effect) else { return };
         // A rollback must not skip a plain reload. An `apply` has already saved the previous files.
         let is_idle = !self.apply.lock.is_held(clock::now()) && Rc::strong_count(&self.apply.writers) == 1;
-        if daemon.config().remote_apply && is_idle {
+        if daemon.config().remote_apply && is_idle && !self.apply.trial.is_open() {
             let disk = self.disk(daemon);
             let save = move || disk.save_previous().inspect_err(|why| log::warn!("{why}")).map(|()| List::new());
             in_thread(&self.apply.writers, oneshot::channel().0, save);
@@ -201,19 +239,26 @@ impl Shell {
 /// Returns the node on which the operator runs `apply`. Even a validation runs programs that the configuration names,
 /// so every step needs the full authorization.
 fn authorize<'a>(daemon: &'a Daemon, caller: &'a Caller, step: Step) -> Result<&'a str, &'static str> {
+    match caller {
+        Caller::Remote(_) if !daemon.config().remote_apply => Err(
+            "it accepts no configuration from other nodes. Add `remote_apply on` to its file, and run hastmonctl reload there",
+        ),
+        Caller::Remote(_) if step == Step::Previous => {
+            Err("only hastmonctl on that node may read its previous configuration")
+        }
+        _ => member(daemon, caller),
+    }
+}
+
+/// Returns the caller's node, if it has proved the secret of all resources.
+fn member<'a>(daemon: &'a Daemon, caller: &'a Caller) -> Result<&'a str, &'static str> {
     let Caller::Remote(remote) = caller else { return Ok(daemon.own_name()) };
     let used = daemon.resource(&remote.resource).and_then(|of| of.settings().key.as_ref());
     let mut keys = daemon.resources().iter().filter_map(|of| of.settings().key.as_ref());
-    if !daemon.config().remote_apply {
-        Err(
-            "it accepts no configuration from other nodes. Add `remote_apply on` to its file, and run hastmonctl reload there",
-        )
-    } else if !remote.has_secret {
+    if !remote.has_secret {
         Err("apply needs a `secret`. Add the same one to the file on each node, and run hastmonctl reload there")
     } else if !keys.all(|key| Key::is_same(Some(key), used)) {
         Err("its resources have different keys, and apply needs one secret for all of them")
-    } else if matches!(step, Step::Previous) {
-        Err("only hastmonctl on that node may read its previous configuration")
     } else {
         Ok(&remote.node)
     }
@@ -224,11 +269,16 @@ fn in_thread(
     reply: oneshot::Sender<List>,
     work: impl FnOnce() -> Result<List, String> + Send + 'static,
 ) {
+    let no_thread = |error| Err(format!("cannot start a thread: {error}"));
+    in_task(counter, reply, async move { thread::run("configuration", work).await.unwrap_or_else(no_thread) });
+}
+
+fn in_task(counter: &Rc<()>, reply: oneshot::Sender<List>, work: impl Future<Output = Result<List, String>> + 'static) {
     let counted = Rc::clone(counter);
     tokio::task::spawn_local(async move {
-        let outcome = thread::run("configuration", work).await;
+        let outcome = work.await;
         drop(counted);
-        answer(reply, outcome.unwrap_or_else(|error| Err(format!("cannot start a thread: {error}"))));
+        answer(reply, outcome);
     });
 }
 

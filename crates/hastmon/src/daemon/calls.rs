@@ -88,6 +88,7 @@ impl Shell {
         let is_local = matches!(call.caller, Caller::Local(_));
         match call.message.str("op").unwrap_or_default() {
             crate::cluster::apply::OP => self.on_apply(daemon, call),
+            crate::cluster::trial::OP => self.on_trial(daemon, call),
             call::REPORT => {
                 _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage()).encode())
             }

@@ -219,6 +219,7 @@ impl Shell {
         self.events.emit(&daemon, None, started);
         let mut ended = self.execute(&daemon, actions);
         self.workers.dismiss_unadopted();
+        self.guard_trials(&daemon);
         let mut stopping = false;
         while !ended {
             let now = clock::now();

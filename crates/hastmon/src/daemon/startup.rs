@@ -156,10 +156,8 @@ fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLoca
 }
 
 fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<(Config, ApplyState), StartError> {
-    let (config, files) = source.load_with_files()?;
+    let (config, apply) = ApplyState::load(source, args.statedir.as_deref())?;
     config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(()), |why| Err(StartError::NeedsLease(why)))?;
-    let mut apply = ApplyState::new(files);
-    apply.revision.open(args.statedir.as_deref(), &config);
     Ok((config, apply))
 }
 

@@ -10,6 +10,7 @@ use crate::config::Key;
 use crate::event::RoleReason;
 use crate::io::caller::{Client, Credentials, NEEDS_SECRET, RemoteOperator};
 use crate::node::{ConnId, Daemon, DaemonStep};
+use crate::replication::ReplicaCommand;
 use crate::resource::Supervisor;
 use crate::restriction::Scope;
 use crate::time::{Duration, Instant};
@@ -61,6 +62,9 @@ impl Daemon {
                 ..
             }) if resources.iter().all(|name| self.may_change(from, name)) => {
                 return self.on_operation(step, conn, &auth, (&resources, operation), (&from.by, &from.node));
+            }
+            Ok(Request::Replica { resource, command: ReplicaCommand::Restart }) if self.may_change(from, &resource) => {
+                return self.on_replica_command(step, conn, from, &resource, ReplicaCommand::Restart);
             }
             Ok(Request::Reload) if self.may_change(from, &from.resource) => {
                 step.log_command(None, "reload", from);

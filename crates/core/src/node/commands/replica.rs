@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use crate::node::{Client, ConnId, Daemon, DaemonStep};
+use crate::node::{ConnId, Daemon, DaemonStep};
 use crate::replication::ReplicaCommand;
 use crate::wire::reply::PauseReply;
 
@@ -11,7 +11,7 @@ impl Daemon {
         &mut self,
         step: &mut DaemonStep<'_>,
         conn: ConnId,
-        client: &Client,
+        client: &impl alloc::string::ToString,
         name: &str,
         command: ReplicaCommand,
     ) {

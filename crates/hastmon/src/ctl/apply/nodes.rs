@@ -25,6 +25,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Nodes<'a> {
     pub(super) control: &'a Path,
     pub(super) me: &'a str,
+    /// The control socket after the reload.
+    next_control: &'a Path,
     peers: Vec<Peer>,
     keys: Vec<ApplyKey>,
     /// The hash of the new configuration.
@@ -35,6 +37,7 @@ impl<'a> Nodes<'a> {
     pub(super) fn of(control: &'a Path, config: &'a Config, files: &Snapshot, keys: Vec<ApplyKey>) -> Self {
         Self {
             control,
+            next_control: Path::new(&config.control),
             me: config.own_name(),
             peers: Peer::all(config, &config.resources),
             keys,
@@ -57,7 +60,9 @@ impl<'a> Nodes<'a> {
     /// address or secret, so that node is called directly.
     fn deliver(&self, node: &str, message: &List, timeout: Duration) -> Result<List, CallError> {
         let peer = self.peers.iter().find(|peer| peer.name == node);
-        match (call(self.control, peer.map(|_| node), message, timeout), peer) {
+        let control =
+            if !self.control.exists() && self.next_control.exists() { self.next_control } else { self.control };
+        match (call(control, peer.map(|_| node), message, timeout), peer) {
             (Err(CallError::Unreachable(why)), Some(peer)) => {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|_| CallError::Unreachable(why))?;

@@ -7,8 +7,8 @@ use hastmon_core::rollout::Effect;
 use crate::cluster::apply::Report;
 use crate::script::printable;
 
-/// Nodes with the same diff, warning or effect are listed together.
-pub(super) fn text(reports: &BTreeMap<&str, Report>) -> String {
+/// Nodes with the same diff, warning or effect are listed together. `is_all`: no further restarts are requested.
+pub(super) fn text(reports: &BTreeMap<&str, Report>, is_all: bool) -> String {
     let diffs = grouped(reports, |report| Some(&report.diff).filter(|diff| !diff.is_empty()));
     let mut text: String = diffs.map(|(diff, nodes)| format!("Changes on {nodes}:\n{diff}\n")).collect();
     // Effects are ordered by their weight, so the most important one of each resource remains.
@@ -21,7 +21,8 @@ pub(super) fn text(reports: &BTreeMap<&str, Report>) -> String {
             format!("{name}: its database server on {nodes} will {}\n", effect.describe())
         }),
     );
-    if copies.is_empty()
+    if is_all
+        && copies.is_empty()
         && effects.values().all(|(effect, _)| matches!(effect, Effect::Changed | Effect::Added | Effect::Removed))
     {
         text += "Nothing will be started, stopped or restarted.\n";

@@ -41,7 +41,7 @@ _hastmonctl() {
             watch) choice+=' -s --statedir' ;;
             history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow --cluster' ;;
             check) choice+=' --run --json' ;;
-            apply) choice+=' --dry-run --rollback --overwrite --make-key -y --yes' ;;
+            apply) choice+=' --dry-run --at-once --restart --wait --rollback --overwrite --make-key -y --yes' ;;
             reload) choice+=' --dry-run' ;;
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;

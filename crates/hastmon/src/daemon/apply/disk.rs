@@ -7,13 +7,14 @@ use hastmon_core::config::{Config, Program, Resource};
 use hastmon_core::types::Role;
 
 use crate::cluster::apply::Report;
-use crate::config_file::install::{self, Installation, PREVIOUS, REPLACED};
+use crate::config_file::install::{self, Installation, PREVIOUS, REPLACED, UNDONE};
 use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, text_file};
 use crate::daemon::reload::ReloadError;
 use crate::script::file::why_it_cannot_start;
 
 /// The locations of this node's files, and the files in effect.
+#[derive(Clone)]
 pub(super) struct Disk {
     pub(super) source: ConfigSource,
     pub(super) statedir: PathBuf,
@@ -73,6 +74,20 @@ impl Disk {
     /// Installs the files that are in effect.
     pub(super) fn undo(&self) -> Result<(), String> {
         Installation::new(self.source.current_path(), &self.in_effect)?.0.write()
+    }
+
+    /// Installs `old` in place of `new`. Keeps a copy of any other edits, and of `new` where the operator wrote it.
+    pub(super) fn restore(&self, old: &Snapshot, new: &Snapshot, is_origin: bool) -> Result<(), String> {
+        let (installation, _) = Installation::new(self.source.current_path(), old)?;
+        let on_disk = installation.on_disk();
+        let edits = (on_disk != *old && self.has_edits(&on_disk, new)).then_some((REPLACED, &on_disk));
+        for (name, files) in edits.into_iter().chain(is_origin.then_some((UNDONE, new))) {
+            let path = self.statedir.join(name);
+            let saved =
+                install::save(&path, files).map(|()| format!("the replaced files are saved in {}", path.display()));
+            log::warn!("{}", saved.unwrap_or_else(|why| why));
+        }
+        installation.write()
     }
 
     /// The files to which a rollback leads. If those on disk are not in effect, their `apply` was interrupted or has

@@ -48,7 +48,6 @@ impl Revision {
         self.path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
         self.lineage = text_file::read(&self.path).ok().and_then(|text| serde_json::from_str(&text).ok());
         self.saved.replace(self.lineage.clone());
-        self.advance(config);
     }
 
     /// Records the configuration that is now in effect.

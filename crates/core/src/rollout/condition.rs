@@ -1,0 +1,120 @@
+//! The state of a resource on one node, reduced to the facts that `apply` needs to roll and to judge a change.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::{String, ToString};
+
+use serde::{Deserialize, Serialize};
+
+use crate::health::ProbeState;
+use crate::replication::CopyState;
+use crate::time::Duration;
+use crate::types::{Role, State};
+use crate::wire::detail::StatusDetail;
+
+/// The resources of one node.
+pub type Conditions = BTreeMap<String, Condition>;
+
+/// One resource on one node. It is sent and stored, so it may only gain optional fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Condition {
+    pub(crate) is_primary: bool,
+    pub(crate) runs: bool,
+    /// This node's vote is bound to some node.
+    pub(crate) is_held: bool,
+    /// A `stop` is in force.
+    pub(crate) is_stopped: bool,
+    /// A hook is starting or stopping the resource.
+    pub(crate) is_busy: bool,
+    /// The node is neither a witness nor drained.
+    pub(crate) may_run: bool,
+    /// The nodes of the resource that this node does not hear.
+    pub(crate) unheard: BTreeSet<String>,
+    /// A failed `start` or `stop`, or a crash loop.
+    pub(crate) failure: Option<String>,
+    /// A probe that fails, or has failed and never passed.
+    pub(crate) failed_probe: Option<String>,
+    /// A probe has no result yet, or its latest attempt has failed.
+    pub(crate) is_probing: bool,
+    /// A problem of a running part.
+    pub(crate) problem: Option<String>,
+    /// The state and the description of this node's copy, if it has one.
+    pub(crate) copy: Option<(CopyState, String)>,
+    /// The replicas that this node knows to be streaming and in sync.
+    pub(crate) in_sync: BTreeSet<String>,
+    pub(crate) heartbeat: Duration,
+    /// The `start_timeout`, if the file sets its own.
+    pub(crate) start_time: Option<Duration>,
+}
+
+impl Condition {
+    /// The facts that a status has. Earlier releases report no others.
+    pub fn of(detail: &StatusDetail) -> Self {
+        let me = &detail.node;
+        let own = detail.nodes.iter().find(|of| of.node == *me);
+        let (role, state) = own.map_or((None, None), |own| (own.role, own.state));
+        let probes = || detail.probes.iter().filter(|(node, _)| node == me).map(|(_, probe)| probe);
+        let failed = probes().find(|probe| probe.state != ProbeState::Passing && probe.last_attempt_failed);
+        let copies = || detail.replication.iter().flat_map(|of| &of.copies);
+        let in_sync = copies().filter(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
+        let is_synchronous = detail.replication.as_ref().is_some_and(|of| of.is_synchronous);
+        let copy = copies().find(|copy| copy.node == *me);
+        Self {
+            is_primary: role == Some(Role::Primary),
+            runs: detail.runs_on.as_ref() == Some(me),
+            is_held: detail.bound.is_some(),
+            is_stopped: detail.restrictions.stop().is_some(),
+            is_busy: matches!(state, Some(State::Starting | State::Stopping)) && detail.script_failures.is_empty(),
+            may_run: matches!(role, Some(Role::Primary | Role::Secondary))
+                && detail.restrictions.drain_of(me).is_none(),
+            unheard: detail.nodes.iter().filter(|of| of.role.is_none()).map(|of| of.node.clone()).collect(),
+            failed_probe: failed.map(ToString::to_string),
+            is_probing: probes().any(|probe| !probe.is_sound()),
+            problem: detail.part_problems.first().map(ToString::to_string),
+            // There is no report while the previous server is being stopped.
+            copy: copy
+                .map(|copy| (copy.state.unwrap_or(CopyState::Preparing), copy.describe(is_synchronous).to_string())),
+            in_sync: in_sync.map(|copy| copy.node.clone()).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether work is in progress that may rightly take minutes.
+    pub(super) fn is_working(&self) -> bool {
+        self.is_busy || matches!(self.copy, Some((CopyState::Preparing, _)))
+    }
+}
+
+/// The resources of all nodes that have answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct View(pub(super) BTreeMap<String, Conditions>);
+
+impl View {
+    pub(super) fn get(&self, node: &str, resource: &str) -> Option<&Condition> {
+        self.0.get(node)?.get(resource)
+    }
+
+    /// One resource on each of its nodes.
+    pub(super) fn of<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = (&'a String, &'a Condition)> {
+        self.0.iter().filter_map(move |(node, all)| Some((node, all.get(resource)?)))
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (&String, &String, &Condition)> {
+        self.0.iter().flat_map(|(node, all)| all.iter().map(move |(resource, it)| (node, resource, it)))
+    }
+
+    /// The node that runs the resource without a failed probe.
+    pub(super) fn healthy_on<'a>(&'a self, resource: &'a str) -> Option<&'a String> {
+        self.of(resource).find(|(_, it)| it.runs && it.failed_probe.is_none()).map(|(node, _)| node)
+    }
+
+    pub(super) fn healthy(&self) -> impl Iterator<Item = &String> {
+        self.all().filter(|(.., it)| it.runs && it.failed_probe.is_none()).map(|(_, resource, _)| resource)
+    }
+
+    /// Whether `node` is the primary or an in-sync replica. Both must agree, because either may have old news.
+    pub(super) fn is_in_sync(&self, node: &str, resource: &str) -> bool {
+        let is_counted = || self.of(resource).any(|(_, it)| it.runs && it.in_sync.contains(node));
+        self.get(node, resource).is_some_and(|own| own.runs || (own.in_sync.contains(node) && is_counted()))
+    }
+}

@@ -1,0 +1,93 @@
+//! Finds what is worse than before a change, and how long each such state may last.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::condition::{Condition, View};
+use super::terms::{GRACE, PATIENCE, Terms, WORK_TIME};
+use crate::replication::CopyState;
+use crate::time::Duration;
+
+/// A state that only heartbeats can end may last for at least this many.
+const BEATS: u32 = 4;
+
+/// A state that keeps a change from being confirmed.
+#[derive(Clone, Debug)]
+pub(super) struct Trouble {
+    /// The resource or the node. Time is added up for each subject and limit.
+    pub(super) subject: String,
+    pub(super) limit: Duration,
+    pub(super) text: String,
+}
+
+impl Trouble {
+    pub(super) fn new(subject: &str, limit: Duration, text: &str) -> Self {
+        Self { subject: subject.into(), limit, text: format!("{subject}: {text}") }
+    }
+}
+
+/// `wanted` are the resources that must run, and `starting` those that the change starts or restarts.
+pub(super) fn find(
+    terms: &Terms,
+    view: &View,
+    wanted: &BTreeSet<&String>,
+    starting: &BTreeSet<String>,
+) -> Vec<Trouble> {
+    let (mut found, nothing) = (Vec::new(), Condition::default());
+    // A resource may be queued behind the start of another.
+    let is_any_busy = view.all().any(|(.., it)| it.is_busy);
+    for name in wanted.iter().filter(|name| !view.of(name).any(|(_, it)| it.is_stopped)) {
+        let longest = view.of(name).map(|(_, it)| it.start_time.unwrap_or_default().max(it.heartbeat * BEATS)).max();
+        let grace = longest.unwrap_or_default().max(GRACE);
+        let probe_time = if starting.contains(*name) { grace } else { Duration::ZERO };
+        for (node, it) in view.of(name) {
+            let before = terms.before.get(node, name).unwrap_or(&nothing);
+            let faults = faults(before, it, probe_time);
+            found.extend(faults.map(|(limit, text)| Trouble::new(name, limit, &format!("on {node}: {text}"))));
+            let was_in_sync = before.copy.is_some() && terms.before.is_in_sync(node, name);
+            found.extend(replica(view, node, name).filter(|_| was_in_sync));
+        }
+        if !view.of(name).any(|(_, it)| it.runs) {
+            let is_working = is_any_busy || view.of(name).any(|(_, it)| it.is_primary && it.is_working());
+            // A new resource must win its first election, and a server must recover before its node campaigns.
+            let is_slow = terms.added.contains(*name) || view.of(name).any(|(_, it)| it.is_working());
+            let limit = [(is_working, WORK_TIME), (is_slow, PATIENCE)].into_iter().find(|(applies, _)| *applies);
+            found.push(Trouble::new(name, limit.map_or(grace, |(_, limit)| limit.max(grace)), "not running"));
+        }
+    }
+    for (node, name, it) in view.all().filter(|(_, name, _)| !terms.stops.contains(*name)) {
+        let Some(before) = terms.before.get(node, name) else { continue };
+        let lost = it.unheard.difference(&before.unheard).filter(|other| terms.nodes.contains(other));
+        let limit = GRACE.max(it.heartbeat * BEATS);
+        found.extend(lost.map(|other| Trouble::new(node, limit, &format!("does not hear {other}"))));
+    }
+    found
+}
+
+fn faults<'a>(
+    before: &Condition,
+    it: &'a Condition,
+    probe_time: Duration,
+) -> impl Iterator<Item = (Duration, &'a str)> {
+    let has_passed = before.failed_probe.is_none();
+    let all = [
+        (Duration::ZERO, it.failure.as_deref().filter(|_| it.failure != before.failure)),
+        (probe_time, it.failed_probe.as_deref().filter(|_| has_passed)),
+        (GRACE, it.problem.as_deref().filter(|_| it.runs && before.problem.is_none())),
+        (WORK_TIME, (it.is_probing && has_passed).then_some("a probe has not passed yet")),
+    ];
+    all.into_iter().filter_map(|(limit, text)| Some((limit, text?)))
+}
+
+/// The trouble of a replica that is not in sync.
+pub(super) fn replica(view: &View, node: &str, name: &str) -> Option<Trouble> {
+    let (state, text) = view.get(node, name)?.copy.as_ref().filter(|_| !view.is_in_sync(node, name))?;
+    let limit = match state {
+        CopyState::Failed => GRACE,
+        CopyState::Preparing => WORK_TIME,
+        _ => PATIENCE,
+    };
+    Some(Trouble::new(name, limit, &format!("the copy on {text}")))
+}
