@@ -155,7 +155,13 @@ tests:
       - {series: 'hastmon_copy_in_sync{instance="a",resource="db",copy="a"}', values: "1x20"}
       - {series: 'hastmon_copy_in_sync{instance="a",resource="db",copy="b"}', values: "1x4 0x15"}
       - {series: 'hastmon_copy_up{instance="a",resource="db",copy="b"}', values: "1x4 0x15"}
+      - {series: 'hastmon_standby_problem{instance="a",resource="db",standby="b",cause="port"}', values: "1x20"}
     alert_rule_test:
+      - eval_time: 11m
+        alertname: HastmonStandbyNotReady
+        exp_alerts:
+          - exp_labels: {severity: ticket, resource: db, standby: b, cause: port}
+            exp_annotations: {summary: "b is not ready to run db: port"}
       - {eval_time: 4m, alertname: HastmonOnlyOneCopyInSync}
       - eval_time: 8m
         alertname: HastmonOnlyOneCopyInSync

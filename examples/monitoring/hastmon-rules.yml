@@ -152,6 +152,13 @@ groups:
         annotations:
           summary: "The copy of {{ $labels.resource }} on {{ $labels.copy }} is not replicating"
 
+      - alert: HastmonStandbyNotReady
+        expr: max by (resource, standby, cause) (hastmon_standby_problem) == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.standby }} is not ready to run {{ $labels.resource }}: {{ $labels.cause }}"
+
       - alert: HastmonRefusesCallers
         expr: sum by (instance) (rate(hastmon_refused_callers_total[10m])) > 1
         for: 10m

@@ -8,7 +8,7 @@ use core::fmt;
 
 use crate::health::ProbeReport;
 use crate::lease::Refusal;
-use crate::reason::message::Message;
+use crate::reason::message::{Message, public};
 use crate::reason::{Kind, Reason};
 use crate::replication::ReplicaStatus;
 
@@ -119,6 +119,8 @@ pub struct Readiness {
     pub reaches_network: bool,
     /// The node ran the resource as primary, must stop it, and has not confirmed that yet.
     pub is_unstopped: bool,
+    /// The node votes, but takes long to record a vote.
+    pub has_slow_disk: bool,
     /// The probes that run on the node.
     pub probes: Vec<ProbeReport>,
     /// A check has failed on the node recently.
@@ -143,6 +145,49 @@ impl Readiness {
     /// Whether it would not take over for a reason of this kind.
     pub(crate) fn has(&self, kind: NoTakeover) -> bool {
         self.takeover.as_ref().is_some_and(|why| why.kind == kind)
+    }
+}
+
+/// Why a standby is not ready. The names appear in JSON and in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString)]
+#[strum(serialize_all = "snake_case")]
+pub enum Cause {
+    /// Its daemon does not answer.
+    Unreachable,
+    /// It would not take over.
+    Takeover,
+    /// A connection to its server, or from it to the primary's, fails.
+    Port,
+    /// It lacks disk space or memory, or its disk has failed.
+    Space,
+    /// Its replay is paused, delayed or behind.
+    Replay,
+    /// Its copy does not receive the primary's writes.
+    Replication,
+    /// Its server has other settings or access rules than the primary's.
+    Settings,
+    /// A voter's slow disk would delay its election.
+    SlowVoter,
+    /// Its server cannot be examined, or the cause is one of a later release.
+    Unknown,
+}
+
+/// Whether a failover to one standby would work (`report/standbys.rs`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// The standby.
+    pub node: String,
+    /// Each cause with its remedy. The standby is ready if there is none.
+    pub causes: Vec<(Cause, Message)>,
+}
+
+impl Verdict {
+    /// The verdict in one line.
+    pub fn describe(&self) -> Message {
+        match Message::join(self.causes.iter().map(|(_, text)| text.clone())) {
+            Some(causes) => public!("{} is not ready: ", self.node) + causes,
+            None => public!("{} is ready", self.node),
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 pub mod account;
 pub mod address;
+mod audit;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;

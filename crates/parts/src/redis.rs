@@ -9,7 +9,9 @@
 //! - `history`: finds out where the server's data comes from; `lineage` is the result
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
+//! - `audit`: whether the server is ready for the primary's clients
 
+mod audit;
 mod client;
 mod history;
 mod hooks;

@@ -3,6 +3,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -62,6 +63,9 @@ pub struct Evidence {
     pub has_spare: bool,
     /// The refused act that an operator has confirmed since.
     pub confirmed: Option<Act>,
+    /// The other nodes whose servers run, with their ports, for the [`Audit`](crate::Audit).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<(String, u16)>,
     /// A switchover waits until the writable copy reports that it needs no checkpoint.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub wants_checkpoint: bool,

@@ -19,11 +19,13 @@
 extern crate alloc;
 
 mod ancestry;
+mod audit;
 mod disk;
 mod gate;
 pub mod mutations;
 mod position;
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -31,6 +33,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
+pub use audit::Audit;
 pub use disk::DiskFault;
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Refusal, authorize};
 pub use position::Position;
@@ -214,6 +217,9 @@ pub struct Report {
     /// The discarded data that is kept on this node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kept: Vec<Kept>,
+    /// Whether the server could serve the primary's clients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub audit: Box<Audit>,
     /// The act that this step has begun. The daemon logs it as an event.
     #[serde(default, skip_serializing_if = "is_default")]
     pub approved: Option<(Act, Ground)>,

@@ -130,7 +130,7 @@ fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<Strin
     let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
     let mut problems = detail.problems.into_iter().map(|problem| problem.text.to_string());
     // A resource that exited often but is running now needs no action.
-    let is_expected = |text: &str| text.contains("keeps exiting") || (is_unfenced_pair && text.contains("take over"));
+    let is_expected = |text: &str| text.contains(" exiting: ") || (is_unfenced_pair && text.contains("take over"));
     let problem = problems.find(|text| !is_expected(text));
     problem.or_else(|| (!is_unfenced_pair && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
 }

@@ -37,6 +37,8 @@ pub(crate) struct Explanation {
     pub(crate) probes: Vec<String>,
     /// The copies of replicated data, and which of them may take over.
     pub(crate) data: Vec<String>,
+    /// The verdict on each standby.
+    pub(crate) standbys: Vec<String>,
 }
 
 impl Explanation {
@@ -72,6 +74,7 @@ impl Explanation {
             ("Why", self.why),
             ("Health", self.probes),
             ("Data", self.data),
+            ("Standbys", self.standbys),
             ("Protection", self.protection),
             ("What would change that", self.change),
             ("What the script said last", self.script),
@@ -156,7 +159,9 @@ pub(crate) fn explain(
     let script = explainer.script_failures();
     let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
     let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail);
-    Explanation { data, paused: explainer.paused(), why, protection: explainer.protection(), change, script, probes }
+    let standbys = explainer.detail.standbys.iter().map(|verdict| format!("{}.", verdict.describe())).collect();
+    let (paused, protection) = (explainer.paused(), explainer.protection());
+    Explanation { paused, why, protection, change, script, probes, data, standbys }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as

@@ -16,7 +16,7 @@ const MAX_NAMES: usize = 3;
 pub fn headline(resources: &[Supervisor]) -> String {
     // A resource in a crash loop runs only intermittently, so show it as starting.
     let state = |of: &Supervisor| match of.role_machine() {
-        Some(machine) if machine.crash_loop_exits().is_some() => State::Starting,
+        Some(machine) if machine.crash_loop_exits().is_some() && !machine.has_recovered() => State::Starting,
         _ => of.state().unwrap_or(State::Unknown),
     };
     let line =

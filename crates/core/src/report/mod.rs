@@ -12,6 +12,7 @@ pub mod replication;
 mod restriction;
 pub mod serving;
 pub mod shell;
+pub mod standbys;
 pub mod status;
 pub(crate) mod switch_off;
 pub mod test_exec;

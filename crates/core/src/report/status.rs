@@ -17,7 +17,7 @@ use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{probes, replication};
+use crate::report::{probes, replication, standbys};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::time::{Duration, Instant};
@@ -73,7 +73,10 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
         node: peers.me().to_string(),
         runs_on: runs_on.map(ToString::to_string),
         lateness: supervisor.lateness(now),
-        recent_exits: supervisor.role_machine().and_then(|machine| machine.crash_loop_exits()),
+        recent_exits: supervisor
+            .role_machine()
+            .and_then(|machine| machine.crash_loop_exits().filter(|_| !machine.has_recovered())),
+        standbys: standbys::verdicts(now, supervisor),
         ..StatusDetail::default()
     };
     if !supervisor.is_legacy() {
@@ -306,6 +309,13 @@ fn stop_failure(supervisor: &Supervisor) -> Option<Message> {
     supervisor.is_stuck_on_old_program().then(|| public!("stop has failed, {is_old}"))
 }
 
+/// A crash loop is severe only while it lasts.
+fn crash_loop(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+    let (times, is_severe) = (supervisor.role_machine()?.crash_loop_exits()?, detail.recent_exits.is_some());
+    let what = if is_severe { "keeps exiting" } else { "runs again, but kept exiting" };
+    Some(StatusProblem::new(is_severe, public!("{what}: {times} times in the last 10 minutes")))
+}
+
 /// Returns all problems, each once: a pause first, then the severe ones, then the rest.
 fn collect_problems(
     now: Instant,
@@ -331,13 +341,11 @@ fn collect_problems(
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
     problems.extend(probes::problems(detail));
+    problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
     problems.extend(location_problems(now, supervisor, detail, location));
-    problems.extend(agent_faults(supervisor));
+    problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
-    if let Some(times) = detail.recent_exits {
-        add(true, public!("keeps exiting: {times} times in the last 10 minutes"));
-    }
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
@@ -520,6 +528,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
             line("standby", standby.to_string());
         }
         peer_problems(detail).for_each(|problem| line("lacks", problem));
+        detail.standbys.iter().for_each(|verdict| line("readiness", verdict.describe().to_string()));
     }
     if let Some(why) = &detail.waiting_for {
         line("waits", why.to_string());

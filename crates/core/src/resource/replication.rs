@@ -198,7 +198,10 @@ impl Replicas {
             _ => earlier.unwrap_or_default(),
         };
         let wants_checkpoint = facts.machine.is_some_and(crate::role::RoleMachine::wants_checkpoint);
-        Evidence { has_spare, confirmed, wants_checkpoint, ..of_primary }
+        let reports = self.peers.iter().filter_map(|(node, (_, status))| Some((node, status.report.as_ref()?)));
+        let running = reports.filter(|(_, report)| report.state.is_promotable());
+        let ports = running.filter_map(|(node, report)| Some((node.clone(), report.port?))).collect();
+        Evidence { ports, has_spare, confirmed, wants_checkpoint, ..of_primary }
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.

@@ -330,6 +330,10 @@ impl Primary {
         Some(self.exits.count_within(now, CRASH_LOOP_WINDOW)).filter(|times| *times >= CRASH_LOOP_EXITS && !stays_up)
     }
 
+    pub(crate) fn has_recovered(&self, now: Instant, base: &RoleShared) -> bool {
+        base.state == State::Run && self.exits.count_within(now, RECOVERY_TIME) == 0
+    }
+
     /// Leaves the resource as it is when the script cannot be started, for example because the host is out of processes
     /// or the file is missing. That says nothing about the resource, so it keeps running until the problem has lasted
     /// too long ([`script_failed_too_long`](Self::script_failed_too_long)).
@@ -540,6 +544,8 @@ const FAILED_START_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Crash loop: this many unexpected exits within `CRASH_LOOP_WINDOW`. The primary then gives up if a standby is ready.
 const CRASH_LOOP_EXITS: u32 = 5;
+/// After this time without an exit, a crash loop is only a warning. A service that fails at its start exits sooner.
+const RECOVERY_TIME: Duration = Duration::from_secs(20);
 /// The period in which unexpected exits count towards a crash loop.
 const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10 * 60);
 

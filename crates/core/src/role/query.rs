@@ -45,6 +45,11 @@ impl RoleMachine {
         if let RoleState::Primary(primary) = &self.role_state { primary.crash_loop_exits(self.now) } else { None }
     }
 
+    /// Whether the resource runs, and has not exited for so long that a crash loop is no longer an outage.
+    pub(crate) fn has_recovered(&self) -> bool {
+        matches!(&self.role_state, RoleState::Primary(primary) if primary.has_recovered(self.now, &self.base))
+    }
+
     /// Whether this is a primary that is neither shutting down nor stopping the resource.
     pub(crate) fn is_active_primary(&self) -> bool {
         self.role() == Role::Primary && self.base.shutdown.is_none() && self.base.worker.is_open()

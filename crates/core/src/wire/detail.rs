@@ -8,12 +8,14 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::audit::{verdicts, with_verdicts};
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
 use super::replication;
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
+use crate::readiness::Verdict;
 use crate::reason::message::Message;
 use crate::replication::ReplicationDetail;
 use crate::restriction::Restrictions;
@@ -208,6 +210,8 @@ pub struct StatusDetail {
     pub recent_exits: Option<u32>,
     /// The probes of this node and of the nodes that it reaches, each with its node.
     pub probes: Vec<(String, ProbeReport)>,
+    /// The verdict on each standby.
+    pub standbys: Vec<Verdict>,
     /// The copies of the data, if the resource is replicated.
     pub replication: Option<ReplicationDetail>,
 }
@@ -299,7 +303,7 @@ impl StatusDetail {
         ] {
             list = list.with_u8(&name(field), u8::from(flag));
         }
-        self.append_lists(list, i)
+        self.append_lists(with_verdicts(list, i, &self.standbys), i)
             .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
 
@@ -409,6 +413,7 @@ impl StatusDetail {
             may_fail: count("may_fail"),
             recent_exits: count("ended"),
             replication: replication::detail(fields, i),
+            standbys: verdicts(fields, i),
             node_problems,
             not_listening,
             script_failures: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("script{i}.{j}"))).collect(),
@@ -478,6 +483,11 @@ mod tests {
 
     fn text() -> impl Strategy<Value = String> {
         "[ -~]{0,20}"
+    }
+
+    fn verdicts_on_b() -> Vec<Verdict> {
+        let causes = [Vec::new(), [(crate::readiness::Cause::SlowVoter, "slow".into())].into()];
+        causes.map(|causes| Verdict { node: "b".into(), causes }).into()
     }
 
     fn span() -> impl Strategy<Value = Duration> {
@@ -572,6 +582,7 @@ mod tests {
                 nodes: lists.4.0,
                 lost_paths: lists.4.1,
                 replication: None,
+                standbys: verdicts_on_b(),
             }
         })
     }

@@ -11,6 +11,7 @@
 //!
 //! `tests/recorded_traffic.rs` checks the formats against traffic recorded from legacy daemons.
 
+mod audit;
 pub mod bundle;
 pub mod detail;
 pub mod frame;

@@ -424,6 +424,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = list
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
+        .with_flag("slow_disk", reasons.has_slow_disk)
         .with_flag("unstopped", reasons.is_unstopped);
     let list = (0..)
         .zip(&reasons.probes)
@@ -448,6 +449,7 @@ fn decode_readiness(list: &List) -> Readiness {
         vote: vote.map(|why| Reason::new(why.kind, sanitize(&why.detail))),
         takeover: takeover.map(|why| Reason::new(why.kind, cleaned("no_takeover", &why.detail))),
         needs_primary: list.flag("needs_primary"),
+        has_slow_disk: list.flag("slow_disk"),
         is_unstopped: list.flag("unstopped"),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES, Origin};
 
+use super::audit::{audit, with_audit};
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
 use crate::lease::in_sync::InSyncSet;
@@ -67,6 +68,7 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
 }
 
 fn with_report(list: List, report: &Report) -> List {
+    let list = with_audit(list, &report.audit);
     with_kept(with_ancestry(list, &report.ancestry), "copy_kept", &report.kept)
         .with_str("copy_state", report.state.as_str())
         .with_some(report.detail.as_ref(), |list, text| list.with_str("copy_detail", text))
@@ -90,6 +92,7 @@ fn report(list: &List) -> Option<Report> {
         position: position.map(|(generation, offset)| Position { generation, offset }),
         port: list.u64("copy_port").and_then(|port| port.try_into().ok()),
         ancestry: ancestry(list),
+        audit: Box::new(audit(list)),
         disk: list.str("copy_disk").and_then(DiskFault::from_name),
         backlog: list.u64("copy_backlog"),
         kept: kept(list.fields(), "copy_kept"),

@@ -14,7 +14,7 @@ use super::call::CallError;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
     ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView, SCHEMA,
-    Severity,
+    Severity, StandbyView,
 };
 use crate::config_file::shell_quote;
 
@@ -173,7 +173,8 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
         format!("the configurations of {name} and {me} differ: apply the current one from the node that has it")
     });
     let differs = lineages.outdated(name).or(differs).map(|text| (text, Some("hastmonctl apply".to_string())));
-    let all = [node.error.clone().map(|error| (error, None)), differs, drained].into_iter().flatten();
+    let at = if node.up { String::new() } else { format!(" (at {})", node.addresses.join(", ")) };
+    let all = [node.error.clone().map(|error| (error + &at, None)), differs, drained].into_iter().flatten();
     all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
 }
 
@@ -267,8 +268,15 @@ impl<'a> Reports<'a> {
                 })
                 .collect(),
             replicas: self.replicas(),
+            standbys: self.standbys(),
             nodes: self.node_names().iter().map(placement).collect(),
         }
+    }
+
+    /// Nodes of earlier releases give no verdicts.
+    fn standbys(&self) -> Vec<StandbyView> {
+        let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.standbys.is_empty());
+        source.iter().flat_map(|detail| &detail.standbys).map(StandbyView::from).collect()
     }
 
     fn replicas(&self) -> Vec<ReplicaView> {

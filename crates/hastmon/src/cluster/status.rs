@@ -10,7 +10,7 @@ use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use serde_json::{Value, json};
 
-use super::view::Order;
+use super::view::{Order, StandbyView};
 
 /// The schema version of `status --json`, described in docs/status.schema.json. It is incremented when a field is
 /// removed or changes its meaning.
@@ -33,6 +33,7 @@ pub(crate) fn hide(entries: &mut [Entry<ResourceStatus>]) {
         problems
             .chain(detail.node_problems.iter_mut().map(|(_, text)| text))
             .chain(detail.probes.iter_mut().flat_map(|(_, report)| &mut report.error))
+            .chain(detail.standbys.iter_mut().flat_map(|verdict| &mut verdict.causes).map(|(_, text)| text))
             .chain(&mut detail.script_failures)
             .chain(&mut detail.part_problems)
             .chain(&mut detail.takeover_outlook)
@@ -81,6 +82,7 @@ pub(crate) fn json_of(entry: &Entry<ResourceStatus>) -> Value {
     });
     if let (Some(detail), Some(fields)) = (&status.detail, value.as_object_mut()) {
         fields.extend(detail_fields(detail));
+        fields.insert("standbys".into(), detail.standbys.iter().map(|of| json!(StandbyView::from(of))).collect());
         fields.extend(detail.replication.iter().map(|data| ("replication".to_string(), replication_json(data))));
     }
     value

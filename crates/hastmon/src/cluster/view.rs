@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use hastmon_core::readiness::Verdict;
 use hastmon_core::restriction::Restriction;
 use serde::{Deserialize, Serialize};
 
@@ -133,6 +134,7 @@ pub(crate) struct ResourceView {
     pub(crate) parts: Vec<String>,
     pub(crate) probes: Vec<ProbeView>,
     pub(crate) replicas: Vec<ReplicaView>,
+    pub(crate) standbys: Vec<StandbyView>,
     /// The role and state on each node.
     pub(crate) nodes: Vec<Placement>,
 }
@@ -162,6 +164,24 @@ pub(crate) struct ProbeView {
     pub(crate) keyword: String,
     pub(crate) probe: String,
     pub(crate) state: String,
+}
+
+/// The verdict on one standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StandbyView {
+    pub(crate) node: String,
+    pub(crate) ready: bool,
+    pub(crate) causes: Vec<String>,
+    pub(crate) text: String,
+}
+
+impl From<&Verdict> for StandbyView {
+    fn from(verdict: &Verdict) -> Self {
+        let mut causes: Vec<String> = verdict.causes.iter().map(|(cause, _)| <&str>::from(cause).to_string()).collect();
+        causes.dedup();
+        Self { node: verdict.node.clone(), ready: causes.is_empty(), causes, text: verdict.describe().to_string() }
+    }
 }
 
 /// One replica.

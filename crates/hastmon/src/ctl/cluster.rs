@@ -147,6 +147,9 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
     };
     let takeover = match resource.takeover_node.as_ref().zip(resource.takeover_seconds) {
         _ if resource.paused.is_some() => "none: paused".to_string(),
+        Some((node, _)) if resource.standbys.iter().any(|standby| standby.node == *node && !standby.ready) => {
+            format!("{node}, NOT READY")
+        }
         Some((node, seconds)) => format!("{node} in {seconds:.1} s"),
         None if resource.no_takeover.is_some() => "none".to_string(),
         None => UNKNOWN.to_string(),

@@ -11,6 +11,7 @@
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `debian`: restore, upgrade and detach; the commands of Debian's units
+//! - `audit`: whether the server is ready for the primary's clients
 //! - `connection`, `session`: queries
 
 use std::path::PathBuf;
@@ -24,11 +25,13 @@ pub use self::disk::DiskWatch;
 use self::driver::Driver;
 use self::instance::Instance;
 use self::writer::Writer;
+use crate::audit::Auditor;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
 mod admin;
 mod archive;
+mod audit;
 mod check;
 mod checkpoint;
 mod cluster;
@@ -177,6 +180,9 @@ pub struct PostgresqlReplica {
     /// `None` until the server's user and directory exist.
     driver: Option<Driver>,
     evidence: Evidence,
+    auditor: Auditor,
+    /// The hosts of all data nodes.
+    hosts: Vec<String>,
     disk: DiskWatch,
 }
 
@@ -184,13 +190,23 @@ impl PostgresqlReplica {
     /// Does nothing until the first step.
     #[must_use]
     pub fn new(server: Postgresql, setup: ReplicaSetup) -> Self {
+        let hosts = setup.peers.iter().flat_map(|(_, hosts)| hosts).chain(&setup.own_hosts).cloned().collect();
+        let auditor = Auditor::new(&setup);
         let cluster = Cluster {
             resource: setup.resource,
             node: setup.node,
             peers: setup.peers,
             password: setup.password.unwrap_or_default(),
         };
-        Self { server, cluster, driver: None, evidence: Evidence::default(), disk: DiskWatch::default() }
+        Self {
+            server,
+            cluster,
+            driver: None,
+            evidence: Evidence::default(),
+            auditor,
+            hosts,
+            disk: DiskWatch::default(),
+        }
     }
 
     /// Uses a watch that the caller can also ask while a step is stuck.
@@ -216,6 +232,10 @@ impl PostgresqlReplica {
 impl Replica for PostgresqlReplica {
     fn step(&mut self, goal: &Goal) -> Report {
         let report = self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why));
+        let report = self.auditor.complete(report, &self.evidence, |received| {
+            let (server, hosts) = (self.server.clone(), self.hosts.clone());
+            move || server.act(|instance| audit::sample(instance, &hosts, received))
+        });
         self.disk.complete(report)
     }
 

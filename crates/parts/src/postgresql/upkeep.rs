@@ -31,7 +31,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size at which hastmon's own log file of the server is rotated.
 const MAX_LOG_BYTES: u64 = 16 << 20;
 /// Ends each line that hastmon has added to `pg_hba.conf`.
-const HBA_MARK: &str = "# managed by hastmon";
+pub(super) const HBA_MARK: &str = "# managed by hastmon";
 /// The functions that `pg_rewind` calls on the primary.
 const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), \
      pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean)";

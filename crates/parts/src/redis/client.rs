@@ -1,4 +1,4 @@
-//! A client for the few administrative commands that hastmon sends. None of them returns an array.
+//! A client for the few administrative commands that hastmon sends. An array is returned as lines.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
@@ -104,12 +104,20 @@ impl Client {
         self.stream.get_ref().set_read_timeout(Some(left))?;
         // A server that has closed the connection may have sent its reason, so the read decides.
         let _ = self.send(words);
+        self.read_reply(true)
+    }
+
+    fn read_reply(&mut self, may_be_array: bool) -> Result<String, Error> {
         let mut line = String::new();
         self.stream.by_ref().take(MAX_REPLY).read_line(&mut line)?;
         match line.trim_end().split_at_checked(1) {
             Some(("+" | ":", reply)) => Ok(reply.to_owned()),
             // The error for an unknown command repeats its arguments, which may be a password.
             Some(("-", reply)) => Err(Error::Refused(reply.split(", with args").next().unwrap_or_default().to_owned())),
+            Some(("*", count)) if may_be_array => {
+                let count: u16 = count.parse().map_err(|_| Error::Io(ErrorKind::InvalidData.into()))?;
+                (0..count).map(|_| self.read_reply(false)).collect()
+            }
             Some(("$", length)) => Ok(self.read_string(length)?),
             _ => Err(Error::Io(ErrorKind::ConnectionAborted.into())),
         }

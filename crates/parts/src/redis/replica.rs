@@ -12,12 +12,14 @@ use hastmon_replica::{
 use rustix::process::Pid;
 
 use self::follow::host_index;
+use super::audit;
 use super::client::{Client, Error, Info};
 use super::history::{Duty, History};
 use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
 use super::keep::Keeper;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
+use crate::audit::Auditor;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
 
@@ -37,6 +39,7 @@ pub struct RedisReplica {
     instance: Instance,
     setup: ReplicaSetup,
     history: History,
+    auditor: Auditor,
     evidence: Evidence,
     keeper: Option<Keeper>,
     child: Option<Child>,
@@ -80,6 +83,10 @@ impl Replica for RedisReplica {
         (self.keeper, self.was_refused) = (keeper.ok(), report.refused.is_some());
         let works = matches!(report.state, CopyState::Streaming | CopyState::Writable);
         let kept = self.keeper.as_mut().map(|keeper| keeper.maintain(works)).unwrap_or_default();
+        let report = self.auditor.complete(report, &self.evidence, |_| {
+            let (line, setup) = (self.instance.line.clone(), self.setup.clone());
+            move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher))
+        });
         let approved = self.approved.take().filter(|approval| approval.ground != Ground::Empty);
         Report { kept, approved: approved.map(|approval| (approval.act, approval.ground)), ..report }
     }
@@ -108,6 +115,7 @@ impl RedisReplica {
         let Observation { report: last, has_spare, .. } = instance.read_json(OBSERVED).unwrap_or_default();
         Self {
             instance,
+            auditor: Auditor::new(&setup),
             history: History::open(&setup.state_dir),
             setup,
             child: None,

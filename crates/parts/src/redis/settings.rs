@@ -11,7 +11,7 @@ use crate::program::PATH;
 use crate::{files, unit};
 
 /// The server's user for hastmon's own commands.
-const CONTROL_USER: &str = "hastmon";
+pub(super) const CONTROL_USER: &str = "hastmon";
 /// The server's user for replication. A server that hastmon did not launch lacks it, so no replica synchronizes from one.
 pub(super) const REPLICATION_USER: &str = "hastmon-replica";
 /// The deepest nesting of `include`. It ends a file that includes itself.

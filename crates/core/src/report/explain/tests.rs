@@ -104,6 +104,11 @@ fn crash_loop_is_reported_with_the_last_output() {
     assert!(first.is_severe && first.text.starts_with("keeps exiting"), "{first:?}");
     let headline = crate::report::headline::headline(bench.daemon.resources());
     assert_eq!(headline, "primary, does not run: r");
+
+    bench.wait(s(25));
+    let problems = bench.detail().problems;
+    assert!(!problems[0].is_severe && problems[0].text.starts_with("runs again"), "{problems:?}");
+    assert_eq!(crate::report::headline::headline(bench.daemon.resources()), "runs: r");
 }
 
 #[test]

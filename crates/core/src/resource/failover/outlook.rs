@@ -90,6 +90,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
+        has_slow_disk: supervisor.inbound().has_slow_disk(),
         is_unstopped: supervisor.owes_stop(),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now))),

@@ -28,6 +28,7 @@ struct Store {
     /// Replication does not reach this store.
     is_cut_off: bool,
     is_down: bool,
+    audit: hastmon_replica::Audit,
     /// Further fields of the reports.
     more: Report,
     wants_checkpoint: bool,
@@ -126,6 +127,7 @@ impl Cluster {
         let leader = Some(LeaderReport { followers, waits_since: Some(offset), floor: Some(self.acknowledged) });
         let (database, position) = (Some(database.to_string()), Some(Position { generation: 0, offset }));
         let report = Report { state, copy, database, position, leader, ..self.stores[at].more.clone() };
+        let report = Report { audit: self.stores[at].audit.clone().into(), ..report };
         self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report });
         Some(())
     }
@@ -156,6 +158,46 @@ impl Cluster {
         let shown = format!("{:?}\n{explained:?}\n{replies:?}", self.net.detail(at, RESOURCE));
         assert!(shown.contains(text), "{shown}");
     }
+}
+
+#[test]
+fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
+    type Fault = fn(&mut [Store; 3]);
+    let cases: [(Fault, &str); 7] = [
+        (|all| all[A].audit.settings = [("timezone".into(), 1)].into(), "differs from that on a in timezone: "),
+        (|all| all[A].audit.unreached = [("b".into(), "b:1".into())].into(), "a cannot reach the server on b at b:1"),
+        (|all| all[B].audit.unreached = [("a".into(), "a:1".into())].into(), "b cannot reach the server on a at a:1"),
+        (|all| all[B].audit.space = Some("no space".into()), "no space"),
+        (|all| all[B].audit.replay = Some("delayed".into()), "delayed"),
+        (|all| all[B].audit.error = Some("hunter2".into()), "on its server fails: […]"),
+        (|all| all[B].is_cut_off = true, "its copy does not replicate"),
+    ];
+    let mut cluster = Cluster::running("witness", DATABASE);
+    let details = |cluster: &Cluster| [A, B, C].map(|at| cluster.net.detail(at, RESOURCE));
+    for (inject, cause) in cases {
+        inject(&mut cluster.stores);
+        cluster.run(10_000);
+        for detail in details(&cluster) {
+            let headline = &detail.problems[0].text;
+            assert!(headline.public_form().contains(cause), "{headline}");
+            assert!(detail.standbys[0].describe().starts_with(headline.as_str()));
+            assert_eq!(detail.standbys, cluster.net.detail(A, RESOURCE).standbys);
+        }
+        cluster.stores.iter_mut().for_each(|store| (store.audit, store.is_cut_off) = Default::default());
+        cluster.run(15_000);
+        for detail in details(&cluster) {
+            assert_eq!((detail.standbys[0].describe(), detail.problems), ("b is ready".into(), Vec::new()));
+        }
+    }
+    // A warning does not keep the standby from taking over.
+    cases[0].0(&mut cluster.stores);
+    cluster.run(2000);
+    cluster.power_off(A);
+    assert!(cluster.run(20_000));
+    cluster.assert_shows(C, "a is not ready: it does not answer at ");
+    cluster.power_off(C);
+    cluster.run(20_000);
+    assert!(cluster.net.detail(B, RESOURCE).standbys.iter().all(|verdict| verdict.node != "c"));
 }
 
 #[test]

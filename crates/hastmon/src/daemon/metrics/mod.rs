@@ -2,6 +2,7 @@
 //! follow Prometheus conventions and must not change, because dashboards and alerts use them.
 
 mod replication;
+mod standbys;
 pub(super) mod text;
 
 use std::cell::RefCell;
@@ -131,6 +132,7 @@ impl Metrics {
         workers(&mut text, now, daemon);
         probes(&mut text, daemon);
         replication::write(&mut text, now, daemon);
+        standbys::write(&mut text, now, daemon);
         self.counters(&mut text, daemon, notified);
         self.hooks(&mut text, daemon);
         text.finish()

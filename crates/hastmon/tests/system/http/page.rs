@@ -16,6 +16,7 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
     browser.open(&format!("http://{}/#minutes", address(&lab, "w")));
     browser.wait_text(".resource", "<b> Running Runs on a");
     browser.wait_text(".resource", "Would take over b in about");
+    browser.wait_text(".resource", "b is ready");
     wait_for("all is well", || browser.count("#verdict.ok") == 1 && browser.count(".path.ok") == 3);
     browser.check_layout("healthy", 1440, "light");
     assert_eq!(browser.evaluate(include_str!("periods.js")), json!([]));

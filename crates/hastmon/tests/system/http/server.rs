@@ -120,6 +120,8 @@ fn output_and_arguments_of_programs_are_not_served() {
     wait_reply(&lab, "w", "/cluster.json", 200, "/probe fails: […]");
     lab.before_hook("b", "status", "echo 'not ready: Hidden by status'");
     check("b", "Hidden by status");
+    wait_reply(&lab, "w", "/cluster.json", 200, "b is not ready: its script says");
+    wait_reply(&lab, "w", "/metrics", 200, r#"hastmon_standby_ready{resource="res",standby="b"} 0"#);
     lab.before_hook("a", "start", "echo Hidden by start; exit 1");
     lab.kill_service("a", "res");
     check("a", "Hidden by start");

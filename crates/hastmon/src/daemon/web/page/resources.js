@@ -14,6 +14,7 @@ const HEALTH = {
   stopped: ["warning", "Stopped"],
   paused: ["warning", "Paused"],
   exposed: ["warning", "Running, no failover"],
+  unready: ["warning", "Running, standby not ready"],
   healthy: ["ok", "Running"],
 };
 const PROBES = { failing: ["critical", "fails"], pending: ["unknown", "is pending"], passing: ["ok", "passes"] };
@@ -21,7 +22,8 @@ const PROBES = { failing: ["critical", "fails"], pending: ["unknown", "is pendin
 function healthOf(resource) {
   if (resource.health !== "healthy") return resource.health in HEALTH ? resource.health : "unknown";
   if (resource.paused) return "paused";
-  return resource.no_takeover ? "exposed" : "healthy";
+  if (resource.no_takeover) return "exposed";
+  return resource.standbys.every(({ ready }) => ready) ? "healthy" : "unready";
 }
 
 function place(view, { runs_on, running_seconds, running_longer, health }) {
@@ -53,6 +55,10 @@ function replica({ node, state, in_sync, lag_bytes }) {
   return fact(state === "streaming" ? "ok" : "warning", `replica on ${node}: ${state}${in_sync ? ", in sync" : ""}${lag}`);
 }
 
+function standby({ ready, text }) {
+  return fact(ready ? "ok" : "warning", text);
+}
+
 function advice(view, resource) {
   const run = (verb) => command(`hastmonctl ${verb} ${quoted(resource.name)}`);
   const by = (what, order) => note(`${what} by ${order.by} on ${order.node} at ${clock(order.since_unix_seconds * 1000, view.unix_ms)}`);
@@ -71,7 +77,7 @@ function row(view, resource) {
     html("div", `name ${level}`, icon(level), html("div", "", html("h3", "", resource.name), html("div", "state", label))),
     field("Runs on", place(view, resource)),
     field("Would take over", takeover(view, resource)),
-    html("div", "details", parts, probes(resource), resource.replicas.map(replica), advice(view, resource)),
+    html("div", "details", parts, probes(resource), resource.replicas.map(replica), resource.standbys.map(standby), advice(view, resource)),
   );
 }
 

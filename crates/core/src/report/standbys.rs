@@ -1,0 +1,177 @@
+//! The one verdict on each standby: whether a failover to it would work, or else the causes and their remedies.
+//!
+//! Every node forms it from the facts that the nodes send each other, so all agree within a few heartbeats. No
+//! decision depends on it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::config::{Part, Program};
+use crate::readiness::{Cause, Readiness, Verdict, sanitize};
+use crate::reason::message::{Message, public};
+use crate::replication::{CopyState, Report};
+use crate::resource::Supervisor;
+use crate::resource::failover::outlook;
+use crate::time::Instant;
+use crate::types::Role;
+use crate::wire::detail::{StatusDetail, StatusProblem};
+
+/// More differing settings are only counted, because an alert shows one line.
+const MAX_NAMES: usize = 5;
+
+/// A node that is heard, as it describes itself.
+struct Node<'a> {
+    name: &'a str,
+    role: Role,
+    readiness: Readiness,
+    copy: Option<&'a Report>,
+}
+
+fn heard_nodes(now: Instant, supervisor: &Supervisor) -> Vec<Node<'_>> {
+    let (settings, peers) = (supervisor.settings(), supervisor.inbound());
+    let statuses = peers.peer_statuses(now, settings);
+    let nodes = settings.nodes.iter().map(String::as_str).filter_map(|name| {
+        if name == peers.me() {
+            let readiness = outlook::readiness(now, supervisor);
+            return Some(Node { name, role: supervisor.role(), readiness, copy: supervisor.copy_report() });
+        }
+        let is_silent = statuses.get(name).is_some_and(|status| status.silent_for.is_some());
+        let reply = supervisor.quorum()?.reply_of(name).filter(|_| !is_silent)?;
+        let copy = supervisor.shown_status(now, name).and_then(|status| status.report.as_ref());
+        Some(Node { name, role: reply.role, readiness: reply.readiness.clone(), copy })
+    });
+    nodes.collect()
+}
+
+/// The verdicts, in the configured order of the nodes. A node that does not monitor the others has none.
+pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
+    if supervisor.quorum().is_none() {
+        return Vec::new();
+    }
+    let (settings, nodes) = (supervisor.settings(), heard_nodes(now, supervisor));
+    let verdict = |name: &String| {
+        let causes = match nodes.iter().find(|node| node.name == name) {
+            None => {
+                // A witness is no other node's remote.
+                let mut remotes = settings.peer_names.iter().filter(|(address, _)| settings.remotes.contains(address));
+                let (address, _) = remotes.find(|(_, known)| known == name)?;
+                [(
+                    Cause::Unreachable,
+                    public!("it does not answer at {address}: start hastmon there, or repair the network"),
+                )]
+                .into()
+            }
+            Some(Node { role: Role::Primary | Role::Witness, .. }) => return None,
+            Some(node) => causes(supervisor, node, &nodes),
+        };
+        Some(Verdict { node: name.clone(), causes })
+    };
+    settings.nodes.iter().filter_map(verdict).collect()
+}
+
+/// The most specific cause comes first, because a headline shows only that one.
+fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(Cause, Message)> {
+    let resource = &supervisor.settings().name;
+    if node.role == Role::Init {
+        return [(Cause::Takeover, public!("its role is init: run hastmonctl role secondary {resource} there"))].into();
+    }
+    if supervisor.is_paused() {
+        return [(Cause::Takeover, public!("the resource is paused: run hastmonctl resume {resource}"))].into();
+    }
+    let mut causes = Vec::new();
+    if let Some(copy) = node.copy {
+        let mut copies = nodes.iter().filter_map(|other| Some((other.name, other.copy?)));
+        let primary = copies.find(|(name, other)| *name != node.name && other.state == CopyState::Writable);
+        causes.extend(closed_ports(node, nodes).map(|text| (Cause::Port, text)));
+        causes.extend(faults(copy, primary.is_some()));
+        let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
+        causes.extend(difference.map(|text| (Cause::Settings, text)));
+    }
+    if let Some(why) = &node.readiness.takeover {
+        causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} there")));
+    }
+    let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);
+    causes.extend(voters.filter_map(slow_disk).map(|text| (Cause::SlowVoter, text)));
+    causes
+}
+
+/// The failed connections to this standby's server, and from the standby to the primary's.
+fn closed_ports<'a>(standby: &'a Node<'_>, nodes: &'a [Node<'_>]) -> impl Iterator<Item = Message> {
+    let closed = |from: &Node<'_>, to: &str| {
+        let (_, why) = from.copy?.audit.unreached.iter().find(|(node, _)| node == to)?;
+        Some(public!(
+            "{} cannot reach the server on {to} at {why}: check the firewall, and the addresses that the server listens on",
+            from.name
+        ))
+    };
+    let primaries = nodes.iter().filter(|node| node.role == Role::Primary);
+    let outbound = primaries.filter_map(move |primary| closed(standby, primary.name));
+    outbound.chain(nodes.iter().filter_map(move |from| closed(from, standby.name)))
+}
+
+/// The faults that a standby's copy has by itself.
+fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Message)> {
+    let audit = &copy.audit;
+    let disk = copy.disk.filter(|fault| fault.is_failure()).map(|fault| public!("{fault}"));
+    let stream = (has_primary && copy.state != CopyState::Streaming && audit.replay.is_none()).then(|| {
+        let why = copy.detail.clone().map_or_else(|| "if this lasts, see the server's log".into(), Message::from);
+        public!("its copy does not replicate ({}): ", copy.state) + why
+    });
+    let error = audit.error.as_ref().map(|why| public!("a test session on its server fails: ") + sanitize(why));
+    let all = [
+        (Cause::Space, disk.or_else(|| audit.space.as_ref().map(Message::public))),
+        (Cause::Replay, audit.replay.as_ref().map(Message::public)),
+        (Cause::Replication, stream),
+        (Cause::Unknown, error),
+    ];
+    all.into_iter().filter_map(|(cause, text)| Some((cause, text?)))
+}
+
+fn difference(program: &Program, copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
+    let mut names = Vec::from_iter(copy.audit.differences(&theirs.audit));
+    // A load balancer can use a port for each node. Clients of a floating address cannot.
+    let has_address = matches!(program, Program::Parts(parts) if parts.iter().any(Part::is_address));
+    if has_address && copy.port.zip(theirs.port).is_some_and(|(here, there)| here != there) {
+        names.insert(0, "port");
+    }
+    let names = match names.split_at(names.len().min(MAX_NAMES)) {
+        ([], _) => return None,
+        (all, []) => public!("{}", all.join(", ")),
+        (first, rest) => public!("{} and {} more", first.join(", "), rest.len()),
+    };
+    Some(
+        public!("its server differs from that on {primary} in ")
+            + names
+            + ": configure both alike, and reload or restart the changed one",
+    )
+}
+
+fn slow_disk(node: &Node<'_>) -> Option<Message> {
+    node.readiness.has_slow_disk.then(|| {
+        public!(
+            "the disk of the state directory on {} is slow, which delays an election: repair or replace it",
+            node.name
+        )
+    })
+}
+
+/// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
+pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+    let mut texts = Vec::new();
+    for Verdict { node, causes } in &detail.standbys {
+        let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+        let has_failed =
+            copies.any(|copy| copy.node == *node && (copy.needs_operator || copy.state == Some(CopyState::Failed)));
+        let new = causes.iter().filter(|(cause, _)| match cause {
+            Cause::Unreachable | Cause::Takeover => false,
+            Cause::Replication => !has_failed,
+            _ => true,
+        });
+        texts.extend(new.map(|cause| Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe()));
+    }
+    for primary in heard_nodes(now, supervisor).iter().filter(|node| node.role == Role::Primary) {
+        let space = primary.copy.and_then(|copy| copy.audit.space.as_ref());
+        texts.extend(space.map(|space| public!("on {}: {space}", primary.name)).into_iter().chain(slow_disk(primary)));
+    }
+    texts.into_iter().map(|text| StatusProblem::new(false, text)).collect()
+}

@@ -1,0 +1,72 @@
+//! The optional fields of a server's audit in heartbeats, and of the verdicts on standbys in status replies.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use hastmon_replica::Audit;
+
+use super::nv::{Fields, List, nth};
+use crate::config::MAX_NODES;
+use crate::readiness::{Cause, Verdict, sanitize};
+
+pub(super) fn with_audit(mut list: List, audit: &Audit) -> List {
+    if !audit.settings.is_empty() {
+        let names: Vec<String> = audit.settings.keys().map(|name| sanitize(name)).collect();
+        let digests: Vec<u64> = audit.settings.values().copied().collect();
+        list = list
+            .with_u64("audit", audit.scheme)
+            .with_str("audit_names", &names.join("\n"))
+            .with_u64s("audit_digests", &digests);
+    }
+    for (at, (node, why)) in audit.unreached.iter().enumerate() {
+        list = list.with_str(&nth("audit_node", at), node).with_str(&nth("audit_port", at), why);
+    }
+    [("audit_space", &audit.space), ("audit_replay", &audit.replay), ("audit_error", &audit.error)]
+        .into_iter()
+        .fold(list, |list, (name, text)| {
+            list.with_some(text.as_ref(), |list, text| list.with_str(name, &sanitize(text)))
+        })
+}
+
+pub(super) fn audit(list: &List) -> Audit {
+    let text = |name: &str| list.str(name).map(sanitize);
+    let names = list.str("audit_names").unwrap_or_default().lines().map(sanitize).take(Audit::MAX_SETTINGS);
+    Audit {
+        scheme: list.u64("audit").unwrap_or_default(),
+        settings: names.zip(list.u64s("audit_digests").unwrap_or_default().iter().copied()).collect(),
+        unreached: (0..MAX_NODES)
+            .map_while(|at| text(&nth("audit_node", at)).zip(text(&nth("audit_port", at))))
+            .collect(),
+        space: text("audit_space"),
+        replay: text("audit_replay"),
+        error: text("audit_error"),
+    }
+}
+
+/// Appends the verdicts of resource number `i`.
+pub(super) fn with_verdicts(mut list: List, i: usize, verdicts: &[Verdict]) -> List {
+    for (j, verdict) in verdicts.iter().enumerate() {
+        list = list.with_str(&format!("verdict{i}.{j}"), &verdict.node);
+        for (k, (cause, text)) in verdict.causes.iter().enumerate() {
+            list = list
+                .with_str(&format!("cause{i}.{j}.{k}"), cause.into())
+                .with_message(&format!("unready{i}.{j}.{k}"), text);
+        }
+    }
+    list
+}
+
+pub(super) fn verdicts(fields: Fields<'_>, i: usize) -> Vec<Verdict> {
+    let verdict = |j| {
+        let cause = |k: u8| {
+            let cause = fields.str(&format!("cause{i}.{j}.{k}"))?.parse().unwrap_or(Cause::Unknown);
+            Some((cause, fields.message(&format!("unready{i}.{j}.{k}"))?))
+        };
+        Some(Verdict {
+            node: fields.str(&format!("verdict{i}.{j}"))?.into(),
+            causes: (0..u8::MAX).map_while(cause).collect(),
+        })
+    };
+    (0..MAX_NODES).map_while(verdict).collect()
+}

@@ -1,0 +1,141 @@
+//! Examines a running server for what would hurt its clients after a failover: its settings, access rules, free space
+//! and replay.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use super::connection::{Connection, Row};
+use super::files;
+use super::instance::Instance;
+use super::processes::Postmaster;
+use super::upkeep::HBA_MARK;
+use super::wal::parse_lsn;
+use crate::audit::{INTERVAL, QUERY_TIMEOUT, Sample, lack_of_space, listens_everywhere};
+
+/// A smaller backlog is not reported. The last received record can stay incomplete on an idle server.
+const MIN_BACKLOG: u64 = 1 << 20;
+
+/// The settings that do not have their default, without paths, logging, and what is sized for the host. The files
+/// supply the values that this session overrides, and the application's own settings. Categories are translated.
+const SETTINGS: &str = "SET lc_messages = 'C';
+    WITH files AS (SELECT DISTINCT ON (1) lower(name) AS key, setting AS written
+        FROM pg_file_settings WHERE applied ORDER BY 1, seqno DESC),
+    merged AS (SELECT *, CASE WHEN source IN ('configuration file', 'command line') THEN setting
+            WHEN source IS NULL OR source NOT IN ('default', 'override') THEN written END AS value
+        FROM (SELECT lower(name) AS key, * FROM pg_settings) loaded FULL JOIN files USING (key))
+    SELECT key, CASE WHEN key ~ '_command$' THEN 'set' ELSE value END, source = 'command line', sourcefile FROM merged
+    WHERE value <> coalesce(boot_val, '') AND value <> '(disabled)' AND coalesce(unit, '') !~ 'B$'
+        AND coalesce(category, '')
+            !~ 'File Loc|Resource Usage|Logging|Statistics|Cost|Checkpoints|Recovery|Standby Servers|[Vv]acuum'
+        AND key !~ '^(hastmon[.]|unix_socket_)|_(file|dir|path|keyfile)(?<!search_path)$'
+        AND key NOT IN ('port', 'cluster_name', 'lc_messages', 'synchronous_standby_names', 'synchronized_standby_slots')";
+
+const STATE: &str = "SELECT current_setting('listen_addresses'), current_setting('ident_file'),
+    current_setting('hastmon.may_differ', true), pg_size_bytes(current_setting('max_wal_size')),
+    current_setting('recovery_min_apply_delay'), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
+    CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END";
+
+/// `hosts` are those of all data nodes. `received_before` is from the previous sample.
+pub(super) fn sample(instance: &Instance, hosts: &[String], received_before: u64) -> Result<Sample, String> {
+    let postmaster = Postmaster::find(instance).ok_or("the server does not run")?;
+    let mut connection = Connection::open(instance, &postmaster)?.with_timeout(QUERY_TIMEOUT);
+    let [listen, ident_file, exempt, max_wal, delay, received, replayed, is_paused] = connection.row(STATE)?;
+    let mut settings = BTreeMap::new();
+    for [name, value, is_forced, file] in connection.query(SETTINGS)?.into_iter().flat_map(<[String; 4]>::try_from) {
+        let is_managed = is_forced == "t" || Path::new(&file).starts_with(&instance.side);
+        settings.insert(name, (!is_managed).then_some(value));
+    }
+    settings.insert("pg_hba.conf".into(), Some(access_rules(read_rules(&mut connection)?, hosts)));
+    settings.insert("pg_ident.conf".into(), Some(without_comments(&files::text(Path::new(&ident_file)))));
+    settings.insert("listen_addresses".into(), Some(listens_everywhere(&listen)));
+    settings.extend(exempt.split([',', ' ']).filter(|name| !name.is_empty()).map(|name| (name.to_lowercase(), None)));
+
+    let [received, replayed] = [received, replayed].map(|lsn| parse_lsn(&lsn).unwrap_or_default());
+    let replay = match is_paused.as_str() {
+        "t" => Some("its replay is paused: run SELECT pg_wal_replay_resume() there".to_owned()),
+        "f" if delay != "0" => Some(format!("its replay is delayed by {delay}: remove recovery_min_apply_delay there")),
+        "f" => backlog(received_before, received, replayed),
+        _ => None,
+    };
+    let space = space(instance, max_wal.parse().unwrap_or_default());
+    Ok(Sample { scheme: "1".to_owned(), settings, space, replay, received })
+}
+
+/// The administrator's rules as they are in the files. A promotion includes a reload, so the files decide.
+fn read_rules(connection: &mut Connection) -> Result<Vec<Row>, String> {
+    let [path] = connection.row("SHOW hba_file")?;
+    let text = files::text(Path::new(&path));
+    let managed = (1..).zip(text.lines()).filter(|(_, line)| is_managed(line));
+    let numbers: Vec<String> = managed.map(|(number, _): (u32, _)| number.to_string()).collect();
+    // PostgreSQL 16 has added included files, and the column that names them.
+    let rules = connection.query(&format!(
+        "SELECT type, database, user_name, address, netmask, auth_method, options, error IS NULL
+         FROM pg_hba_file_rules rules
+         WHERE line_number <> ALL ('{{{}}}') OR to_jsonb(rules) ->> 'file_name' <> current_setting('hba_file')",
+        numbers.join(",")
+    ))?;
+    if files::text(Path::new(&path)) == text { Ok(rules) } else { Err(format!("{path} keeps changing")) }
+}
+
+fn is_managed(line: &str) -> bool {
+    line.trim_end().ends_with(HBA_MARK)
+}
+
+/// The rules in their order. Each node may admit the others by their addresses, so those count as one.
+fn access_rules(mut rules: Vec<Row>, hosts: &[String]) -> String {
+    rules.iter_mut().flat_map(|rule| rule.get_mut(3)).filter(|address| hosts.contains(address)).for_each(String::clear);
+    rules.dedup();
+    rules.concat().join("\0")
+}
+
+fn without_comments(text: &str) -> String {
+    let words = text
+        .lines()
+        .filter(|line| !is_managed(line))
+        .flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// A backlog counts if replay has not reached what had been received one round earlier.
+fn backlog(received_before: u64, received: u64, replayed: u64) -> Option<String> {
+    (received_before.min(received).saturating_sub(replayed) >= MIN_BACKLOG).then(|| {
+        format!(
+            "its replay is over {} s behind, with {} MB of WAL received but not replayed: look for long queries or a \
+             slow disk there",
+            INTERVAL.as_secs(),
+            (received - replayed) >> 20
+        )
+    })
+}
+
+fn space(instance: &Instance, wanted: u64) -> Option<String> {
+    let tablespaces = fs::read_dir(instance.data.join("pg_tblspc")).into_iter().flatten().flatten();
+    [("its data", instance.data.clone()), ("its WAL", instance.data.join("pg_wal"))]
+        .into_iter()
+        .chain(tablespaces.map(|entry| ("a tablespace", entry.path())))
+        .find_map(|(what, path)| lack_of_space(what, &path, wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_backlog_counts() {
+        let of = |before: u64, received: u64, replayed: u64| backlog(before << 20, received << 20, replayed << 20);
+        assert_eq!([of(0, 900, 10), of(100, 900, 100), of(900, 100, 100)], [None, None, None]);
+        assert!(of(100, 900, 50).unwrap().contains("850 MB"));
+    }
+
+    #[test]
+    fn rules_differ_by_order_and_not_by_the_peer_that_they_admit() {
+        let of = |addresses: &[&str]| {
+            let rules = addresses.iter().map(|address| ["host", "all", "all", address].map(String::from).into());
+            access_rules(rules.collect(), &["a".into(), "b".into()])
+        };
+        assert_eq!(of(&["a", "x"]), of(&["b", "a", "x"]));
+        assert_ne!(of(&["x", "y"]), of(&["y", "x"]));
+        assert_eq!(without_comments("# maps\nmap  root\tapp # old\n"), "map root app");
+    }
+}
