@@ -104,6 +104,8 @@ pub struct CopyDetail {
     pub detail: Option<String>,
     /// Whether the in-sync set allows this copy to be promoted. With `replication async`: it is within `max_lag`.
     pub is_in_sync: bool,
+    /// The configuration keeps the copy out of the in-sync set.
+    pub is_replica_only: bool,
     /// How many bytes the copy is behind the primary.
     pub lag: Option<u64>,
     /// For a copy that is not in sync: for how long it has been missing writes, if that is known.

@@ -143,6 +143,10 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
         Name::Postgresql | Name::Redis | Name::Check | Name::Require => return None,
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
+        Name::ReplicaOnly => {
+            let nodes = resource.replication.as_ref()?.replica_only.iter();
+            nodes.map(|node| quote(node).into_owned()).reduce(|all, node| all + " " + &node)?
+        }
         Name::MaxLag => {
             format_size(resource.replication.as_ref().filter(|it| it.mode == ReplicationMode::Async)?.max_lag)
         }

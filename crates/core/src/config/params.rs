@@ -211,6 +211,7 @@ parameters![
     (Redis, "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
+    (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),
     (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),
     (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),

@@ -330,7 +330,7 @@ pub(super) enum Problem<'a> {
     PostgresqlNeedsSecret,
     #[error("`postgresql` has no option `{}`", clip(.0))]
     #[strum(
-        message = "the options are bin, config, user, port, waldir, sslmode and sslrootcert; server settings belong in postgresql.conf"
+        message = "the options are bin, config, user, port, waldir, clone, sslmode and sslrootcert; server settings belong in postgresql.conf"
     )]
     UnknownPostgresqlOption(&'a str),
     #[error("`{name}` must be {expected}")]
@@ -338,6 +338,12 @@ pub(super) enum Problem<'a> {
     #[error("this part is missing for node `{}`", clip(.node))]
     #[strum(message = "write it in the resource itself, and repeat it in `on NODE` only where it differs")]
     NoDatabaseOn { node: &'a str },
+    #[error("`{}` is not a data node of this resource", clip(.0))]
+    #[strum(message = "write the name as in its `node` line")]
+    NotADataNode(&'a str),
+    #[error("this leaves too few nodes for the in-sync copies")]
+    #[strum(message = "leave out at least one data node, or two with `replication strict`")]
+    TooManyReplicaOnly,
 
     // Probes. A URL may hold credentials, so no message quotes one.
     #[error("this line has options but no probe")]

@@ -469,6 +469,7 @@ fn check_postgresql_option(word: &str) -> Result<(), Problem<'_>> {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
     let (is_valid, expected) = match name {
         "bin" | "config" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
+        "clone" => (value.contains("PGDATA"), "a command in quotes that writes a backup to $PGDATA"),
         "user" => (!matches!(value, "" | "root"), "a user other than root"),
         "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),
         "sslmode" => (

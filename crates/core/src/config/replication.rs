@@ -14,6 +14,9 @@ pub struct Replication {
     pub max_lag: u64,
     /// The nodes that are not witnesses, in the order of the file.
     pub data_nodes: Vec<String>,
+    /// The data nodes that never join the in-sync set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replica_only: Vec<String>,
 }
 
 /// When the primary acknowledges a write.
@@ -44,6 +47,11 @@ impl super::Resource {
     pub(crate) fn is_synchronous(&self) -> bool {
         let mode = self.replication.as_ref().map(|replication| replication.mode);
         matches!(mode, Some(ReplicationMode::Sync | ReplicationMode::Strict))
+    }
+
+    /// Whether no write waits for the copy on `node`, and only an operator promotes it.
+    pub fn is_replica_only(&self, node: &str) -> bool {
+        self.replication.iter().flat_map(|replication| &replication.replica_only).any(|name| name == node)
     }
 
     /// The nodes that have a copy of the data.

@@ -30,7 +30,12 @@ fn all_nodes_agree_on_replication_and_it_survives_rewriting() {
             let found = resource(lines, node);
             assert_eq!(
                 found.replication,
-                Some(Replication { mode, max_lag, data_nodes: ["a".into(), "b".into()].into() })
+                Some(Replication {
+                    mode,
+                    max_lag,
+                    data_nodes: ["a".into(), "b".into()].into(),
+                    replica_only: [].into()
+                })
             );
             assert!(found.exec.replicated_part().is_some());
             assert_eq!(Program::from_lines(&found.exec.lines().unwrap()).as_ref(), Some(&found.exec));

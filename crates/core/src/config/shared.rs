@@ -93,6 +93,8 @@ impl SharedSettings {
             data_nodes.sort_unstable();
             pairs.push(("replication".to_owned(), replication.mode.as_str().to_owned()));
             pairs.push(("data nodes".to_owned(), shorten(data_nodes.join(" "))));
+            data_nodes.retain(|node| resource.is_replica_only(node));
+            pairs.extend((!data_nodes.is_empty()).then(|| ("replica_only".to_owned(), shorten(data_nodes.join(" ")))));
             pairs.extend(dump::value(resource, Name::MaxLag).map(|lag| ("max_lag".to_owned(), lag)));
         }
         Self::new(pairs)

@@ -37,6 +37,7 @@ impl CopyDetail {
             (true, _) if self.state == Some(CopyState::Writable) => "",
             (true, true) => ", in sync",
             (true, false) => ", within max_lag",
+            (false, _) if self.is_replica_only => ", replica only",
             (false, true) => ", NOT in sync",
             (false, false) => ", NOT within max_lag",
         };
@@ -65,6 +66,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             state: report.map(|report| report.state),
             detail: report.and_then(|report| report.detail.clone()),
             is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
+            is_replica_only: supervisor.settings().is_replica_only(node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             disk: report.and_then(|report| report.disk),
@@ -133,6 +135,15 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
     let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).filter_map(|copy| {
         Some(StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + copy.detail.clone()?))
     });
+    let is_idle = |copy: &&CopyDetail| {
+        copy.is_replica_only
+            && detail.runs_on.is_some()
+            && matches!(copy.state, Some(CopyState::Empty | CopyState::Down | CopyState::Standby | CopyState::Diverged))
+    };
+    let idle = copies
+        .iter()
+        .filter(is_idle)
+        .map(|copy| StatusProblem::new(false, public!("the replica on {} is not streaming", copy.node)));
     let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
     let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
     let summary = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
@@ -152,6 +163,7 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
     unwritable
         .chain(failed)
         .chain(degraded)
+        .chain(idle)
         .chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text))))
         .collect()
 }
@@ -165,7 +177,7 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
-    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync) {
+    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only) {
         let since =
             missing_for.map(|span| format!(" made since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
         sentences.push(format!("{node} is missing writes{}, so it may not take over.", since.unwrap_or_default()));

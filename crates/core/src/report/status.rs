@@ -448,7 +448,11 @@ fn redundancy_problems(
     };
     // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
     let is_complete = detail.reachable.is_some_and(|reachable| reachable >= detail.voters);
-    if is_complete && detail.takeover_time.is_none() && detail.pause.is_none() {
+    if is_complete
+        && !supervisor.settings().is_replica_only(&detail.node)
+        && detail.takeover_time.is_none()
+        && detail.pause.is_none()
+    {
         detail.takeover_outlook.iter().filter(|_| is_new(obstacle)).for_each(|standby| add(false, standby.clone()));
     }
     // During a pause, the votes are pinned on purpose.

@@ -194,6 +194,7 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
         let name = |field: &str| format!("copy_{field}{i}.{j}");
         with_kept(list, &name("kept"), &copy.kept)
             .with_str(&name("on"), &copy.node)
+            .with_flag(&name("replica_only"), copy.is_replica_only)
             .with_flag(&name("refused"), copy.needs_operator)
             .with_flag(&name("in_sync"), copy.is_in_sync)
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
@@ -212,6 +213,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             state: fields.str(&name("state")).and_then(CopyState::from_name),
             detail: fields.str(&name("detail")).map(ToOwned::to_owned),
             is_in_sync: fields.flag(&name("in_sync")),
+            is_replica_only: fields.flag(&name("replica_only")),
             needs_operator: fields.flag(&name("refused")),
             kept: kept(fields, &name("kept")),
             disk: fields.str(&name("disk")).and_then(DiskFault::from_name),

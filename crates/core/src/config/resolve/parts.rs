@@ -65,7 +65,10 @@ pub(super) fn replication(file: &Section, section: &Section) -> Option<Replicati
         None => written?,
     };
     let max_lag = layers.get(Name::MaxLag, Value::try_as_size).filter(|_| mode == ReplicationMode::Async);
-    Some(Replication { mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes: data_nodes(file, section) })
+    let (data_nodes, named) =
+        (data_nodes(file, section), layers.get(Name::ReplicaOnly, Value::try_as_names).unwrap_or_default());
+    let replica_only = data_nodes.iter().filter(|node| named.iter().any(|(name, _)| name == *node)).cloned().collect();
+    Some(Replication { mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes, replica_only })
 }
 
 /// The `on` section of a node. Either side may use the full name while the other uses the short one.
@@ -88,11 +91,26 @@ pub(super) fn data_nodes(file: &Section, section: &Section) -> Vec<String> {
     nodes.into_iter().filter(has_data).map(str::to_owned).collect()
 }
 
+fn check_replica_only(file: &Section, section: &Section, problems: &mut Problems) {
+    let Some(setting) = section.setting(Name::ReplicaOnly) else { return };
+    let (Some(Value::Names(names)), Some(found)) = (&setting.value, replication(file, section)) else {
+        let why = "it applies only to a resource that replicates";
+        return problems.report(setting.span.clone(), &Problem::NoEffect { word: "replica_only", why });
+    };
+    for (name, span) in names.iter().filter(|(name, _)| !found.data_nodes.contains(name)) {
+        problems.report(span.clone(), &Problem::NotADataNode(name));
+    }
+    if found.data_nodes.len() <= found.replica_only.len() + usize::from(found.mode == ReplicationMode::Strict) {
+        problems.report(setting.span.clone(), &Problem::TooManyReplicaOnly);
+    }
+}
+
 /// Reports replication settings that contradict each other or the parts.
 pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) {
     if section.with_nodes().any(|section| section.damaged) {
         return;
     }
+    check_replica_only(file, section, problems);
     let written = section.setting(Name::Replication);
     let mode = replication(file, section).map(|replication| replication.mode);
     if let Some(lag) = section.setting(Name::MaxLag).filter(|_| mode != Some(ReplicationMode::Async)) {

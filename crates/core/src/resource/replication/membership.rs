@@ -162,7 +162,8 @@ impl Replicas {
     pub(super) fn streaming_copy(&self, facts: &Facts<'_>, node: &str, floor: u64) -> Option<Member> {
         let status = self.recent_status(facts, node)?;
         let follows = status.state() == Some(CopyState::Streaming) && status.position()?.offset >= floor;
-        Some(Member { node: node.into(), copy: status.copy()? }).filter(|_| follows && !status.wants_rebuild)
+        Some(Member { node: node.into(), copy: status.copy()? })
+            .filter(|_| follows && !status.wants_rebuild && !facts.settings.is_replica_only(node))
     }
 
     /// Whether a member is gone, or has to be rebuilt.
@@ -176,7 +177,9 @@ impl Replicas {
                 || status.copy().is_some_and(|copy| copy != member.copy)
                 || matches!(status.state(), Some(CopyState::Diverged | CopyState::Empty))
         });
-        has_changed || facts.settings.data_nodes().all(|node| node != member.node)
+        has_changed
+            || facts.settings.is_replica_only(&member.node)
+            || facts.settings.data_nodes().all(|node| node != member.node)
     }
 
     /// The last offset that a member's daemon has reported, however long ago.

@@ -68,6 +68,13 @@ impl Replicas {
         let is_running = facts.holds_lease && report.state == CopyState::Writable;
         let set = match facts.in_sync.newest() {
             _ if facts.runs_by_force => return Ok(()),
+            // A forced promotion makes such a copy the only member, and it must then be able to start again.
+            set if facts.settings.is_replica_only(facts.me)
+                && !is_running
+                && set.is_none_or(|set| set.members.iter().any(|member| member.node != facts.me)) =>
+            {
+                return Err(Obstacle::Unfit("it is listed in replica_only, and is promoted only with --force".into()));
+            }
             _ if self.has_retired_set(facts) && !is_running => {
                 return self.check_return(facts).map_err(Obstacle::Unfit);
             }
@@ -228,7 +235,12 @@ impl Replicas {
         for node in facts.settings.data_nodes().filter(|node| *node != me) {
             let status = self.recent_status(facts, node).ok_or_else(|| unexamined(node))?;
             let report = status.report.as_ref().ok_or_else(|| unexamined(node))?;
-            if report.state != CopyState::Empty && !status.wants_rebuild {
+            // With delayed replay, the end of a log is unknown for hours. The gate still protects that copy.
+            let is_delayed = facts.settings.is_replica_only(node)
+                && report.state == CopyState::Preparing
+                && report.ancestry.origin != Origin::OutsidePrimary
+                && report.port.is_some();
+            if report.state != CopyState::Empty && !status.wants_rebuild && !is_delayed {
                 check_contains((me, own), (node, report), accepts_loss, &facts.settings.name)?;
             }
         }
