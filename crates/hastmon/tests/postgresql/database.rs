@@ -141,6 +141,13 @@ impl Database {
         self.directory.path().join(node).join(name)
     }
 
+    /// The node's own configuration file if a test has written one, or else the common one.
+    fn config(&self, node: &str) -> PathBuf {
+        Some(self.path(node, "hastmon.conf"))
+            .filter(|own| own.exists())
+            .unwrap_or_else(|| self.path("", "hastmon.conf"))
+    }
+
     /// Runs a script in a node's directory.
     #[track_caller]
     pub(crate) fn shell(&self, node: &str, script: &str) {
@@ -151,9 +158,14 @@ impl Database {
 
     pub(crate) fn start_daemon(&self, node: &str) {
         let log = File::options().append(true).create(true).open(self.path(node, "log")).unwrap();
-        let script = "mount --bind run /run && exec \"$1/hastmon\" -F -n $0 -c \"$1/hastmon.conf\" -P \"$PWD/run/pid\" -s \"$PWD/state\"";
+        let script =
+            "mount --bind run /run && exec \"$1/hastmon\" -F -n $0 -c \"$2\" -P \"$PWD/run/pid\" -s \"$PWD/state\"";
         let mut command = self.hosts.command(node, "sh");
-        command.args(["-c", script, node]).arg(self.directory.path()).current_dir(self.path(node, ""));
+        command
+            .args(["-c", script, node])
+            .arg(self.directory.path())
+            .arg(self.config(node))
+            .current_dir(self.path(node, ""));
         let mut daemon = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         std::thread::spawn(move || daemon.wait());
     }
@@ -165,7 +177,7 @@ impl Database {
 
     pub(crate) fn ctl(&self, node: &str, args: &[&str]) -> Output {
         let mut command = Command::new(self.path("", "hastmonctl"));
-        run(command.arg("-c").arg(self.path("", "hastmon.conf")).args(["-n", node]).args(args))
+        run(command.arg("-c").arg(self.config(node)).args(["-n", node]).args(args))
     }
 
     /// Kills all processes of a host, without a packet that tells its peers. Unsynced data is not lost.

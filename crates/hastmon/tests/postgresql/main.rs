@@ -29,6 +29,7 @@ mod database;
 mod disks;
 mod faults;
 mod haproxy;
+mod mistakes;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;
