@@ -220,7 +220,10 @@ impl Shell {
         let (starter, is_locked) = (Rc::clone(&self.starter), self.apply.lock.is_held(clock::now()));
         tokio::task::spawn_local(async move {
             // New sockets are closed again at once.
-            match read.await.map(|(config, _, (report, in_use))| (config, Report { generation, ..report }, in_use)) {
+            match read
+                .await
+                .map(|(config, _, (report, in_use))| (config, Report { generation, lineage, ..report }, in_use))
+            {
                 Ok((config, mut report, in_use)) => {
                     match in_use.try_probes(&starter, &config).await {
                         Err(why) if is_apply => return answer(reply, Err(why)),
