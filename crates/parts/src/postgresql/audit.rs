@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use super::access::HBA_MARK;
 use super::connection::{Connection, Row};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
-use super::upkeep::HBA_MARK;
 use super::wal::parse_lsn;
 use crate::audit::{INTERVAL, QUERY_TIMEOUT, Sample, lack_of_space, listens_everywhere};
 

@@ -12,7 +12,7 @@ use super::control::{self, Control};
 use super::instance::{Instance, OLDEST_MAJOR, output};
 use super::processes::{Phase, Postmaster};
 use super::subscriptions::Subscription;
-use super::{files, unlogged};
+use super::{debian, files, permissions, settings, slots, unlogged};
 
 /// The programs that are needed beside `postgres`.
 const TOOLS: [&str; 4] = ["psql", "pg_basebackup", "pg_rewind", "pg_controldata"];
@@ -87,14 +87,46 @@ pub(super) fn all(instance: &Instance) -> Result<(), String> {
     {
         return Err(format!("the data is of PostgreSQL {data}, but the programs are of {programs}: set bin=DIRECTORY"));
     }
-    for (setting, value) in UNUSABLE {
-        if instance.configured(setting)? == value {
-            return Err(format!(
-                "{setting} = '{value}' prevents replication: remove it from the server's configuration"
-            ));
+    replicable(instance)?;
+    if let Some(postmaster) = Postmaster::find(instance).filter(|found| found.is_foreign && instance.is_new()) {
+        let next = instance.configured("port")?;
+        if let Some(port) = postmaster.port.filter(|port| instance.option("port").is_none() && port.to_string() != next)
+        {
+            return Err(format!("the server listens on port {port}, but its files say {next}: set port={port}"));
         }
+        permissions::check(instance, automatic_start(instance))?;
     }
     unsafe_overrides(instance).map(drop)
+}
+
+/// Fails if the settings, or those of the last run, prevent replication.
+pub(super) fn replicable(instance: &Instance) -> Result<(), String> {
+    if control::has_minimal_wal(instance) {
+        return Err(
+            "the server's last start had wal_level = minimal, which prevents replication: remove wal_level and \
+                    max_wal_senders from its configuration, and restart it once yourself"
+                .to_owned(),
+        );
+    }
+    UNUSABLE.iter().try_for_each(|(setting, _)| usable(setting, &instance.configured(setting)?))
+}
+
+fn usable(setting: &str, value: &str) -> Result<(), String> {
+    if UNUSABLE.contains(&(setting, &value.to_lowercase())) {
+        return Err(format!("{setting} = '{value}' prevents replication: remove it from the server's configuration"));
+    }
+    Ok(())
+}
+
+/// Fails if a `pg_setting` or `pg_hba` line cannot take effect.
+pub(super) fn cluster_settings(instance: &Instance) -> Result<(), String> {
+    settings::validate(instance)?;
+    instance.settings().try_for_each(|(setting, value)| usable(setting, value))?;
+    let needs_tls = instance.access_rules().any(|rule| rule.starts_with("hostssl "));
+    if needs_tls && instance.configured("ssl").is_ok_and(|ssl| ssl == "off") {
+        return Err("pg_hba hostssl admits nobody while the server has ssl = off: turn that on, or use host".to_owned());
+    }
+    settings::check_overrides(instance)
 }
 
 /// Risks that do not prevent the server from working.
@@ -116,6 +148,12 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     for owner in unsafe_overrides(instance).unwrap_or_default() {
         found.push(format!("a failover can lose commits of {owner}, which lowers synchronous_commit"));
     }
+    if !instance.is_new() || Postmaster::find(instance).is_none() {
+        found.extend(permissions::check(instance, automatic_start(instance)).err());
+    }
+    let [all, without_wait] =
+        [slots::names, slots::names_without_wait].map(|query| ask(instance, query).unwrap_or_default());
+    found.extend(slots::warnings(instance, &all, &without_wait));
     if unlogged::may_have_rows(instance) {
         found.push(
             "unlogged tables are emptied by every restart, switchover and failover, and hastmon takes such a \
@@ -166,6 +204,11 @@ pub(super) fn changes(instance: &Instance) -> Vec<String> {
 pub(super) fn automatic_start(instance: &Instance) -> Option<PathBuf> {
     let is_off = |line: &str| matches!(line.split('#').next().map(str::trim), Some("manual" | "disabled"));
     Some(instance.debian_directory()?.join("start.conf")).filter(|path| !files::text(path).lines().any(is_off))
+}
+
+/// Keeps Debian from starting the server at boot.
+pub(super) fn end_automatic_start(instance: &Instance) -> Result<(), String> {
+    automatic_start(instance).map_or(Ok(()), |path| files::replace_with_backup(&path, debian::MANUAL_START).map(drop))
 }
 
 fn has_data(instance: &Instance) -> bool {

@@ -24,6 +24,7 @@ pub(super) struct Comparison {
     pub(super) need: Option<Need>,
     pub(super) relation: Relation,
     /// The primary has finished a checkpoint on its timeline. Before that, `pg_rewind` succeeds and does nothing.
+    /// It also needs an ordinary connection.
     pub(super) can_rewind: bool,
     pub(super) torn_record: Option<TornRecord>,
     pub(super) database: String,
@@ -48,7 +49,9 @@ pub(super) fn compare(
     local: Option<End>,
 ) -> Result<Comparison, String> {
     let sql = format!(
-        "SELECT system_identifier, timeline_id, file, pg_current_wal_flush_lsn(), bytes_per_wal_segment,
+        "SELECT system_identifier,
+            CASE WHEN pg_backend_pid() NOT IN (SELECT pid FROM pg_stat_replication) THEN timeline_id END,
+            file, pg_current_wal_flush_lsn(), bytes_per_wal_segment,
             encode(pg_read_binary_file('pg_wal/' || left(file, 8) || '.history', 0, 500000, true), 'escape'),
             (SELECT string_agg(pg_tablespace_location(oid), chr(10)) FROM pg_tablespace),
             current_setting('server_version_num')
@@ -140,11 +143,14 @@ pub(super) fn database_bytes(instance: &Instance, primary: &Upstream) -> Option<
 }
 
 /// Runs a query on the primary. psql does that with the same TLS and authentication as the server's own connection.
-fn ask(instance: &Instance, primary: &Upstream, sql: &str) -> Result<String, String> {
-    let mut psql = instance.tool("psql")?;
-    psql.env("PGOPTIONS", "-c search_path=pg_catalog");
-    psql.args(["-XAtw", "-F", SEPARATOR, "-d", &conninfo(instance, primary), "-c", sql]);
-    output(&mut psql).map_err(|why| {
+pub(super) fn ask(instance: &Instance, primary: &Upstream, sql: &str) -> Result<String, String> {
+    let run = |more: &str| {
+        let mut psql = instance.tool("psql")?;
+        psql.env("PGOPTIONS", "-c search_path=pg_catalog");
+        output(psql.args(["-XAtw", "-F", SEPARATOR, "-d", &(conninfo(instance, primary) + more), "-c", sql]))
+    };
+    // A WAL sender also answers queries when all ordinary connections are in use.
+    run("").or_else(|why| run(" replication=database").or(Err(why))).map_err(|why| {
         format!("cannot query the server on {}: {}", primary.member.node, why.trim_start_matches("psql: error: "))
     })
 }

@@ -12,6 +12,7 @@ use postgres_protocol::message::frontend;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::instance::Instance;
+use super::password::Password;
 use super::processes::Postmaster;
 use crate::program::{last_lines, now};
 
@@ -19,8 +20,7 @@ use crate::program::{last_lines, now};
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Makes the session independent of the administrator's defaults, and keeps its queries out of the server's log.
-const SESSION: [(&str, &str); 10] = [
-    ("database", "postgres"),
+const SESSION: [(&str, &str); 9] = [
     ("application_name", "hastmon"),
     ("search_path", "pg_catalog"),
     ("synchronous_commit", "local"),
@@ -31,6 +31,12 @@ const SESSION: [(&str, &str); 10] = [
     ("log_min_duration_statement", "-1"),
     ("log_replication_commands", "off"),
 ];
+
+/// The SQLSTATE of a server without a free connection, and the class of a refused login.
+const TOO_MANY_CONNECTIONS: &str = "53300";
+const NOT_AUTHORIZED: &str = "28";
+/// The SQLSTATE of a role that may not make the settings of [`SESSION`].
+const NOT_PRIVILEGED: &str = "42501";
 
 /// The values of one row. NULL is an empty string.
 pub(super) type Row = Vec<String>;
@@ -71,9 +77,11 @@ impl From<QueryError> for String {
 pub(super) struct Connection {
     stream: UnixStream,
     input: BytesMut,
-    user: String,
-    /// The database in the line that is advised for `pg_hba.conf`.
-    hba_database: &'static str,
+    password: Password,
+    /// The login as a WAL sender, for when all ordinary connections are in use. Those have a limit of their own.
+    fallback: Option<(Postmaster, BytesMut)>,
+    /// The server has refused the role or its password.
+    pub(super) is_denied: bool,
     /// The server has not finished the login or the last query.
     is_busy: bool,
     timeout: Duration,
@@ -84,29 +92,38 @@ pub(super) struct Connection {
 impl Connection {
     /// Begins to log in.
     pub(super) fn open(instance: &Instance, postmaster: &Postmaster) -> Result<Self, QueryError> {
-        Self::open_with(instance, postmaster, None)
+        Self::open_with(instance, postmaster, "postgres", false)
     }
 
     /// Like [`open`](Self::open), for a session that also accepts replication commands.
     pub(super) fn open_replication(instance: &Instance, postmaster: &Postmaster) -> Result<Self, QueryError> {
-        Self::open_with(instance, postmaster, Some(("replication", "database")))
+        Self::open_with(instance, postmaster, "postgres", true)
     }
 
-    /// Like [`open`](Self::open), for another database. The server uses the last value of a repeated parameter.
+    /// Like [`open`](Self::open), for another database.
     pub(super) fn open_database(instance: &Instance, postmaster: &Postmaster, name: &str) -> Result<Self, QueryError> {
-        let connection = Self::open_with(instance, postmaster, Some(("database", name)))?;
-        Ok(Self { hba_database: "all", ..connection })
+        Self::open_with(instance, postmaster, name, false)
     }
 
-    fn open_with(instance: &Instance, postmaster: &Postmaster, more: Option<(&str, &str)>) -> Result<Self, QueryError> {
-        let (mut stream, mut message, user) = (dial(postmaster)?, BytesMut::new(), instance.account.name.clone());
-        frontend::startup_message([("user", user.as_str())].into_iter().chain(SESSION).chain(more), &mut message)?;
-        stream.write_all(&message)?;
+    fn open_with(
+        instance: &Instance,
+        postmaster: &Postmaster,
+        database: &str,
+        is_sender: bool,
+    ) -> Result<Self, QueryError> {
+        let login = |is_sender| {
+            let (mut message, mode) = (BytesMut::new(), if is_sender { "database" } else { "false" });
+            let own = [("user", instance.superuser()), ("database", database), ("replication", mode)];
+            frontend::startup_message(own.into_iter().chain(SESSION), &mut message).map(|()| message)
+        };
+        let mut stream = dial(postmaster)?;
+        stream.write_all(&login(is_sender)?)?;
         Ok(Self {
             stream,
             input: BytesMut::new(),
-            user,
-            hba_database: "postgres",
+            password: Password::new(instance, postmaster, database),
+            fallback: if is_sender { None } else { Some((postmaster.clone(), login(true)?)) },
+            is_denied: false,
             is_busy: true,
             timeout: QUERY_TIMEOUT,
             backend: 0,
@@ -158,22 +175,37 @@ impl Connection {
         while self.is_busy {
             match Message::parse(&mut self.input)? {
                 None => self.receive(until)?,
-                Some(Message::ReadyForQuery(_)) => self.is_busy = false,
+                Some(Message::ReadyForQuery(_)) => (self.is_busy, self.fallback) = (false, None),
                 Some(Message::DataRow(row)) => rows.push(values(&row)?),
                 Some(Message::BackendKeyData(key)) => self.backend = key.process_id(),
-                Some(Message::ErrorResponse(error)) => return Err(error_text(&error)?.into()),
-                Some(
-                    Message::AuthenticationSasl(_)
-                    | Message::AuthenticationMd5Password(_)
-                    | Message::AuthenticationCleartextPassword,
-                ) => {
-                    let line = format!("local {} {} peer", self.hba_database, self.user);
-                    return Err(format!("the server asks for a password: put `{line}` first in pg_hba.conf").into());
-                }
-                Some(_) => {}
+                Some(Message::ErrorResponse(error)) => self.on_error(&error)?,
+                Some(other) => match self.password.reply(&other) {
+                    Ok(reply) => self.stream.write_all(&reply)?,
+                    Err(why) => return Err(self.deny(&why.to_string())),
+                },
             }
         }
         Ok(rows)
+    }
+
+    fn on_error(&mut self, error: &ErrorResponseBody) -> Result<(), QueryError> {
+        let (code, text) = (error_field(error, b'C')?, error_field(error, b'M')?);
+        match self.fallback.take() {
+            Some((postmaster, login)) if code == TOO_MANY_CONNECTIONS => {
+                (self.stream, self.input) = (dial(&postmaster)?, BytesMut::new());
+                Ok(self.stream.write_all(&login)?)
+            }
+            _ if code.starts_with(NOT_AUTHORIZED) => Err(self.deny(&text)),
+            _ if self.backend == 0 && code == NOT_PRIVILEGED => {
+                Err(format!("hastmon's role is no superuser ({text}): set superuser=NAME").into())
+            }
+            _ => Err(format!("the server reports: {text}").into()),
+        }
+    }
+
+    fn deny(&mut self, why: &str) -> QueryError {
+        self.is_denied = true;
+        self.password.explain(why).into()
     }
 
     fn receive(&mut self, until: Duration) -> io::Result<()> {
@@ -214,8 +246,7 @@ fn values(row: &DataRowBody) -> io::Result<Row> {
     row.ranges().map(|range| Ok(String::from_utf8_lossy(bytes(range)).into_owned())).collect()
 }
 
-fn error_text(error: &ErrorResponseBody) -> io::Result<String> {
-    let message = error.fields().find(|field| Ok(field.type_() == b'M'))?;
-    let text = message.map(|field| last_lines(&String::from_utf8_lossy(field.value_bytes())));
-    Ok(format!("the server reports: {}", text.unwrap_or_default()))
+fn error_field(error: &ErrorResponseBody, kind: u8) -> io::Result<String> {
+    let found = error.fields().find(|field| Ok(field.type_() == kind))?;
+    Ok(found.map(|field| last_lines(&String::from_utf8_lossy(field.value_bytes()))).unwrap_or_default())
 }

@@ -16,10 +16,11 @@ const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
 const SHUTTING_DOWN: u32 = 3;
 const IN_CRASH_RECOVERY: u32 = 4;
+const IN_ARCHIVE_RECOVERY: u32 = 5;
 const IN_PRODUCTION: u32 = 6;
 
 /// The settings that must be at least as high on a standby as on its primary, with their labels in `pg_controldata`.
-const LIMITS: [(&str, &str); 5] = [
+pub(super) const LIMITS: [(&str, &str); 5] = [
     ("max_connections", "max_connections setting"),
     ("max_worker_processes", "max_worker_processes setting"),
     ("max_wal_senders", "max_wal_senders setting"),
@@ -34,7 +35,7 @@ pub(super) struct Control {
     /// The system identifier.
     pub(super) database: u64,
     state: u32,
-    checkpoint: Position,
+    pub(super) checkpoint: Position,
 }
 
 impl Control {
@@ -73,6 +74,10 @@ impl Control {
         self.state == IN_CRASH_RECOVERY
     }
 
+    pub(super) const fn is_in_archive_recovery(self) -> bool {
+        self.state == IN_ARCHIVE_RECOVERY
+    }
+
     pub(super) const fn is_clean(self) -> bool {
         matches!(self.state, SHUT_DOWN | SHUT_DOWN_IN_RECOVERY)
     }
@@ -103,6 +108,18 @@ fn describe(instance: &Instance) -> Result<String, String> {
 
 fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(':')).map(str::trim)
+}
+
+/// Whether recovery may end at this offset.
+pub(super) fn is_consistent_at(instance: &Instance, end: u64) -> bool {
+    let text = describe(instance).unwrap_or_default();
+    let offset = |label| field(&text, label).and_then(parse_lsn);
+    offset("Backup start location") == Some(0) && offset("Minimum recovery ending location").is_some_and(|at| at <= end)
+}
+
+/// Whether the last primary ran with `wal_level = minimal`. The data then cannot start as a standby.
+pub(super) fn has_minimal_wal(instance: &Instance) -> bool {
+    describe(instance).is_ok_and(|text| field(&text, "wal_level setting") == Some("minimal"))
 }
 
 /// The settings whose `current` value is too low to replay the primary's log, with the values that they need.

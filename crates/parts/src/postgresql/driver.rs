@@ -20,10 +20,12 @@ use super::need::{CONFLICT, Method};
 use super::origin::LastRole;
 use super::processes::{self, Postmaster};
 use super::rebuild::{self, Mark, Rebuilder};
-use super::running::Running;
+use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
+use super::slots::{self, Slots};
+use super::takeover::Takeover;
 use super::unchanged::Unchanged;
-use super::{admin, check, control, debian, files, mounts, unlogged};
+use super::{admin, check, control, debian, files, mounts, promotion, unlogged};
 use crate::kept::KeptData;
 
 /// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
@@ -40,6 +42,8 @@ pub(super) struct Driver {
     recovery: Unchanged<Option<String>>,
     kept: KeptData,
     archiver: Archiver,
+    slots: Slots,
+    takeover: Takeover,
     disk: DiskWatch,
     checkpoint: EarlyCheckpoint,
     /// The end of the data whose unlogged tables may be emptied. It spares a repeated start a second confirmation.
@@ -62,6 +66,8 @@ impl Driver {
             running: None,
             recovery: Unchanged::default(),
             archiver: Archiver::default(),
+            slots: Slots::default(),
+            takeover: Takeover::default(),
             disk,
             checkpoint: EarlyCheckpoint::default(),
             approved_start: None,
@@ -84,11 +90,21 @@ impl Driver {
         self.instance.create_directories(matches!(goal, Goal::Follow { .. }))?;
         self.data = None;
         let found = account.act(|| {
-            let found = self.advance(goal, evidence).unwrap_or_else(failed);
+            // A promotion may be announced during the step.
+            let found = (!self.is_being_promoted(goal)).then(|| self.advance(goal, evidence).unwrap_or_else(failed));
+            let Some(found) = found.filter(|_| !self.is_being_promoted(goal)) else {
+                return Ok(repeat(&self.last, "being promoted".to_owned()));
+            };
             Ok(self.describe_data(found))
         });
         self.last = found.unwrap_or_else(failed);
         Ok(self.last.clone())
+    }
+
+    fn is_being_promoted(&self, goal: &Goal) -> bool {
+        matches!(goal, Goal::Lead { .. })
+            && self.last.state != CopyState::Writable
+            && promotion::is_announced(&self.instance)
     }
 
     fn advance(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
@@ -178,10 +194,15 @@ impl Driver {
         postmaster: Option<&Postmaster>,
     ) -> Result<Report, String> {
         let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
+        if let Some(postmaster) = postmaster.filter(|found| found.is_foreign && may_act(goal) && self.instance.is_new())
+            && let Some(report) = self.takeover.step((&self.instance, postmaster), &self.cluster, goal, evidence)?
+        {
+            return Ok(report);
+        }
         match (step, self.data, postmaster) {
             (Step::RunPrimary, _, Some(postmaster)) => self.run_primary(goal, postmaster),
             (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
-            (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(data, postmaster),
+            (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(goal, data, postmaster),
             (Step::Start, Some(data), _) => self.start(data, evidence),
             (Step::Rebuild(approval), ..) => self.rebuild(approval),
             (Step::Stop, ..) => {
@@ -198,13 +219,6 @@ impl Driver {
             (Step::AwaitPlan, ..) => waiting(&self.rebuild_reason()),
             (Step::AwaitStart, ..) => waiting("starting"),
             (Step::AwaitShutdown, ..) => waiting("shutting down"),
-            (Step::ReportForeign, ..) if may_act(goal) && unlogged::delay_takeover(&self.instance) => {
-                match unlogged::authorize_start(true, evidence) {
-                    // Beside a primary of the cluster, the server must stop in any case.
-                    Err(refusal) if *goal == Goal::Standby => Ok(unlogged::refused(refusal, &self.cluster, true)),
-                    _ => unlogged::take_over(&self.instance).and_then(|()| on_foreign(goal)),
-                }
-            }
             (Step::ReportForeign, ..) => on_foreign(goal),
             (_, Some(data), _) => Ok(self.on_down(data)),
             (_, None, _) => self.on_empty(goal),
@@ -276,6 +290,9 @@ impl Driver {
     fn start(&mut self, mut data: Data, evidence: &Evidence) -> Result<Report, String> {
         let (down, instance) = (self.on_down(data), &self.instance);
         check::startable(instance)?;
+        if instance.is_new() && data.role.is_writer() && !self.takeover.may_start(instance)? {
+            return Ok(down);
+        }
         // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
         let is_takeover =
             matches!(data.role, LastRole::OutsidePrimary | LastRole::FileCopy) && self.approved_start != down.position;
@@ -320,6 +337,10 @@ impl Driver {
         {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             report.detail = running.upkeep.problem.clone().or(report.detail);
+            if let Goal::Lead { wait_for: Some(members), .. } = goal {
+                report.detail =
+                    report.detail.or(slots::wait_for_standbys((&self.instance, postmaster), copy, members).err());
+            }
             // This waits for the disk, so it comes after the report that clients wait for.
             let is_settled = self.last.leader.as_ref().is_some_and(|leader| leader.waits_since.is_some());
             if is_settled && self.instance.promoted_mark().exists() {
@@ -337,11 +358,14 @@ impl Driver {
         if let Some(copy) = data.copy.filter(|_| may_act(goal)) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             report.detail = report.detail.or_else(|| running.upkeep.problem.clone());
-            if running.upkeep.ignores_reloads {
+            if running.upkeep.is_unfit {
                 (report.state, report.detail) = (CopyState::Failed, running.upkeep.problem.clone());
             }
             if report.state == CopyState::Streaming {
                 report.detail = report.detail.or(self.on_working(LastRole::Standby, copy).err());
+                if let Goal::Follow { primary, .. } = goal {
+                    report.detail = self.slots.step((&self.instance, postmaster), primary).or(report.detail);
+                }
             }
         }
         Ok(Report { port: postmaster.port, ..report })
@@ -356,8 +380,17 @@ impl Driver {
     }
 
     /// Recovery may take any time, as long as it makes progress.
-    fn await_recovery(&mut self, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
+    fn await_recovery(&mut self, goal: &Goal, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         let instance = &self.instance;
+        let (running, follower) = (running(&mut self.running, postmaster, false), self.follower.as_mut());
+        if let Some(report) =
+            running.as_closed_standby((instance, postmaster), may_act(goal), follower, data.control)?
+        {
+            if let Some(copy) = data.copy.filter(|_| may_act(goal) && report.state == CopyState::Streaming) {
+                self.on_working(LastRole::Standby, copy)?;
+            }
+            return Ok(Report { port: postmaster.port, ..report });
+        }
         let segment = processes::recovering_segment(instance);
         let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL
             && (segment.is_some() || Mark::unproven(instance).is_some_and(|mark| mark.is_from_backup()));

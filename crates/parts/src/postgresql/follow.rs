@@ -190,7 +190,10 @@ fn conclude(
     let is_repeat = Mark::unproven(instance).is_some_and(|mark| mark.is_doubtful());
     let method = if is_repeat { Method::Clone } else { method };
     if method == Method::Rewind && !found.can_rewind {
-        return Ok(Finding::NeedsRebuild(why, Err("waiting for the primary's first checkpoint".to_owned())));
+        return Ok(Finding::NeedsRebuild(
+            why,
+            Err("waiting for the primary's first checkpoint, or for a free connection to it".to_owned()),
+        ));
     }
     let fork = match (found.relation, local) {
         (Relation::Diverged(fork), _) => fork,

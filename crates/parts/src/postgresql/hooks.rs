@@ -7,14 +7,15 @@ use rustix::process::Signal;
 use super::archive::backlog;
 use super::archive::restore::{self, Reservations};
 use super::connection::{Connection, QueryError};
-use super::control::Control;
+use super::control::{self, Control};
 use super::instance::Instance;
 use super::processes::{self, Phase, Postmaster};
 use super::rebuild::Mark;
 use super::replay::END_READERS;
 use super::session::HANG_TIMEOUT;
 use super::settings::BLOCKED;
-use super::{checkpoint, files, unlogged};
+use super::slots::{self, Consumers};
+use super::{access, checkpoint, files, limits, promotion, takeover, unlogged};
 use crate::PartState;
 use crate::program::{now, sleep};
 
@@ -34,30 +35,55 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     if postmaster.is_foreign {
         return Err("the server was not started by hastmon, and needs a restart".to_owned());
     }
-    let open = || Connection::open(instance, &postmaster).map(|connection| connection.with_timeout(HANG_TIMEOUT));
-    let mut connection = open()?;
+    let (is_closed, lowered) = (postmaster.phase == Phase::Starting, limits::lowered(instance));
+    let _announcement = (is_closed || !lowered.is_empty()).then(|| promotion::announce(instance)).transpose()?;
+    let mut connection = (!is_closed).then(|| access::log_in(instance, &postmaster, HANG_TIMEOUT)).transpose()?;
+    // Nobody can run ALTER SYSTEM on a server that accepts no connections.
+    let is_standby = connection.as_mut().map_or(Ok(true), check_standby)?;
+    Mark::prove(instance)?;
+    files::open(&instance.promoted_mark())?;
+    // A fault of the archive must not prevent a failover.
+    let mut reservations = Reservations::default();
+    if is_standby {
+        warn("cannot look for used timeline numbers with restore_command", reservations.make(instance));
+        warn("WAL may be archived twice", backlog::hand_back(instance));
+    }
+    let postmaster =
+        if is_closed { promotion::by_signal(instance, &postmaster)?.ok_or_else(gone)? } else { postmaster };
+    let mut connection = connection.map_or_else(|| access::log_in(instance, &postmaster, HANG_TIMEOUT), Ok)?;
+    end_recovery(instance, &postmaster, &mut connection)?.ok_or_else(gone)?;
+    warn("cannot store the archive's history files", reservations.settle());
+    if is_standby {
+        warn("logical consumers may skip changes", slots::skip_lost_positions(&mut connection));
+        if !lowered.is_empty() {
+            promotion::lower_limits((instance, &postmaster), &lowered)?;
+        }
+    }
+    files::create(&instance.standby_signal())
+}
+
+/// Whether the server is a standby. Fails if its commits would not be blocked after a promotion.
+fn check_standby(connection: &mut Connection) -> Result<bool, String> {
     let [is_standby, names] =
         connection.row("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names')")?;
     if is_standby == "t" && names != BLOCKED {
         return Err("synchronous_standby_names was overridden: do not set it with ALTER SYSTEM".to_owned());
     }
-    Mark::prove(instance)?;
-    files::open(&instance.promoted_mark())?;
-    // A fault of the archive must not prevent a failover.
-    let mut reservations = Reservations::default();
-    if is_standby == "t" {
-        warn("cannot look for used timeline numbers with restore_command", reservations.make(instance));
-        warn("WAL may be archived twice", backlog::hand_back(instance));
-    }
+    Ok(is_standby == "t")
+}
+
+/// Requests the promotion and waits for it. `None` if the server exits.
+fn end_recovery(
+    instance: &Instance,
+    postmaster: &Postmaster,
+    connection: &mut Connection,
+) -> Result<Option<()>, String> {
     connection.query("SELECT pg_promote(false) WHERE pg_is_in_recovery()")?;
     let (mut readers_until, archive_until) = (now() + READER_GRACE, now() + ARCHIVE_GRACE);
     // The hook's timeout limits this loop.
     loop {
         match connection.row("SELECT pg_is_in_recovery()") {
-            Ok([is_standby]) if is_standby == "f" => {
-                warn("cannot store the archive's history files", reservations.settle());
-                return files::create(&instance.standby_signal());
-            }
+            Ok([is_standby]) if is_standby == "f" => return Ok(Some(())),
             Ok(_) if now() > readers_until => {
                 // A failure shows in the next query.
                 let _ = connection.query(END_READERS);
@@ -67,9 +93,9 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
                 readers_until = now() + READER_GRACE;
             }
             Ok(_) => {}
-            Err(_) if Postmaster::find(instance).is_none_or(|found| found.pid != postmaster.pid) => return Err(gone()),
+            Err(_) if Postmaster::find(instance).is_none_or(|found| found.pid != postmaster.pid) => return Ok(None),
             // A conflict with replay can end this session too.
-            Err(_) => connection = open()?,
+            Err(_) => *connection = access::log_in(instance, postmaster, HANG_TIMEOUT)?,
         }
         sleep(POLL_INTERVAL);
     }
@@ -84,14 +110,16 @@ fn warn(what: &str, result: Result<(), String>) {
 /// Shuts a writable server down, and kills it if that takes too long.
 pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> {
     let began = now();
-    if unlogged::delay_takeover(instance) {
+    if takeover::is_pending(instance) {
         return Ok(());
     }
     if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
         let hangs = matches!(checkpoint::run(instance, &postmaster, within / 4), Err(QueryError::Timeout));
+        let mut consumers = Consumers::find(instance, &postmaster);
         postmaster.shut_down();
         let mut until = began + within * 3 / 4;
         while Postmaster::find(instance).is_some_and(|found| found.pid == postmaster.pid) {
+            consumers.end_late(instance);
             if hangs || Control::read(instance).is_some_and(Control::is_clean) {
                 until = until.min(now() + HANDOVER_TIMEOUT);
             }
@@ -105,9 +133,10 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
     }
     kill(instance, within.saturating_sub(now() - began))?;
     // `kill` leaves this to the next start, because the disk may be slow.
-    // Before a takeover, the signal would make even a start by hand empty the unlogged tables.
+    // Before a takeover, the signal would make even a start by hand empty the unlogged tables, or fail.
     if !instance.standby_signal().exists()
         && !instance.rebuilding_mark().exists()
+        && !(instance.is_new() && control::has_minimal_wal(instance))
         && Control::read(instance).is_some_and(|control| !unlogged::survive_restart(instance, control))
     {
         let _ = files::create(&instance.standby_signal());
@@ -118,7 +147,7 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
 /// Kills every process of a writable server. That loses no committed data.
 pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> {
     let until = now() + within;
-    if unlogged::delay_takeover(instance) {
+    if takeover::is_pending(instance) {
         return Ok(());
     }
     // On a busy host, the search for all processes could use up the time.
@@ -144,7 +173,7 @@ pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> 
 /// The state, from files and processes only. The replica detects a server that hangs.
 pub(super) fn status(instance: &Instance) -> Result<PartState, String> {
     let postmaster = Postmaster::find(instance);
-    if !processes::may_write(instance) || unlogged::delay_takeover(instance) {
+    if !processes::may_write(instance) || takeover::is_pending(instance) {
         return Ok(PartState::Stopped);
     }
     match postmaster.map(|postmaster| postmaster.phase) {

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+
 use super::files;
 use crate::account::Account;
 use crate::kept::KeptData;
@@ -30,7 +32,7 @@ pub(super) struct Instance {
     pub(super) data: PathBuf,
     /// hastmon's own files. They are beside the data, so that no clone, rewind or backup carries them.
     pub(super) side: PathBuf,
-    /// The system user. The database has a superuser of the same name, for peer authentication.
+    /// The system user.
     pub(super) account: Account,
     /// The data directory as configured, with its symbolic links.
     directory: PathBuf,
@@ -65,6 +67,30 @@ impl Instance {
 
     pub(super) fn option(&self, name: &str) -> Option<&str> {
         self.options.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The database role that hastmon logs in as.
+    pub(super) fn superuser(&self) -> &str {
+        self.option("superuser").unwrap_or(&self.account.name)
+    }
+
+    /// The resource's `pg_setting` lines. The hooks get only those that need a restart.
+    pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.options.iter().filter_map(|(key, value)| Some((key.strip_prefix("pg_setting.")?, value.as_str())))
+    }
+
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        self.settings().find(|(key, _)| *key == name).map(|(_, value)| value)
+    }
+
+    /// The resource's `pg_hba` lines.
+    pub(super) fn access_rules(&self) -> impl Iterator<Item = &str> {
+        self.options.iter().filter(|(key, _)| key == "pg_hba").map(|(_, rule)| rule.as_str())
+    }
+
+    /// Whether hastmon has never managed a server in this directory.
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self.server_input().try_exists(), Ok(false))
     }
 
     /// Makes any start of the server a start as a standby. It is put back right after a promotion.
@@ -117,7 +143,9 @@ impl Instance {
     /// Debian's log file for this server, which logrotate knows, or else [`own_log`](Self::own_log).
     pub(super) fn log_file(&self) -> PathBuf {
         let debian = self.debian_name().map(|name| PathBuf::from(format!("/var/log/postgresql/postgresql-{name}.log")));
-        debian.filter(|path| path.exists()).unwrap_or_else(|| self.own_log())
+        debian
+            .filter(|path| accessat(CWD, path, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS).is_ok())
+            .unwrap_or_else(|| self.own_log())
     }
 
     pub(super) fn own_log(&self) -> PathBuf {
@@ -159,9 +187,13 @@ impl Instance {
 
     /// The value of a setting in the administrator's configuration.
     pub(super) fn configured(&self, setting: &str) -> Result<String, String> {
+        // A command needs no conversion, and may contain a password.
+        if let Some(value) = self.setting(setting).filter(|_| setting.ends_with("_command")) {
+            return Ok(value.to_owned());
+        }
         let mut command = self.tool("postgres")?;
         self.locate(command.args(["-C", setting]), &self.config_file());
-        output(&mut command)
+        output(command.args(self.setting(setting).map(|value| format!("--{setting}={value}"))))
     }
 }
 

@@ -11,9 +11,10 @@ use rustix::process::Signal;
 
 use super::archive::restore;
 use super::instance::Instance;
+use super::limits::{self, Limits};
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
-use super::{control, files};
+use super::{control, files, slots};
 use crate::program::now;
 
 /// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
@@ -69,27 +70,14 @@ impl Launcher {
         files::remove(&instance.promoted_mark())?;
         processes::remove_stale_locks(instance)?;
         Replication::standby(source, false).write(instance)?;
-        let mut command = instance.tool("postgres")?;
-        instance.locate(&mut command, &settings::write_main(instance)?);
-        command.args(settings::FORCED).args(instance.option("port").map(|port| format!("--port={port}")));
-        command.arg(format!("--restore_command={restore_command}"));
-        match instance.major() {
-            // Debian's directory for statistics exists only after a start by pg_ctlcluster.
-            Some(14) => command.args(["--promote_trigger_file=", "--stats_temp_directory=pg_stat_tmp"]),
-            Some(15) => command.arg("--promote_trigger_file="),
-            _ => &mut command,
-        };
+        slots::prepare_start(instance)?;
+        // The running server's upkeep reports invalid lines.
+        let _ = settings::write_cluster(instance);
         // This runs six programs and is rarely needed, so the first attempt does without it.
-        if self.attempts > 0 {
-            let limits = control::limits_to_raise(instance, |setting| instance.configured(setting).ok());
-            command.args(limits.iter().map(|(setting, value)| format!("--{setting}={value}")));
-        }
-        let log_file = instance.log_file();
-        let log = files::open(&log_file)?;
-        self.log_offset = log.metadata().map_or(0, |file| file.len());
-        command.stdin(files::open(&instance.server_input())?).stdout(files::open(&log_file)?).stderr(log);
-        let child = command.process_group(0).spawn().map_err(|error| format!("cannot start postgres: {error}"))?;
-        self.child = Some(child);
+        let raised =
+            (self.attempts > 0).then(|| control::limits_to_raise(instance, |name| instance.configured(name).ok()));
+        self.log_offset = instance.log_file().metadata().map_or(0, |file| file.len());
+        self.child = Some(spawn(instance, &restore_command, &raised.unwrap_or_default())?);
         (self.attempts, self.started_at, self.stopping_since) = (self.attempts.saturating_add(1), now(), None);
         Ok(())
     }
@@ -105,6 +93,24 @@ impl Launcher {
         self.stopping_since = None;
         kill_remains(instance)
     }
+}
+
+/// Runs the server's program. Only standby.signal makes it a standby.
+pub(super) fn spawn(instance: &Instance, restore_command: &str, raised: &Limits) -> Result<Child, String> {
+    let mut command = instance.tool("postgres")?;
+    instance.locate(&mut command, &settings::write_main(instance)?);
+    command.args(settings::FORCED).args(instance.option("port").map(|port| format!("--port={port}")));
+    command.arg(format!("--restore_command={restore_command}"));
+    match instance.major() {
+        // Debian's directory for statistics exists only after a start by pg_ctlcluster.
+        Some(14) => command.args(["--promote_trigger_file=", "--stats_temp_directory=pg_stat_tmp"]),
+        Some(15) => command.arg("--promote_trigger_file="),
+        _ => &mut command,
+    };
+    let log = instance.log_file();
+    command.args(limits::arguments(raised)).stdin(files::open(&instance.server_input())?);
+    command.stdout(files::open(&log)?).stderr(files::open(&log)?);
+    command.process_group(0).spawn().map_err(|error| format!("cannot start postgres: {error}"))
 }
 
 /// Kills the processes of a server that hastmon has started. Returns whether no process uses the data any more.

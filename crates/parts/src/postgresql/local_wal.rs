@@ -18,7 +18,7 @@ const PAGE_HEADER_BYTES: u64 = 40;
 
 pub(super) struct LocalWal {
     directory: PathBuf,
-    segment_size: u64,
+    pub(super) segment_size: u64,
 }
 
 impl LocalWal {
@@ -40,6 +40,16 @@ impl LocalWal {
     pub(super) fn history(&self, last: Position) -> Result<History, String> {
         let text = files::read(&self.directory.join(format!("{:08X}.history", last.generation)))?;
         Ok(History::parse(&String::from_utf8_lossy(&text.unwrap_or_default()), last))
+    }
+
+    /// The timeline and start of each segment file.
+    pub(super) fn segments(&self) -> impl Iterator<Item = Position> {
+        files::entries(&self.directory).filter_map(|path| {
+            Some(Position {
+                generation: timeline_of(name(&path))?,
+                offset: segment_start(name(&path), self.segment_size)?,
+            })
+        })
     }
 
     /// The highest timeline with a history file.

@@ -1,18 +1,19 @@
 //! A replicated PostgreSQL server. [`PostgresqlReplica`] runs it as a standby and manages replication. [`Postgresql`]
 //! promotes and stops it in the worker's hooks. The two run in different processes, and share only files.
 //!
-//! - `hooks`, `check`: the part
+//! - `hooks`, `promotion`, `check`, `permissions`, `takeover`: the part, and when it leaves a server alone
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
 //! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
 //! - `disk`, `replay`, `checkpoint`: when a primary must give way, and what would delay that
-//! - `settings`, `upkeep`, `cluster`: configuration, slots and the replication role
+//! - `closed`, `records`: a standby that accepts no connections
+//! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `debian`: restore, upgrade and detach; the commands of Debian's units
 //! - `audit`: whether the server is ready for the primary's clients
-//! - `connection`, `session`: queries
+//! - `connection`, `password`, `session`: queries
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,11 +30,13 @@ use crate::audit::Auditor;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
+mod access;
 mod admin;
 mod archive;
 mod audit;
 mod check;
 mod checkpoint;
+mod closed;
 mod cluster;
 mod commit_wait;
 mod compare;
@@ -50,19 +53,26 @@ mod hooks;
 mod instance;
 mod launch;
 mod leader;
+mod limits;
 mod local_wal;
 mod mounts;
 mod need;
 mod origin;
+mod password;
+mod permissions;
 mod processes;
+mod promotion;
 mod rebuild;
+mod records;
 mod replay;
 mod running;
 mod session;
 mod settings;
+mod slots;
 mod stand_in;
 mod standby;
 mod subscriptions;
+mod takeover;
 mod task;
 mod torn_record;
 mod unchanged;
@@ -95,6 +105,14 @@ impl Postgresql {
     #[must_use]
     pub fn system_identifier(&self) -> Option<u64> {
         Some(control::Control::read(&self.instance().ok()?)?.database)
+    }
+
+    /// Checks the `pg_setting` and `pg_hba` options against this node's server.
+    ///
+    /// # Errors
+    /// If one is invalid, or would have no effect.
+    pub fn check_settings(&self) -> Result<(), String> {
+        self.act(check::cluster_settings)
     }
 
     fn instance(&self) -> Result<Instance, String> {
@@ -131,17 +149,16 @@ impl Part for Postgresql {
         if self.is_absent() {
             return Ok(());
         }
-        self.act(|instance| {
-            check::automatic_start(instance)
-                .map_or(Ok(()), |path| files::replace_with_backup(&path, debian::MANUAL_START).map(drop))
-        })
+        self.act(|instance| if takeover::is_pending(instance) { Ok(()) } else { check::end_automatic_start(instance) })
     }
 
     fn start(&self) -> Result<(), String> {
-        if let Some(writer) = self.act(|instance| Ok(Writer::find(instance)))? {
-            writer.note(&self.directory);
-        }
-        self.act(hooks::promote)
+        let note = || {
+            self.act(|instance| Ok(Writer::find(instance))).map(|found| found.inspect(|it| it.note(&self.directory)))
+        };
+        note()?;
+        // The promotion may restart the server.
+        self.act(hooks::promote).and_then(|()| note()).map(drop)
     }
 
     fn is_server(&self) -> bool {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
+use super::wal::segment_start;
 
 /// The phase of the postmaster, from postmaster.pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,14 +106,27 @@ pub(super) fn signal(processes: &[Pid], signal: Signal) {
     processes.iter().for_each(|pid| _ = kill_process(*pid, signal));
 }
 
+/// Those of these numbers that are processes of the server.
+pub(super) fn among(instance: &Instance, pids: &[i32]) -> Vec<Pid> {
+    pids.iter().filter_map(|pid| Pid::from_raw((*pid).max(0))).filter(|pid| Server::of(instance).has(*pid)).collect()
+}
+
+/// The server's process of one kind, and the rest of its title.
+pub(super) fn titled(instance: &Instance, kind: &str) -> Option<(Pid, String)> {
+    of_server(instance).ok()?.into_iter().find_map(|pid| {
+        Some((pid, files::text(&proc_file(pid, "cmdline")).split_once(&format!(": {kind} "))?.1.to_owned()))
+    })
+}
+
+/// Whether a process has a WAL file open.
+pub(super) fn reads_wal(pid: Pid) -> bool {
+    let mut open = files::entries(&proc_file(pid, "fd")).flat_map(fs::read_link);
+    open.any(|path| segment_start(files::name(&path), 1).is_some())
+}
+
 /// The WAL segment that recovery has reached, from the title of the startup process.
 pub(super) fn recovering_segment(instance: &Instance) -> Option<String> {
-    /// The length of a segment's name.
-    const NAME_LENGTH: usize = 24;
-    of_server(instance).ok()?.into_iter().find_map(|pid| {
-        let title = files::text(&proc_file(pid, "cmdline"));
-        title.split_once(" startup ")?.1.split([' ', '\0']).find(|word| word.len() == NAME_LENGTH).map(str::to_owned)
-    })
+    titled(instance, "startup")?.1.split([' ', '\0']).find(|word| segment_start(word, 1).is_some()).map(str::to_owned)
 }
 
 /// Removes the lock files of a dead server whose PID is still in use, for example by its unreaped postmaster.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, Report, authorize};
 
+use super::closed::Closed;
 use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
 use super::follow::Follower;
@@ -12,10 +13,10 @@ use super::leader::Leader;
 use super::processes::Postmaster;
 use super::replay::END_READERS;
 use super::session::{HANG_TIMEOUT, Session};
-use super::settings::Replication;
+use super::settings::{Replication, Source};
 use super::standby::{Sample, Standby};
 use super::upkeep::Upkeep;
-use super::{files, launch};
+use super::{files, launch, limits};
 use crate::program::{now, sleep};
 
 /// How long a step waits for a promotion to finish, and how often it checks. Commits are blocked until it is reported.
@@ -23,17 +24,18 @@ const PROMOTION_WAIT: Duration = Duration::from_millis(300);
 const PROMOTION_POLL: Duration = Duration::from_millis(5);
 /// A standby that has not streamed for this long retries slowly, because each attempt is logged.
 const SLOW_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// The time between two searches for the cause of paused replay.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two comparisons of a standby's limits with the primary's.
+const LIMITS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state kept about one server process in one role.
 pub(super) struct Running {
     pub(super) session: Session,
     pub(super) upkeep: Upkeep,
     standby: Standby,
+    closed: Closed,
     /// Set once the promotion has finished.
     leader: Option<Leader>,
-    next_pause_check: Duration,
+    next_limits_check: Duration,
 }
 
 impl Running {
@@ -42,8 +44,9 @@ impl Running {
             session: Session::new(postmaster, is_promoted),
             upkeep: Upkeep::new(is_promoted),
             standby: Standby::default(),
+            closed: Closed::default(),
             leader: None,
-            next_pause_check: Duration::ZERO,
+            next_limits_check: Duration::ZERO,
         }
     }
 
@@ -81,7 +84,7 @@ impl Running {
         &mut self,
         server: (&Instance, &Postmaster),
         may_act: bool,
-        mut follower: Option<&mut Follower>,
+        follower: Option<&mut Follower>,
         last: &Report,
     ) -> Result<Report, String> {
         let (instance, postmaster) = server;
@@ -98,11 +101,38 @@ impl Running {
             Err(error) if self.session.is_lost() => return Err(error.into()),
             Err(error) => return Ok(repeat(last, error.into())),
         };
-        let mut report = self.standby.report(instance, &sample, follower.is_some());
+        self.steer(server, may_act, follower, &sample)
+    }
+
+    /// Like [`as_standby`](Self::as_standby), for a server that accepts no connections. `None` while it recovers.
+    pub(super) fn as_closed_standby(
+        &mut self,
+        server: (&Instance, &Postmaster),
+        may_act: bool,
+        follower: Option<&mut Follower>,
+        control: Control,
+    ) -> Result<Option<Report>, String> {
+        let Some(seen) = self.closed.observe(server.0, control) else { return Ok(None) };
+        let sample = self.standby.sample_from_outside(seen, Source::written(server.0));
+        let mut report = self.steer(server, may_act, follower, &sample)?;
+        let why = "it accepts no readers until the primary's transactions with many subtransactions have ended";
+        report.detail.get_or_insert_with(|| why.to_owned());
+        Ok(Some(report))
+    }
+
+    fn steer(
+        &mut self,
+        server: (&Instance, &Postmaster),
+        may_act: bool,
+        mut follower: Option<&mut Follower>,
+        sample: &Sample,
+    ) -> Result<Report, String> {
+        let (instance, postmaster) = server;
+        let mut report = self.standby.report(instance, sample, follower.is_some());
         if !may_act {
             return Ok(report);
         }
-        if sample.is_paused && self.needs_higher_limits(server) {
+        if (sample.is_paused || sample.interrupted_for.is_none()) && self.needs_other_limits(server, sample.is_paused) {
             postmaster.shut_down();
             report.state = CopyState::Preparing;
         }
@@ -111,7 +141,7 @@ impl Running {
             let _ = self.session.run(server, |connection| connection.query(END_READERS));
         }
         if let Some(follower) = &mut follower {
-            if let Some((torn_record, relation)) = follower.on_sample(instance, &sample)
+            if let Some((torn_record, relation)) = follower.on_sample(instance, sample)
                 && let Ok(approval) =
                     authorize(Act::TrimLog, &Facts { relation, ..Facts::default() }, &Evidence::default())
             {
@@ -119,7 +149,7 @@ impl Running {
                 torn_record.erase(approval)?;
                 report.approved = Some((approval.act, approval.ground));
             }
-            qualify(&mut report, follower, &sample);
+            qualify(&mut report, follower, sample);
         }
         // Without a known primary the standby stays attached: only the daemon may be restarting.
         let source = follower.map_or_else(|| sample.source.clone(), |follower| follower.source(instance));
@@ -134,12 +164,16 @@ impl Running {
             || (matches!(result, Err(QueryError::Timeout)) && self.session.is_lost())
     }
 
-    /// Whether replay has paused because the primary has a higher `max_connections` or a similar limit.
-    fn needs_higher_limits(&mut self, server: (&Instance, &Postmaster)) -> bool {
-        if now() < self.next_pause_check {
+    /// Whether replay has paused because the primary has a higher `max_connections` or a similar limit, or the
+    /// primary has lowered one.
+    fn needs_other_limits(&mut self, server: (&Instance, &Postmaster), is_paused: bool) -> bool {
+        if now() < self.next_limits_check {
             return false;
         }
-        self.next_pause_check = now() + PAUSE_CHECK_INTERVAL;
+        self.next_limits_check = now() + LIMITS_CHECK_INTERVAL;
+        if !is_paused {
+            return limits::are_outdated(server.0);
+        }
         let live = |setting: &str| {
             self.session.run(server, |connection| connection.row(&format!("SHOW {setting}"))).ok().map(|[value]| value)
         };
@@ -172,7 +206,7 @@ fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
 }
 
 /// The report for a server that gave no new answer. It proves nothing, because the goal may have changed.
-fn repeat(last: &Report, detail: String) -> Report {
+pub(super) fn repeat(last: &Report, detail: String) -> Report {
     let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
     Report { state, detail: Some(detail), leader: None, approved: None, refused: None, ..last.clone() }
 }

@@ -1,11 +1,11 @@
 //! The server's configuration. hastmon's main file sets defaults, includes the administrator's postgresql.conf, and
-//! then includes the replication settings, which change at run time.
+//! then includes the `pg_setting` lines and the replication settings, which change at run time.
 
 use std::path::PathBuf;
 
 use super::cluster::ROLE;
 use super::files;
-use super::instance::Instance;
+use super::instance::{Instance, output};
 use super::processes::Postmaster;
 
 /// A value of `synchronous_standby_names` that no standby matches, so that no commit is acknowledged.
@@ -48,6 +48,19 @@ pub(super) struct Source {
     pub(super) slot: String,
 }
 
+impl Source {
+    /// The source in the server's files.
+    pub(super) fn written(instance: &Instance) -> Self {
+        let text = files::text(&instance.side.join("replication.conf"));
+        let value = |name: &str| {
+            let quoted =
+                text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" = '")?.strip_suffix('\''));
+            quoted.unwrap_or_default().replace("''", "'").replace(r"\\", r"\")
+        };
+        Self { conninfo: value("primary_conninfo"), slot: value("primary_slot_name") }
+    }
+}
+
 /// The settings that change at run time.
 pub(super) struct Replication<'a> {
     names: &'a str,
@@ -88,29 +101,81 @@ impl<'a> Replication<'a> {
 fn remove_overrides(instance: &Instance) -> Result<bool, String> {
     let path = instance.data.join("postgresql.auto.conf");
     let Ok(Some(old)) = files::read(&path) else { return Ok(false) };
-    let is_managed = |line: &[u8]| {
-        let name = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next().unwrap_or_default();
-        MANAGED.iter().any(|managed| name.eq_ignore_ascii_case(managed.as_bytes()))
-    };
+    let is_managed = |line: &[u8]| MANAGED.iter().any(|name| sets(line, name));
     let kept = old.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_managed(line)).collect::<Vec<_>>().concat();
     if kept == old { Ok(false) } else { files::replace_with_backup(&path, kept) }
 }
 
-/// Writes the main configuration file and returns its path.
-pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
+fn sets(line: &[u8], name: &str) -> bool {
+    let first = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
+    first.is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// Fails if ALTER SYSTEM overrides a `pg_setting`.
+pub(super) fn check_overrides(instance: &Instance) -> Result<(), String> {
+    let text = files::text(&instance.data.join("postgresql.auto.conf"));
+    instance
+        .settings()
+        .find(|(name, _)| text.lines().any(|line| sets(line.as_bytes(), name)))
+        .map_or(Ok(()), |(name, _)| {
+            Err(format!("pg_setting {name} has no effect on this node: run there ALTER SYSTEM RESET {name}"))
+        })
+}
+
+/// Lets the server's program check the names and values of the `pg_setting` lines. That needs no data.
+pub(super) fn validate(instance: &Instance) -> Result<(), String> {
+    if instance.settings().next().is_none() {
+        return Ok(());
+    }
+    let mut command = instance.tool("postgres")?;
+    command.args(["-C", "port", "-D", "/", "--config_file=/dev/null", "--log_line_prefix="]);
+    for (name, value) in instance.settings() {
+        // These may contain passwords, and the program accepts any value for them.
+        let is_free = name.contains('.') || name.ends_with("_command");
+        command.arg(format!("--{name}={}", if is_free { "" } else { value }));
+    }
+    output(&mut command)
+        .map(drop)
+        .map_err(|why| format!("correct the pg_setting lines: {}", why.replace("FATAL:  ", "")))
+}
+
+/// Writes the `pg_setting` lines, and returns whether they have changed. If they are invalid, the old ones stay.
+pub(super) fn write_cluster(instance: &Instance) -> Result<bool, String> {
+    let path = instance.side.join("cluster.conf");
+    let text =
+        instance.settings().map(|(name, value)| format!("{name} = {}\n", quote(value))).collect::<Vec<_>>().concat();
+    if files::text(&path) == text { Ok(false) } else { validate(instance).and_then(|()| files::replace(&path, text)) }
+}
+
+/// Has the settings that users' replication slots need.
+pub(super) fn slots_file(instance: &Instance) -> PathBuf {
+    instance.side.join("slots.conf")
+}
+
+/// The default of `max_slot_wal_keep_size`.
+pub(super) fn slot_limit_mb(instance: &Instance) -> Result<u64, String> {
     let wal = instance.data.join("pg_wal");
     let disk = rustix::fs::statvfs(&wal).map_err(|error| files::cannot("read", &wal)(error.into()))?;
-    let slot_mb = (disk.f_blocks.saturating_mul(disk.f_frsize) >> 20) / SLOT_SHARE_DIVISOR;
+    Ok((disk.f_blocks.saturating_mul(disk.f_frsize) >> 20) / SLOT_SHARE_DIVISOR)
+}
+
+/// Writes the main configuration file and returns its path.
+pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
+    let slot_mb = slot_limit_mb(instance)?;
     let text = format!(
         "# Written by hastmon at each start. Make changes in the first included file, which overrides these defaults.\n\
          listen_addresses = '*'\n\
          max_slot_wal_keep_size = {slot_mb}MB\n\
          wal_keep_size = {}MB\n\
          include {}\n\
+         include 'cluster.conf'\n\
+         include 'slots.conf'\n\
          include 'replication.conf'\n",
         slot_mb.min(KEPT_WAL_MB),
         quote(&instance.config_file().to_string_lossy()),
     );
+    files::open(&instance.side.join("cluster.conf"))?;
+    files::open(&slots_file(instance))?;
     let path = instance.side.join("postgresql.conf");
     files::replace_unsynced(&path, &text).map(|_| path)
 }

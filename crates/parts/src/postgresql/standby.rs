@@ -38,6 +38,15 @@ pub(super) struct Sample {
     pub(super) interrupted_for: Option<Duration>,
 }
 
+/// What files and processes show of a standby that accepts no connections.
+#[derive(Clone, Copy)]
+pub(super) struct Outside {
+    pub(super) end: Position,
+    pub(super) awaits_wal: bool,
+    pub(super) has_receiver: bool,
+    pub(super) is_streaming: bool,
+}
+
 /// The state kept about one running standby.
 #[derive(Default)]
 pub(super) struct Standby {
@@ -49,6 +58,23 @@ pub(super) struct Standby {
 }
 
 impl Standby {
+    /// `source` is the one in the server's files.
+    pub(super) fn sample_from_outside(&mut self, seen: Outside, source: Source) -> Sample {
+        let age = self.stream.age((seen.is_streaming, source.clone()));
+        self.knows_end = true;
+        Sample {
+            replayed: seen.end,
+            received: seen.end.offset,
+            backlog: None,
+            awaits_wal: seen.awaits_wal,
+            is_paused: false,
+            blocks_commits: true,
+            source,
+            has_receiver: seen.has_receiver,
+            interrupted_for: (!seen.is_streaming).then_some(age),
+        }
+    }
+
     pub(super) fn sample(&mut self, connection: &mut Connection) -> Result<Sample, QueryError> {
         let [awaits_wal, received, replayed, is_paused, conninfo, slot, names, receiver, status, receiver_slot] =
             connection.row(STATE)?;

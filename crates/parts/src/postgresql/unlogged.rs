@@ -11,7 +11,6 @@ use super::cluster::Cluster;
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
-use super::processes::{Phase, Postmaster};
 
 /// Whether an unlogged table has pages, or that cannot be ruled out. The files cover all databases, without a login.
 pub(super) fn may_have_rows(instance: &Instance) -> bool {
@@ -48,20 +47,6 @@ fn has_rows(data: &Path, major: u32) -> Result<bool, String> {
 /// Whether a stopped server has rows that a start as a primary would keep. After a crash they are lost in any case.
 pub(super) fn survive_restart(instance: &Instance, control: Control) -> bool {
     control.final_position().is_some() && may_have_rows(instance)
-}
-
-/// Whether a running server is not part of the resource yet, so that the hooks leave it alone. Stopping it would begin
-/// an outage that only an operator could end. This is never the case once hastmon has run a server in this directory.
-pub(super) fn delay_takeover(instance: &Instance) -> bool {
-    matches!(instance.server_input().try_exists(), Ok(false))
-        && Postmaster::find(instance).is_some_and(|found| found.is_foreign && found.phase == Phase::Ready)
-        && Control::read(instance).is_some_and(Control::is_in_production)
-        && may_have_rows(instance)
-}
-
-/// Ends [`delay_takeover`] for good. The worker then shuts the server down, which still keeps the rows.
-pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
-    files::create(&instance.server_input())
 }
 
 /// Asks the gate whether the server may be started as a standby.

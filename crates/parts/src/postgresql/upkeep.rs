@@ -1,9 +1,7 @@
-//! Keeps a running server ready to serve the other nodes: slots, `pg_hba.conf` and the replication role.
+//! Keeps a running server ready to serve the other nodes: settings, slots, `pg_hba.conf` and the replication role.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -13,13 +11,14 @@ use postgres_protocol::escape::escape_literal;
 use postgres_protocol::password::scram_sha_256;
 use rustix::fs::OFlags;
 
+use super::access::{self, Failure};
 use super::archive::restore;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::Connection;
-use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::task::Task;
+use super::{files, limits, settings, slots};
 use crate::program::now;
 
 /// The time between two rounds. A lost slot or an overwritten `pg_hba.conf` is repaired this late.
@@ -30,8 +29,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size at which hastmon's own log file of the server is rotated.
 const MAX_LOG_BYTES: u64 = 16 << 20;
-/// Ends each line that hastmon has added to `pg_hba.conf`.
-pub(super) const HBA_MARK: &str = "# managed by hastmon";
 /// The functions that `pg_rewind` calls on the primary.
 const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), \
      pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean)";
@@ -39,9 +36,8 @@ const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(
 /// The state of the server's configuration after a round.
 enum Finding {
     InEffect,
-    IgnoresReloads(String),
-    /// With the change that needs it.
-    NeedsRestart(&'static str),
+    Unfit(String),
+    Warning(String),
 }
 
 /// Runs the rounds of upkeep for one server in one role.
@@ -53,8 +49,9 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// Why the last round failed.
     pub(super) problem: Option<String>,
-    /// The server ignores reloads. It could then neither follow a new primary nor stop waiting for a lost standby.
-    pub(super) ignores_reloads: bool,
+    /// The server ignores reloads or refuses hastmon's login. It could then neither follow a new primary nor stop waiting
+    /// for a lost standby.
+    pub(super) is_unfit: bool,
 }
 
 impl Upkeep {
@@ -64,20 +61,13 @@ impl Upkeep {
 
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            self.has_succeeded |= result.is_ok();
-            self.ignores_reloads = matches!(result, Ok(Finding::IgnoresReloads(_)));
-            let delay = if result.is_err() || self.ignores_reloads { RETRY_DELAY } else { INTERVAL };
+            self.is_unfit = matches!(result, Ok(Finding::Unfit(_)));
+            self.has_succeeded |= result.is_ok() && !self.is_unfit;
+            let delay = if result.is_err() || self.is_unfit { RETRY_DELAY } else { INTERVAL };
             (self.task, self.due) = (None, now() + delay);
             self.problem = match result {
                 Ok(Finding::InEffect) => None,
-                Ok(Finding::NeedsRestart(what)) => {
-                    let command = if self.is_promoted { "switchover" } else { "replica restart" };
-                    Some(format!(
-                        "{what} needs a restart: run on {}: hastmonctl {command} {}",
-                        cluster.node, cluster.resource
-                    ))
-                }
-                Ok(Finding::IgnoresReloads(why)) | Err(why) => Some(why),
+                Ok(Finding::Unfit(why) | Finding::Warning(why)) | Err(why) => Some(why),
             };
         }
         if self.task.is_some() || now() < self.due {
@@ -87,28 +77,59 @@ impl Upkeep {
         let (is_first, is_promoted) = (!self.has_succeeded, self.is_promoted);
         self.task = Some(Task::start(move || {
             rotate_log(&instance.own_log());
-            let mut connection = Connection::open(&instance, &postmaster)?.with_timeout(STATEMENT_TIMEOUT);
+            let mut connection = match access::log_in(&instance, &postmaster, STATEMENT_TIMEOUT) {
+                Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
+                result => result?,
+            };
             let slots = keep_slots(&mut connection, &cluster, copy);
-            let [hba_file, role] =
-                connection.row(&format!("SELECT current_setting('hba_file'), to_regrole('{ROLE}')"))?;
+            let [role] = connection.row(&format!("SELECT to_regrole('{ROLE}')"))?;
             if is_promoted && (is_first || role.is_empty()) {
                 set_role(&mut connection, if role.is_empty() { "CREATE" } else { "ALTER" }, &cluster.password)?;
             }
-            if admit_peers(&instance, &cluster, Path::new(&hba_file))? || is_first {
+            let rejected = access::update((&instance, &postmaster), &cluster, &mut connection)?;
+            if is_first {
+                // An earlier release may have started the server with fewer included files.
+                settings::write_main(&instance)?;
+            }
+            let written = settings::write_cluster(&instance);
+            if is_first || written == Ok(true) {
                 postmaster.reload();
             }
-            Ok(match slots.and_then(|()| why_reloads_fail(&mut connection))? {
-                Some(why) => Finding::IgnoresReloads(why),
-                None if restore::refresh(&instance, &mut connection)? && !is_promoted => {
-                    Finding::NeedsRestart("restore_command")
-                }
-                None if fs::metadata(format!("/proc/{}/exe", postmaster.pid)).is_ok_and(|file| file.nlink() == 0) => {
-                    Finding::NeedsRestart("the upgraded package")
-                }
-                None => Finding::InEffect,
-            })
+            if let Some(why) = slots.and_then(|()| why_reloads_fail(&mut connection))? {
+                return Ok(Finding::Unfit(why));
+            }
+            limits::record(&instance, &mut connection)?;
+            let warning = rejected
+                .or(written.and_then(|_| settings::check_overrides(&instance)).err())
+                .or(slots::neglected(&mut connection)?)
+                .or(pending_restart((&instance, &postmaster), &cluster, &mut connection, is_promoted)?);
+            Ok(warning.map_or(Finding::InEffect, Finding::Warning))
         }));
     }
+}
+
+/// Names the settings that wait for a restart, and says how to get one.
+fn pending_restart(
+    (instance, postmaster): (&Instance, &Postmaster),
+    Cluster { resource, node, .. }: &Cluster,
+    connection: &mut Connection,
+    is_promoted: bool,
+) -> Result<Option<String>, String> {
+    let mut names =
+        connection.query("SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'")?.concat();
+    if restore::refresh(instance, connection)? && !is_promoted {
+        names.push("restore_command".to_owned());
+    }
+    if fs::metadata(format!("/proc/{}/exe", postmaster.pid)).is_ok_and(|file| file.nlink() == 0) {
+        names.push("the upgraded package".to_owned());
+    }
+    let mut next = format!("run on {node}: hastmonctl replica restart {resource}");
+    if is_promoted {
+        names.extend(limits::lowered(instance).into_iter().map(|(name, _)| name.to_owned()));
+        next = format!("restart the standbys, then run: hastmonctl switchover {resource}");
+    }
+    let verb = if names.len() == 1 { "needs" } else { "need" };
+    Ok(names.first().map(|_| format!("{} {verb} a restart: {next}", names.join(", "))))
 }
 
 /// With a syntax error or an unknown parameter in any file, the server applies none of the files, including hastmon's.
@@ -132,7 +153,7 @@ fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> R
     connection.query(&format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {unused}
             AND (slot_name <> ALL ({wanted}) OR restart_lsn IS NULL OR wal_status = 'lost'
-                OR (xmin IS NOT NULL AND EXISTS (SELECT FROM pg_stat_wal_receiver)));
+                OR (coalesce(xmin, catalog_xmin) IS NOT NULL AND EXISTS (SELECT FROM pg_stat_wal_receiver)));
          SELECT pg_create_physical_replication_slot(wanted, true) FROM unnest({wanted}) wanted
             WHERE wanted NOT IN (SELECT slot_name FROM pg_replication_slots);
          SELECT pg_replication_slot_advance(slot_name, redo_lsn) FROM pg_replication_slots, pg_control_checkpoint()
@@ -151,30 +172,6 @@ fn set_role(connection: &mut Connection, verb: &str, password: &str) -> Result<(
          GRANT EXECUTE ON FUNCTION {REWIND_FUNCTIONS} TO {ROLE}"
     ))?;
     Ok(())
-}
-
-/// Puts a line for each address of the other nodes first in `pg_hba.conf`. Returns whether the file has changed.
-fn admit_peers(instance: &Instance, cluster: &Cluster, path: &Path) -> Result<bool, String> {
-    // A host name in the file would cost every client a reverse lookup.
-    let hosts = cluster.peers.iter().flat_map(|(_, hosts)| hosts);
-    let resolved: Vec<_> = hosts.map(|host| (host.as_str(), 0).to_socket_addrs()).collect();
-    let is_complete = resolved.iter().all(Result::is_ok);
-    let needs_tls = matches!(instance.option("sslmode"), Some("require" | "verify-ca" | "verify-full"));
-    let kind = if needs_tls { "hostssl" } else { "host" };
-    let line = |address: IpAddr| {
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        format!("{kind} replication,postgres {ROLE} {address}/{bits} scram-sha-256 {HBA_MARK}\n").into_bytes()
-    };
-    let mut wanted: BTreeSet<_> = resolved.into_iter().flatten().flatten().map(|found| line(found.ip())).collect();
-    let old = crate::files::read(path).map_err(files::cannot("read", path))?;
-    let (ours, theirs): (Vec<_>, Vec<_>) =
-        old.split_inclusive(|byte| *byte == b'\n').partition(|line| line.trim_ascii().ends_with(HBA_MARK.as_bytes()));
-    // An outage of the name service must not lock a node out.
-    if !is_complete {
-        wanted.extend(ours.iter().map(|line| [line.trim_ascii(), b"\n"].concat()));
-    }
-    let new = wanted.iter().map(Vec::as_slice).chain(theirs).collect::<Vec<_>>().concat();
-    if new == old { Ok(false) } else { files::replace_with_backup(path, new) }
 }
 
 /// The server keeps the file open, so it is copied and truncated. A full disk may prevent the copy.

@@ -1,0 +1,72 @@
+//! Observes a standby that has recovered but accepts no connections. It stays like that if it starts during a
+//! transaction with more than 64 subtransactions, until that transaction ends. It can still stream and be promoted.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_replica::Position;
+
+use super::control::{self, Control};
+use super::instance::Instance;
+use super::local_wal::LocalWal;
+use super::processes;
+use super::records::Records;
+use super::standby::Outside;
+use super::unchanged::Unchanged;
+use super::wal::PAGE_BYTES;
+use crate::program::now;
+
+/// A start that is going to succeed by itself rarely takes longer than this, unless it has WAL to replay.
+const START_TIME: Duration = Duration::from_secs(1);
+/// How long one step reads WAL.
+const READ_BUDGET: Duration = Duration::from_millis(400);
+
+/// The state kept about one such server.
+#[derive(Default)]
+pub(super) struct Closed {
+    started: Unchanged<()>,
+    records: Option<Records>,
+    /// The WAL has been read to its end once, and that end makes the data consistent.
+    is_consistent: bool,
+}
+
+impl Closed {
+    /// `None` while the server is still recovering.
+    pub(super) fn observe(&mut self, instance: &Instance, control: Control) -> Option<Outside> {
+        if self.started.age(()) < START_TIME || !control.is_in_archive_recovery() {
+            return None;
+        }
+        // In this order, the WAL of a server that waits and has no receiver is read to its final end.
+        let receiver = processes::titled(instance, "walreceiver");
+        let awaits_wal = processes::titled(instance, "startup").is_some_and(|(pid, _)| !processes::reads_wal(pid));
+        if self.records.is_none() && !awaits_wal && receiver.is_none() {
+            return None;
+        }
+        let wal = LocalWal::find(instance);
+        let records = self.records.get_or_insert_with(|| Records::new(control.checkpoint.offset, wal.segment_size));
+        let history =
+            wal.history(Position { generation: wal.segments().map(|at| at.generation).max()?, offset: u64::MAX });
+        let (history, until, mut page) = (history.ok()?, now() + READ_BUDGET, None::<(u64, Rc<[u8]>)>);
+        let mut is_readable = true;
+        let mut read = |at: u64| {
+            if page.as_ref().is_none_or(|page| page.0 != at) {
+                page = Some((
+                    at,
+                    wal.bytes(&history, (at, PAGE_BYTES)).inspect_err(|_| is_readable = false).ok()??.into(),
+                ));
+            }
+            page.as_ref().map(|page| Rc::clone(&page.1))
+        };
+        while now() < until && records.advance(&mut read).is_some() {}
+        let is_at_end = now() < until && is_readable;
+        let last = records.last?;
+        let generation = history.spans().iter().rfind(|span| span.begin <= last)?.timeline;
+        self.is_consistent = self.is_consistent || (is_at_end && control::is_consistent_at(instance, records.end));
+        self.is_consistent.then(|| Outside {
+            end: Position { generation, offset: records.end },
+            awaits_wal: awaits_wal && is_at_end,
+            has_receiver: receiver.is_some(),
+            is_streaming: receiver.is_some_and(|(_, title)| title.starts_with("streaming")),
+        })
+    }
+}

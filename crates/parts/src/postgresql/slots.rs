@@ -1,0 +1,193 @@
+//! Makes users' replication slots survive a failover. Each standby keeps a mirror of every slot of the primary, at or
+//! before the consumer's position. `plan` decides, and `mirror` acts.
+
+use std::time::Duration;
+
+use hastmon_replica::{CopyId, Member, Upstream};
+use rustix::process::Signal;
+
+use self::mirror::{Round, SlotFile};
+use super::cluster::{ROLE, SLOT_PREFIX, slot_name};
+use super::connection::{Connection, QueryError};
+use super::control::Control;
+use super::instance::Instance;
+use super::processes::{self, Postmaster};
+use super::task::Task;
+use super::{files, settings};
+use crate::program::now;
+
+mod mirror;
+mod plan;
+
+/// The time between two rounds. After a failover, a consumer may get the changes of this time again.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The least time between two restarts of a standby for new logical slots. Commits wait for each.
+const RESTART_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a consumer may delay a shutdown. It gets the rest from the next primary.
+const CONSUMER_GRACE: Duration = Duration::from_millis(500);
+/// The same with `slots=local`, where it does not.
+const LOCAL_CONSUMER_GRACE: Duration = Duration::from_secs(5);
+/// The first major version that can make logical consumers wait for standbys.
+const FAILOVER_MAJOR: u32 = 17;
+/// Makes the primary keep the catalog rows that a logical mirror needs.
+const FEEDBACK: &str = "hot_standby_feedback = on\n";
+
+/// Selects the slots of users, without those that a subscription uses only to copy a table.
+fn of_users() -> String {
+    format!("NOT temporary AND slot_name !~ '^({SLOT_PREFIX}.+_[0-9a-f]{{16}}|pg_[0-9]+_sync_[0-9_]+)$'")
+}
+
+fn are_local(instance: &Instance) -> bool {
+    instance.option("slots") == Some("local")
+}
+
+/// Makes the slots of a former primary mirrors, and keeps only a standby's settings for slots.
+pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
+    if Control::read(instance).is_some_and(Control::was_writable) {
+        mirror::claim_all(instance)?;
+    }
+    let path = settings::slots_file(instance);
+    if files::text(&path) == FEEDBACK && !are_local(instance) { Ok(()) } else { files::remove(&path) }
+}
+
+/// The mirroring on one node.
+#[derive(Default)]
+pub(super) struct Slots {
+    task: Option<(Upstream, Task<Round>)>,
+    due: Duration,
+    next_restart: Duration,
+    problem: Option<String>,
+}
+
+impl Slots {
+    /// A step of a standby that streams from `primary`. Returns why a slot would not survive a failover.
+    pub(super) fn step(
+        &mut self,
+        (instance, postmaster): (&Instance, &Postmaster),
+        primary: &Upstream,
+    ) -> Option<String> {
+        self.task.take_if(|(source, _)| source != primary);
+        if let Some(result) = self.task.as_ref().and_then(|(_, task)| task.result(Duration::ZERO)) {
+            (self.task, self.due) = (None, now() + INTERVAL);
+            let problem =
+                result.and_then(|round| self.install((instance, postmaster), &round.files).map(|()| round.problem));
+            self.problem = problem.unwrap_or_else(|why| Some(format!("cannot mirror the replication slots: {why}")));
+        }
+        if self.task.is_none() && now() >= self.due && !are_local(instance) {
+            let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());
+            self.task = Some((primary.clone(), Task::start(move || mirror::round(&instance, &postmaster, &source))));
+        }
+        self.problem.clone()
+    }
+
+    /// The server loads slots only when it starts.
+    fn install(&mut self, (instance, postmaster): (&Instance, &Postmaster), new: &[SlotFile]) -> Result<(), String> {
+        let may_restart = now() >= self.next_restart;
+        for file in new.iter().filter(|_| may_restart) {
+            file.install(instance)?;
+            (self.next_restart, self.due) = (now() + RESTART_INTERVAL, now());
+            postmaster.shut_down();
+        }
+        Ok(())
+    }
+}
+
+/// Keeps logical slots with the `failover` option from sending changes that an in-sync standby lacks.
+pub(super) fn wait_for_standbys(
+    (instance, postmaster): (&Instance, &Postmaster),
+    own: CopyId,
+    members: &[Member],
+) -> Result<(), String> {
+    if instance.major() < Some(FAILOVER_MAJOR) || are_local(instance) {
+        return Ok(());
+    }
+    // Some releases reject the whole list if one slot is missing.
+    let exists = |name: &String| instance.data.join("pg_replslot").join(name).exists();
+    let names: Vec<_> = members.iter().map(|member| slot_name(&member.node, own)).filter(exists).collect();
+    let line = format!("synchronized_standby_slots = '{}'\n", names.join(","));
+    if files::replace_unsynced(&settings::slots_file(instance), &line)? {
+        postmaster.reload();
+    }
+    Ok(())
+}
+
+/// Leaves a gap of at least one segment after a promotion. A logical consumer may have received WAL that this copy never
+/// did. It resumes after that position, and would silently skip new commits before it.
+pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), String> {
+    connection.query(
+        "SELECT pg_switch_wal(), pg_logical_emit_message(false, 'hastmon', ''), pg_switch_wal()
+         WHERE EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')",
+    )?;
+    Ok(())
+}
+
+/// Names a slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
+pub(super) fn neglected(connection: &mut Connection) -> Result<Option<String>, String> {
+    let found = connection.query(&format!(
+        "SELECT format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
+            CASE wal_status WHEN 'lost' THEN 'has exceeded max_slot_wal_keep_size; drop it'
+                WHEN 'unreserved' THEN 'is about to lose WAL; raise max_slot_wal_keep_size, or drop it'
+                ELSE 'holds more WAL than max_wal_size; start its consumer, or drop it' END)
+         FROM pg_replication_slots WHERE {}
+            AND (wal_status IN ('lost', 'unreserved') OR (wal_status = 'extended' AND NOT active)) LIMIT 1",
+        of_users()
+    ))?;
+    Ok(found.concat().pop())
+}
+
+/// The names of the users' slots.
+pub(super) fn names(connection: &mut Connection) -> Result<Vec<String>, QueryError> {
+    Ok(connection.query(&format!("SELECT slot_name FROM pg_replication_slots WHERE {}", of_users()))?.concat())
+}
+
+/// The logical slots whose consumers do not wait for standbys.
+pub(super) fn names_without_wait(connection: &mut Connection) -> Result<Vec<String>, QueryError> {
+    let condition = "slot_type = 'logical' AND NOT to_jsonb(s) @> '{\"failover\": true}'";
+    let sql = format!("SELECT slot_name FROM pg_replication_slots s WHERE {} AND {condition}", of_users());
+    Ok(connection.query(&sql)?.concat())
+}
+
+/// The warnings of `check`, given the results of [`names`] and [`names_without_wait`].
+pub(super) fn warnings(instance: &Instance, all: &[String], without_wait: &[String]) -> Vec<String> {
+    let (mut found, names) = (Vec::new(), all.join(", "));
+    if !all.is_empty() && instance.configured("max_slot_wal_keep_size").is_ok_and(|size| size == "-1") {
+        found.push(format!(
+            "unless you set max_slot_wal_keep_size, a replication slot ({names}) is lost when it holds more than {} MB",
+            settings::slot_limit_mb(instance).unwrap_or_default()
+        ));
+    }
+    if are_local(instance) {
+        found.extend(all.first().map(|_| format!("with slots=local, replication slots ({names}) do not fail over")));
+    } else if !without_wait.is_empty() {
+        found.push(format!(
+            "the consumer of a logical slot ({}) can get ahead of the standbys, and then differs after a crash: to \
+             prevent that, use PostgreSQL {FAILOVER_MAJOR} or later and the slot's option failover",
+            without_wait.join(", ")
+        ));
+    }
+    found
+}
+
+/// The WAL senders of others than hastmon's standbys. A shutdown waits for each, even if its client has stopped reading.
+pub(super) struct Consumers {
+    pids: Vec<i32>,
+    since: Duration,
+}
+
+impl Consumers {
+    /// Call this just before the shutdown.
+    pub(super) fn find(instance: &Instance, postmaster: &Postmaster) -> Self {
+        // The standbys of a server that is being taken over may have no slot, so they must get all WAL now.
+        let which = if postmaster.is_foreign { "datid IS NOT NULL".to_owned() } else { format!("usename <> '{ROLE}'") };
+        let sql = format!("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender' AND {which}");
+        let rows = Connection::open(instance, postmaster).and_then(|mut connection| connection.query(&sql));
+        Self { pids: rows.unwrap_or_default().iter().flatten().flat_map(|pid| pid.parse()).collect(), since: now() }
+    }
+
+    /// Ends those that have had their time.
+    pub(super) fn end_late(&mut self, instance: &Instance) {
+        if now() > self.since + if are_local(instance) { LOCAL_CONSUMER_GRACE } else { CONSUMER_GRACE } {
+            processes::signal(&processes::among(instance, &std::mem::take(&mut self.pids)), Signal::TERM);
+        }
+    }
+}

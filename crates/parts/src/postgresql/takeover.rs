@@ -1,0 +1,125 @@
+//! Decides when a server that hastmon has never managed may be stopped. Until then it is not part of the resource,
+//! because stopping it could begin an outage that only an operator can end.
+
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Evidence, Goal, Report};
+
+use super::cluster::Cluster;
+use super::connection::Connection;
+use super::instance::{Instance, output};
+use super::password::split_conninfo;
+use super::processes::{self, Phase, Postmaster};
+use super::session::HANG_TIMEOUT;
+use super::task::Task;
+use super::{check, files, unlogged};
+use crate::program::now;
+
+/// The time between two examinations. Each runs several programs and lists all data files.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Whether the hooks must leave the running server alone. This is never the case once hastmon has run a server here.
+pub(super) fn is_pending(instance: &Instance) -> bool {
+    instance.is_new() && Postmaster::find(instance).is_some_and(|found| found.is_foreign)
+}
+
+enum Finding {
+    Ready {
+        loses_rows: bool,
+    },
+    /// A standby receives from a writable server through this process. That primary may wait for it, and may not keep
+    /// WAL for it.
+    Streams(i32),
+}
+
+/// The examinations of such a server.
+#[derive(Default)]
+pub(super) struct Takeover {
+    task: Option<Task<Finding>>,
+    found: Option<Result<Finding, String>>,
+    due: Duration,
+    /// Why the stopped server cannot start, and when that is examined again.
+    start_obstacle: Option<String>,
+    start_due: Duration,
+}
+
+impl Takeover {
+    /// The report for as long as the server is left alone. `None` once it may be stopped.
+    pub(super) fn step(
+        &mut self,
+        (instance, postmaster): (&Instance, &Postmaster),
+        cluster: &Cluster,
+        goal: &Goal,
+        evidence: &Evidence,
+    ) -> Result<Option<Report>, String> {
+        // Beside a primary of the cluster, the server must stop in any case.
+        let report =
+            if *goal == Goal::Standby { self.why_wait((instance, postmaster), cluster, evidence) } else { None };
+        (self.start_obstacle, self.start_due) = (None, now() + INTERVAL);
+        if report.is_none() {
+            files::create(&instance.server_input())?;
+            check::end_automatic_start(instance)?;
+        }
+        Ok(report)
+    }
+
+    /// Whether a stopped server can start as a standby. A failed attempt would also prevent a start by hand.
+    pub(super) fn may_start(&mut self, instance: &Instance) -> Result<bool, String> {
+        // The administrator may be restarting the server.
+        if now() < self.start_due {
+            return self.start_obstacle.clone().map_or(Ok(false), Err);
+        }
+        (self.task, self.found, self.start_obstacle) = (None, None, check::replicable(instance).err());
+        let Some(why) = self.start_obstacle.clone() else { return Ok(true) };
+        self.start_due = now() + INTERVAL;
+        Err(why)
+    }
+
+    fn why_wait(&mut self, server: (&Instance, &Postmaster), cluster: &Cluster, evidence: &Evidence) -> Option<Report> {
+        let report = |state, detail: &str| Some(Report { state, detail: Some(detail.to_owned()), ..Report::default() });
+        if server.1.phase != Phase::Ready {
+            *self = Self::default();
+            return report(CopyState::Preparing, "waiting for the server to accept connections, or to stop");
+        }
+        if let Some(found) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
+            (self.task, self.found, self.due) = (None, Some(found), now() + INTERVAL);
+        }
+        if let Some(Ok(Finding::Streams(receiver))) = self.found {
+            // Writes have probably stopped when the receiver ends, so there is no second examination.
+            let waiting = report(CopyState::Preparing, "the standby is left running until its own primary stops");
+            return waiting.filter(|_| !processes::among(server.0, &[receiver]).is_empty());
+        }
+        if self.task.is_none() && now() >= self.due {
+            let (instance, postmaster) = (server.0.clone(), server.1.clone());
+            self.task = Some(Task::start(move || examine(&instance, &postmaster)));
+        }
+        match &self.found {
+            Some(Ok(Finding::Ready { loses_rows })) => {
+                let refusal = unlogged::authorize_start(*loses_rows, evidence).err();
+                refusal.map(|refusal| unlogged::refused(refusal, cluster, true))
+            }
+            Some(Err(why)) => report(CopyState::Failed, &format!("the server is left running outside hastmon: {why}")),
+            _ => report(CopyState::Preparing, "examining the running server"),
+        }
+    }
+}
+
+fn examine(instance: &Instance, postmaster: &Postmaster) -> Result<Finding, String> {
+    check::all(instance)?;
+    if processes::may_write(instance) {
+        return Ok(Finding::Ready { loses_rows: unlogged::may_have_rows(instance) });
+    }
+    let mut connection = Connection::open(instance, postmaster)?.with_timeout(HANG_TIMEOUT);
+    let [receiver, conninfo] =
+        connection.row("SELECT pid, current_setting('primary_conninfo') FROM pg_stat_get_wal_receiver()")?;
+    let receiver = receiver.parse().ok().filter(|_| is_writable(instance, &conninfo) == Some(true));
+    Ok(receiver.map_or(Finding::Ready { loses_rows: false }, Finding::Streams))
+}
+
+/// The source may already be a standby of hastmon, whose first start waits for this copy.
+fn is_writable(instance: &Instance, conninfo: &str) -> Option<bool> {
+    let ((conninfo, password), mut psql) = (split_conninfo(conninfo)?, instance.tool("psql").ok()?);
+    psql.envs(password.map(|password| ("PGPASSWORD", password)));
+    psql.args(["-XAtwc", "SHOW in_hot_standby", "-d", &(conninfo + " replication=true application_name=hastmon")]);
+    Some(output(&mut psql).ok()? == "off")
+}
