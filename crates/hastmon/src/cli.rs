@@ -19,10 +19,12 @@ mod cluster_help;
 mod commands;
 mod help;
 mod import;
+mod postgresql;
 mod values;
 
 pub use commands::{CtlArgs, CtlCommand};
 pub use import::ImportArgs;
+pub use postgresql::{PostgresqlArgs, PostgresqlTask};
 use values::parse_hosts;
 pub use values::{ApplyArgs, CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
 

@@ -3,14 +3,12 @@
 
 use std::fs::{self, File};
 use std::process::Stdio;
-use std::time::Duration;
 
 use serde_json::json;
 
 use crate::database::{Database, address, bin};
 use crate::support::command::run;
 use crate::support::time::wait_for;
-use crate::support::web::get;
 
 pub(crate) fn start(db: Database) -> Database {
     let nodes = &db.nodes;
@@ -72,8 +70,15 @@ fn configure(db: &Database, node: &str) {
 
 fn spawn_patroni(db: &Database, node: &str) {
     // Patroni exits if etcd has not agreed on its version yet.
-    let version = || get((address(node), 2379).into(), "/version", Duration::from_secs(1));
-    db.hosts.inside(node, || wait_for("etcd is ready", || version().is_some_and(|text| !text.contains("not_decided"))));
+    wait_for("etcd is ready", || {
+        let answer = run(db.hosts.command(node, "curl").args([
+            "-sfm1",
+            "--noproxy",
+            "*",
+            &format!("{}:2379/version", address(node)),
+        ]));
+        answer.code == 0 && !answer.stdout.contains("not_decided")
+    });
     spawn(db, node, "runuser", "-u postgres -- patroni patroni.yml");
 }
 

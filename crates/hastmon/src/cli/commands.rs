@@ -9,6 +9,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 
 use super::import::{self, ImportArgs};
+use super::postgresql;
 use super::values::{
     ApplyArgs, CommonArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration,
     role_parser,
@@ -135,6 +136,9 @@ pub enum CtlCommand {
         /// The resource
         resource: String,
     },
+    /// Restore, upgrade or detach a PostgreSQL database
+    #[command(after_help = postgresql::HELP, override_usage = postgresql::USAGE)]
+    Postgresql(postgresql::PostgresqlArgs),
     /// Record which copies have all writes (for scripts)
     #[command(after_help = help::IN_SYNC_HELP, override_usage = help::IN_SYNC_USAGE)]
     InSync {

@@ -61,6 +61,7 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
        hastmonctl explain [-d] [-c config] [-n node] RESOURCE
        hastmonctl check [--run] [--json] [-d] [-c config] [-n node]
        hastmonctl replica [--yes] [-c config] [-n node] ACTION RESOURCE
+       hastmonctl postgresql [--yes] [--link] TASK RESOURCE [ARGUMENT...]
        hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...
        hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE
        hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]

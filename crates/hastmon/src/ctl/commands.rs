@@ -92,6 +92,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
         CtlCommand::Replica { action, resource, yes } => replication::replica(args, *action, resource, *yes),
+        CtlCommand::Postgresql(wanted) => crate::ctl::postgresql::postgresql(args, wanted),
         CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),
         CtlCommand::TestExec { resource, yes } => crate::ctl::test_exec::test_exec(args, resource, *yes),
         CtlCommand::Upgrade { no_pause } => crate::ctl::upgrade::upgrade(args, *no_pause),

@@ -13,6 +13,7 @@ mod import;
 mod leave;
 pub(crate) mod man;
 mod operate;
+mod postgresql;
 mod probe;
 mod procedure;
 mod remote_status;

@@ -16,7 +16,7 @@ use crate::ctl::replies::show_pause_reply;
 use crate::ctl::{cluster, procedure};
 use crate::os::sysexits;
 
-fn request(
+pub(super) fn request(
     control: &Path,
     node: Option<&str>,
     names: &[String],

@@ -28,8 +28,13 @@ mod clients;
 mod database;
 mod disks;
 mod faults;
+mod from_patroni;
 mod haproxy;
 mod mistakes;
+#[path = "../../benches/figures/patroni.rs"]
+#[expect(dead_code, reason = "this test only starts Patroni")]
+mod patroni;
+mod production;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;

@@ -46,17 +46,19 @@ _hastmonctl() {
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
             setup) choice+=' --witness --instance --fence --address --unit --process --postgresql --exec --check --require --resource' ;;
+            postgresql) choice+=' --yes --link' ;;
             test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
+            :*|help:0) choice='role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
-            switchover:0|drill:0|explain:0|restart:0|test-exec:0|replica:1|in-sync:0)
+            switchover:0|drill:0|explain:0|restart:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
+            postgresql:0) choice='restore upgrade detach' ;;
             replica:0) choice='restart rebuild confirm' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;

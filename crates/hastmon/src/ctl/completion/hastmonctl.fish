@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
+set -l commands role switchover cluster drain undrain stop start restart pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -13,10 +13,10 @@ complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -s V -l ve
 complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -a "$commands"
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary watchdog'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica' -l yes -d 'Do not ask'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica postgresql' -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drill apply' -s y -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start' -a all
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover drill restart explain test-exec replica in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover drill restart explain test-exec replica postgresql in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from pause' -l for -x -d 'Resume automatically after this time'
 complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status check history drill' -l json -d 'As JSON'
@@ -50,6 +50,8 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade detach'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l link -d 'Use hard links'
 complete -c hastmonctl -n '__fish_seen_subcommand_from completion' -a 'bash zsh fish'
 complete -c hastmonctl -n '__fish_seen_subcommand_from man' -a 'hastmon hastmonctl hastmon.conf'
 complete -c hastmonctl -n '__fish_seen_subcommand_from help' -a "$commands"
