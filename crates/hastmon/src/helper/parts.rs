@@ -3,6 +3,7 @@
 
 pub(crate) mod addresses;
 mod options;
+mod order;
 pub(crate) mod restart;
 mod stopping;
 
@@ -127,7 +128,7 @@ pub fn main() -> ExitCode {
                 failure.iter().for_each(|why| println!("{}", without_secrets(&parts, why)));
                 return ExitCode::from(u8::from(failure.is_some()));
             }
-            let named = options::merge_addresses(&parts, named);
+            let named = order::arrange(&event, &parts, options::merge_addresses(&parts, named));
             let role = args.last().map(String::as_str).filter(|_| event == ROLE);
             ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))
         }

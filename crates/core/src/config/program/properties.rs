@@ -1,8 +1,10 @@
 //! The properties of each kind of part. Other code asks for a property instead of naming kinds.
 
+use core::net::IpAddr;
+
 use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
 use super::super::replication::ReplicationMode::{self, Async, Strict, Sync};
-use super::Part;
+use super::{Part, Program};
 use crate::time::Duration;
 
 /// The properties of one kind of part.
@@ -23,6 +25,16 @@ pub struct Properties {
     pub needs_journal: bool,
     /// Whether hastmon keeps others from starting it, which takes a call at each role change.
     pub takes_control: bool,
+    /// Whether its server also runs on a standby, read-only, and so needs no other part to start.
+    pub start_only_promotes: bool,
+}
+
+impl Program {
+    /// The IP addresses of the `address` parts.
+    pub fn floating_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let parts: &[Part] = if let Self::Parts(parts) = self { parts } else { &[] };
+        parts.iter().filter_map(|part| if let Part::Address { address, .. } = part { Some(*address) } else { None })
+    }
 }
 
 impl Part {
@@ -37,9 +49,11 @@ impl Part {
             needs_secret: false,
             needs_journal: true,
             takes_control: false,
+            start_only_promotes: false,
         };
         const UNIT: Properties = Properties { is_killable: true, takes_control: true, ..SCRIPT };
-        const DATABASE: Properties = Properties { stop_timeout: DATABASE_STOP_TIMEOUT, ..UNIT };
+        const DATABASE: Properties =
+            Properties { stop_timeout: DATABASE_STOP_TIMEOUT, start_only_promotes: true, ..UNIT };
         match self {
             Self::Address { .. } | Self::Process(_) => Properties { is_killable: true, needs_journal: false, ..SCRIPT },
             Self::Filesystem { .. } => Properties { takes_control: true, ..SCRIPT },
