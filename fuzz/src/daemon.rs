@@ -517,6 +517,7 @@ impl LegacyDaemonHarness {
                 | Action::StopProbe(_)
                 | Action::SetCopyGoal(_)
                 | Action::EndCopy(_)
+                | Action::Clients(..)
                 | Action::AdoptWorker(..)
                 | Action::CancelStatus(_) => panic!("{action:?} in legacy mode"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),

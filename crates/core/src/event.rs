@@ -584,6 +584,28 @@ pub enum Event {
         /// Why fencing was skipped.
         why: String,
     },
+    /// A proxy holds its clients for a planned move.
+    #[error("{proxy} holds its clients")]
+    ClientsHeld {
+        /// The proxy, as in its line.
+        proxy: String,
+    },
+    /// A proxy no longer holds its clients.
+    #[error("{proxy} has released its clients")]
+    ClientsReleased {
+        /// The proxy, as in its line.
+        proxy: String,
+    },
+    /// A command for a proxy has failed.
+    #[error("{proxy} failed to {action}: {why}")]
+    ProxyFailed {
+        /// The proxy, as in its line.
+        proxy: String,
+        /// The command, in words.
+        action: String,
+        /// The error.
+        why: String,
+    },
     /// A fence agent failed its periodic test.
     #[error("the fence agent for {node} does not work: {why}; test it with hastmonctl check --run")]
     FenceAgentFailed {

@@ -2,6 +2,7 @@
 
 pub(crate) mod action;
 pub(crate) mod caller;
+pub mod clients;
 pub(crate) mod ids;
 pub(crate) mod input;
 pub mod path_health;

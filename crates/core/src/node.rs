@@ -207,6 +207,7 @@ impl Daemon {
             Input::CopyReport { resource, id, report } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_copy_report(cx, id, report));
             }
+            Input::Clients(name, report) => self.with_named(step, &name, |of, cx| of.on_client_report(cx, report)),
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }

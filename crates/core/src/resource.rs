@@ -17,6 +17,7 @@ use crate::time::Instant;
 use crate::types::Role;
 
 mod alerts;
+mod clients;
 pub(crate) mod context;
 mod drive_replication;
 mod drive_role;
@@ -109,6 +110,7 @@ pub struct Supervisor {
     replicas: Option<Box<Replicas>>,
 
     switchover: Switchover,
+    clients: clients::Clients,
     pause_state: PauseState,
     /// The nodes that this primary cannot reach, for the alert about long absences.
     missing_alert: NodeMissingAlert,
@@ -164,6 +166,7 @@ impl Supervisor {
             health: Health::default(),
             replicas: None,
             switchover: Switchover::default(),
+            clients: clients::Clients::default(),
             pause_state: PauseState::default(),
             missing_alert: NodeMissingAlert::default(),
             down_alert: NotRunningAlert::default(),
@@ -258,7 +261,7 @@ impl Supervisor {
         };
         let primary = self.primary.and_then(|conn| self.inbound.silent_at(&self.settings, conn));
         let peers = self.inbound.next_deadline(&self.settings);
-        let switchover = self.switchover.deadline();
+        let switchover = self.switchover.deadline().into_iter().chain(self.clients.deadline()).min();
         let handshake = self.legacy.as_deref().and_then(LegacyState::deadline);
         let of_worker = [
             worker,
@@ -307,6 +310,7 @@ impl Supervisor {
         self.log_missing_nodes(cx);
         self.check_not_running(cx);
         self.legacy.iter_mut().for_each(|legacy| legacy.on_timer(cx));
+        self.check_clients(cx);
         self.enter_steady(cx);
     }
 

@@ -5,6 +5,7 @@
 //! actions. [`ctl`] is hastmonctl.
 
 pub mod cli;
+mod client_proxy;
 mod cluster;
 mod config_file;
 pub mod ctl;

@@ -19,6 +19,7 @@ use link::{AssignedAddress, Link};
 pub use many::ManyAddresses;
 use subnet::Subnet;
 
+pub mod connections;
 #[cfg(not(target_os = "linux"))]
 mod ifconfig;
 mod link;
@@ -228,6 +229,11 @@ pub fn watch_links() -> Option<Trigger> {
 #[must_use]
 pub const fn watch_links() -> Option<crate::watch::Trigger> {
     None
+}
+
+/// The address with these 4 or 16 bytes.
+fn ip_from(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 fn describe_error(what: &str, error: &io::Error) -> String {

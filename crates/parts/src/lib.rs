@@ -23,6 +23,7 @@ pub mod marker;
 mod named;
 mod names;
 pub mod ocf;
+pub mod pgbouncer;
 #[cfg(target_os = "linux")]
 pub mod pidfile;
 mod place;

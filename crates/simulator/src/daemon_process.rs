@@ -312,6 +312,8 @@ impl DaemonProcess {
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
             Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order),
+            // Simulated resources have no clients.
+            Action::Clients(..) => {}
             Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),

@@ -206,7 +206,7 @@ impl FromStr for Address {
 
 impl Address {
     /// Parses a single address; `default` is the port to use if the text has none.
-    fn parse_with_port(text: &str, default: u16) -> Result<Self, AddressError> {
+    pub(super) fn parse_with_port(text: &str, default: u16) -> Result<Self, AddressError> {
         let (family, rest) = match text.split_once("://") {
             None => (Family::Any, text),
             Some(("tcp", rest)) => (Family::Any, rest),

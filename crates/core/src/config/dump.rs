@@ -45,6 +45,7 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     }
     probe_lines(resource.checks.iter(), resource.requirements.iter(), true)
         .for_each(|line| *text += &format!("\t{line}\n"));
+    resource.proxies.iter().for_each(|proxy| *text += &format!("\t{}\n", proxy.line()));
     let find = |name: &str| resource.nodes.iter().position(|node| node == name);
     let here = find(node).or_else(|| find(short_name(node)));
     for (index, node) in resource.nodes.iter().enumerate() {
@@ -141,7 +142,9 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             Program::Parts(_) => return None,
         },
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
-        Name::Postgresql | Name::Redis | Name::Check | Name::Require => return None,
+        Name::Postgresql | Name::Redis | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
+            return None;
+        }
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
         Name::ReplicaOnly => {
             let nodes = resource.replication.as_ref()?.replica_only.iter();

@@ -30,6 +30,7 @@
 mod address;
 mod address_change;
 mod check;
+mod client_proxy;
 mod cluster;
 mod control_sockets;
 mod diagnostic;
@@ -83,6 +84,7 @@ use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
 pub use address_change::AddressChange;
+pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use fence_agent::FenceAgent;
@@ -240,6 +242,9 @@ pub struct Resource {
     /// The reaction to a failed check. Always the default if there are no checks.
     #[serde(skip)]
     pub on_check_failure: CheckFailure,
+    /// The proxies that hold clients during a planned move. Only the daemon uses them.
+    #[serde(skip)]
+    pub proxies: Vec<ClientProxy>,
     /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
     #[serde(default)]
     pub inherit_locale: bool,

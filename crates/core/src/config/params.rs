@@ -63,6 +63,8 @@ pub(super) enum ValueKind {
     Lag,
     /// A node, an agent and its options: the whole line.
     FenceAgent,
+    /// Proxies that hold clients, and their options: the whole line.
+    ClientProxy,
     /// The path of a file that holds a secret, or the name of a credential.
     SecretFile,
     /// The name of a witness instance.
@@ -141,7 +143,7 @@ pub(super) struct Parameter {
 impl Parameter {
     /// Whether the keyword is a plausible host name in files of releases that did not know it.
     pub(super) const fn is_likely_host(&self) -> bool {
-        matches!(self.name, Name::Http | Name::Postgresql | Name::Redis | Name::Replication)
+        matches!(self.name, Name::Http | Name::Postgresql | Name::Redis | Name::Replication | Name::Pgbouncer)
     }
 
     pub(super) fn is_allowed(&self, scope: Scope) -> bool {
@@ -212,6 +214,8 @@ parameters![
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),
+    (Pgbouncer, "pgbouncer", ValueKind::ClientProxy, &[Resource], "app1 app2 database=app", CONTEXTUAL),
+    (ClientHold, "client_hold", ValueKind::ClientProxy, &[Resource], "/usr/local/sbin/hold-clients", CONTEXTUAL),
     (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),
     (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),

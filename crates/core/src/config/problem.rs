@@ -275,6 +275,12 @@ pub(super) enum Problem<'a> {
     UnverifiedFence,
     #[error("`password_file` needs an absolute path")]
     RelativePasswordFile,
+    #[error("unknown option `{}`", clip(.name))]
+    UnknownProxyOption { name: &'a str, form: &'static str },
+    #[error("`limit` must be longer than `wait`, which it includes")]
+    LimitWithinWait,
+    #[error("a resource can have at most {0} proxies, counting each database of each PgBouncer")]
+    TooManyProxies(usize),
     #[error("options that begin with pcmk_ belong to Pacemaker, not to the agent")]
     #[strum(message = "leave it out; name the outlet or virtual machine with plug=NAME")]
     PacemakerOption,
@@ -584,7 +590,7 @@ impl Problem<'_> {
             Self::ExtraValue { parameter, .. } if parameter.name == Name::Algorithm => KEY_FORM,
             Self::ExtraValue { unit: true, .. } => "the unit follows the number without a space: 500ms",
             Self::ExtraValue { .. } => "a value with spaces must be in quotes",
-            Self::IncompletePart { form } => form,
+            Self::IncompletePart { form } | Self::UnknownProxyOption { form, .. } => form,
             Self::NotAProbe { is_path: true } => "to run a program, write `command` before its path",
             Self::NotAProbe { .. } | Self::NoProbe => PROBE_FORMS,
             Self::Address { error, .. } => error.hint(),

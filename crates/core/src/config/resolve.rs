@@ -401,6 +401,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         checks,
         requirements: layers.probes(Name::Require),
         on_check_failure,
+        proxies: section.proxies.clone(),
         // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's
         // locale.
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),

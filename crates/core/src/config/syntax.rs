@@ -9,6 +9,7 @@ use core::iter::Peekable;
 use core::mem;
 use core::ops::Range;
 
+use super::client_proxy::ClientProxy;
 use super::diagnostic::Problems;
 use super::fence_agent::FenceAgent;
 use super::files::{ConfigFiles, JoinedText};
@@ -54,6 +55,8 @@ pub(super) struct Section {
     pub(super) has_parts: bool,
     /// The `check` and `require` lines, in file order.
     pub(super) probes: Vec<ProbeLine>,
+    /// The proxies of the `pgbouncer` and `client_hold` lines.
+    pub(super) proxies: Vec<ClientProxy>,
     /// The `fence_agent` lines, each with the span of its node.
     pub(super) fence_agents: Vec<(FenceAgent, Range<usize>)>,
     /// Something in this section could not be parsed, so missing settings are not reported.
@@ -224,6 +227,7 @@ impl<'t> Parser<'t, '_> {
                 ValueKind::Node => self.node_line(parameter, token),
                 ValueKind::Include => self.include(parameter, token),
                 ValueKind::Part => self.part(parameter, token),
+                ValueKind::ClientProxy => self.client_proxy(parameter, token),
                 ValueKind::FenceAgent => self.fence_agent(token),
                 ValueKind::Probe => self.probe(parameter, token),
                 _ => self.setting(parameter, token),

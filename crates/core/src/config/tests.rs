@@ -301,7 +301,7 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::CheckFailure => CheckFailure::ALL[index % 3].as_str().to_owned(),
         ValueKind::Secret => format!("\"secret number {index}\""),
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
-        ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
+        ValueKind::ClientProxy | ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
         ValueKind::PublicKey => format!("{index:064}"),
         ValueKind::Group => format!("group{index}"),
         ValueKind::Lag | ValueKind::Replication | ValueKind::Include | ValueKind::Part | ValueKind::Probe => {
@@ -520,7 +520,7 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         }
         ValueKind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
         ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
-        ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
+        ValueKind::ClientProxy | ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
         ValueKind::PublicKey => "[0-9a-f]{64}".boxed(),
         ValueKind::Group => "g[a-z]{3}".boxed(),
         ValueKind::Lag => "[1-9]MB".boxed(),
@@ -560,7 +560,11 @@ fn is_structural(parameter: &Parameter) -> bool {
     is_of_lines
         || matches!(
             parameter.kind,
-            ValueKind::Section { .. } | ValueKind::Include | ValueKind::Part | ValueKind::Replication
+            ValueKind::Section { .. }
+                | ValueKind::Include
+                | ValueKind::Part
+                | ValueKind::Replication
+                | ValueKind::ClientProxy
         )
 }
 

@@ -59,6 +59,7 @@ impl Event {
                 | Self::FenceFailed { is_again: false, .. }
                 | Self::FenceSlow { .. }
                 | Self::FenceAgentFailed { .. }
+                | Self::ProxyFailed { .. }
                 | Self::FenceAgentRecovered { .. }
                 | Self::Forced
                 | Self::Rebooting
@@ -90,6 +91,8 @@ impl Event {
             }
             Self::FenceAgentFailed { .. } | Self::EndsOften { .. } | Self::StartsInVain { .. } => Level::Error,
             Self::RanTwice { .. } => Level::Error,
+            Self::ProxyFailed { .. } => Level::Warning,
+            Self::ClientsHeld { .. } | Self::ClientsReleased { .. } => Level::Info,
             Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
             Self::LeftOver { .. } | Self::PartsFaulty { .. } => Level::Warning,
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {

@@ -101,6 +101,8 @@ pub enum Action {
     SetCopyGoal(Box<CopyOrder>),
     /// Ends the helper process of this resource once it has stopped the standby.
     EndCopy(String),
+    /// Hold, release or wake the clients of this resource.
+    Clients(String, super::clients::ClientOrder),
     /// Starts a worker process.
     StartWorker {
         /// The ID of the new worker.

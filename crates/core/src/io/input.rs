@@ -190,6 +190,8 @@ pub enum Input {
     Refused(IpAddr, String),
     /// A signal requests a reload of the configuration.
     Hangup,
+    /// A report about the clients of this resource.
+    Clients(String, super::clients::ClientReport),
     /// The new configuration, already checked; its sockets are open.
     Reload(Box<Config>),
     /// The new configuration cannot be used.

@@ -68,7 +68,7 @@ impl Daemon {
             self.next_stop_at = step.now + EXTRA_STOP_INTERVAL;
         }
         for at in next {
-            self.with_resource(step, at, |supervisor, cx| supervisor.leave(cx, SHUTDOWN_REASON, true));
+            self.with_resource(step, at, |supervisor, cx| supervisor.leave_with_client_hold(cx, SHUTDOWN_REASON));
         }
     }
 

@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::clients::PlannedStop;
 use super::{Context, Supervisor};
 use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
@@ -212,7 +213,7 @@ impl Supervisor {
                 let value = self.restrictions().next(scope, is_lifted, by, self.inbound.me(), unix_now_s);
                 self.change_restriction(cx, scope.clone(), value);
             }
-            Operation::Restart => self.restart_as_planned(cx, "an operator restarts it"),
+            Operation::Restart => self.restart_for_operator(cx),
             Operation::RestartPart(part) => {
                 let program = self.program().clone();
                 if let Ok(parts) = program.parts_to_restart(part) {
@@ -220,6 +221,12 @@ impl Supervisor {
                 }
             }
             Operation::CheckDrain(_) | Operation::CheckOff(_) => {}
+        }
+    }
+
+    pub(super) fn restart_for_operator(&mut self, cx: &mut Context<'_>) {
+        if !self.awaits_client_hold(cx, PlannedStop::Restart) {
+            self.restart_as_planned(cx, "an operator restarts it");
         }
     }
 
@@ -316,6 +323,9 @@ impl Supervisor {
     }
 
     fn restart_progress(&self, worker: Option<WorkerId>) -> Progress {
+        if let Some(why) = self.clients.restart_refusal() {
+            return Progress::Failed(why.clone());
+        }
         let (me, name) = (self.inbound.me(), &self.settings.name);
         let is_new = self.worker() != worker;
         let keeps_server = self.program().replicated_part().is_some_and(|part| !part.properties().survives_restart);

@@ -75,7 +75,7 @@ impl Supervisor {
 
     /// Whether a switchover is in progress, as far as this node knows.
     pub(crate) fn is_switching(&self, now: Instant) -> bool {
-        self.switchover.is_under_way(now)
+        self.switchover.is_under_way(now) || self.clients.is_awaited()
     }
 
     /// Checks whether this node can hand the resource over.

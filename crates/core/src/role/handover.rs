@@ -28,6 +28,15 @@ pub(super) struct Handover {
     /// A target that has only just got its role must know by this time whether the resource runs there.
     status_deadline: Instant,
     preparation: Preparation,
+    clients: ClientHold,
+}
+
+/// The last phase before the stop, which the supervisor carries out.
+#[derive(Debug, PartialEq, Eq)]
+enum ClientHold {
+    NotYet,
+    Wanted,
+    Done(Result<(), String>),
 }
 
 impl RoleMachine {
@@ -59,12 +68,33 @@ impl RoleMachine {
         quorum.beat_all(now, &mut self.base);
         let status_deadline = now + self.base.resource.status_timeout;
         let preparation = Preparation::new(now, self.base.resource.longest_stop());
-        self.handover = Some(Handover { to, reply_deadline, status_deadline, preparation });
+        let clients = if self.base.resource.proxies.is_empty() { ClientHold::Done(Ok(())) } else { ClientHold::NotYet };
+        self.handover = Some(Handover { to, reply_deadline, status_deadline, preparation, clients });
     }
 
     /// Whether a handover waits for a checkpoint of this node's data.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         self.handover.as_ref().is_some_and(|handover| handover.preparation.wants_checkpoint)
+    }
+
+    /// Whether a handover waits only for the client hold.
+    pub(crate) fn wants_client_hold(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.clients == ClientHold::Wanted)
+    }
+
+    /// Whether a handover is about to stop the resource while its clients are held.
+    pub(crate) fn has_client_hold(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.clients == ClientHold::Done(Ok(())))
+    }
+
+    /// Continues a handover that waits for the client hold. The target must confirm again, because seconds may have passed.
+    pub(crate) fn on_client_hold(&mut self, result: Result<(), String>) {
+        let reply_deadline = self.reply_deadline_from(self.now);
+        let waiting = self.handover.as_mut().filter(|handover| handover.clients == ClientHold::Wanted);
+        if let Some((handover, quorum)) = waiting.zip(self.quorum.as_mut()) {
+            (handover.clients, handover.reply_deadline) = (ClientHold::Done(result), reply_deadline);
+            quorum.beat_all(self.now, &mut self.base);
+        }
     }
 
     /// When a pending switchover may begin. It waits for the first replies to a new role machine, and for a connection
@@ -155,7 +185,14 @@ impl RoleMachine {
             true => {
                 let target = quorum.reply_of(to).and_then(|reply| reply.readiness.replica.as_ref()?.report.as_ref());
                 let prepare = || handover.preparation.step(now, (to, target), self.base.host.copy.needs_checkpoint);
-                let is_prepared = quorum.why_not_ready(to).map_or_else(prepare, Err);
+                let is_prepared = match (quorum.why_not_ready(to).map_or_else(prepare, Err), &mut handover.clients) {
+                    (Ok(true), ClientHold::Done(result)) => result.clone().map(|()| true),
+                    (Ok(true), clients) => {
+                        *clients = ClientHold::Wanted;
+                        Ok(false)
+                    }
+                    (other, _) => other,
+                };
                 if is_prepared == Ok(false) {
                     quorum.beat_soon(now, &self.base);
                     handover.reply_deadline = reply_deadline;

@@ -28,6 +28,10 @@ pub(crate) const OUTDATED: &str = "outdated";
 /// Asks what a reload would interrupt. The caller has parsed the file, so the daemon reads and runs nothing. It does not
 /// count as read-only, because its reply would confirm a guessed password.
 pub(crate) const RELOAD_PLAN: &str = "reload_plan";
+/// Sends a standby the TCP connections of floating addresses.
+pub(crate) const CONNECTIONS: &str = "connections";
+/// Reports the beginning or the end of a client hold.
+pub(crate) const CLIENT_HOLD: &str = "client_hold";
 
 /// The field that replaces any reply on the control socket if the user may not send the request. It holds the reason.
 pub(crate) const DENIED: &str = "denied";

@@ -3,6 +3,7 @@
 
 mod apply;
 mod calls;
+mod clients;
 mod control_group;
 mod control_socket;
 mod events;
@@ -106,6 +107,8 @@ enum LoopEvent {
     Recheck(String),
     /// Copies of the protocol 0 connections to a secondary, for a worker.
     LegacySockets(WorkerId, [OwnedFd; 2]),
+    /// A request for the floating addresses on this node.
+    ListServed(oneshot::Sender<clients::Served>),
     /// A request for the metrics.
     Scrape(oneshot::Sender<String>),
     /// A request of the HTTP server.
@@ -181,6 +184,7 @@ struct Shell {
     probes: ProbeRunner,
     replicas: replicas::ReplicaHelpers,
     web: Web,
+    clients: clients::Clients,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
     /// The state recovered from before the start.
@@ -260,7 +264,7 @@ impl Shell {
         let now = clock::now();
         let until =
             self.workers.first_renewal_deadline().map_or(FOREVER, |end| now + end.since(now) / EXIT_TIME_DIVISOR);
-        let flush = async { tokio::join!(self.links.end(), self.inbound.closing.end()) };
+        let flush = async { tokio::join!(self.links.end(), self.inbound.closing.end(), self.clients.end()) };
         let _ = tokio::time::timeout(until.since(now), flush).await;
         self.events.end(!ended, until).await;
         daemon.unstopped_resources().to_vec()
@@ -368,6 +372,10 @@ impl Shell {
                 let _ = task.send(units::Guarded::of(daemon));
                 None
             }
+            LoopEvent::ListServed(task) => {
+                let _ = task.send(clients::Served::of(daemon));
+                None
+            }
             LoopEvent::Recheck(resource) => {
                 self.workers.recheck(&resource);
                 None
@@ -469,6 +477,7 @@ impl Shell {
                 Action::StartProbe(run) => self.probes.start(daemon, *run),
                 Action::StopProbe(id) => self.probes.stop(id),
                 Action::SetCopyGoal(order) => self.replicas.set_goal(&daemon.config().statedir, *order),
+                Action::Clients(resource, order) => self.clients.execute(daemon, &resource, &order),
                 Action::EndCopy(resource) => self.replicas.end(&resource),
                 Action::StartWorker { id, setup } => self.workers.start(id, setup),
                 Action::AdoptWorker(id, resource) => self.workers.adopt(id, &resource),

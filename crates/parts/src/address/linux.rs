@@ -21,6 +21,8 @@ mod changes;
 mod neighbours;
 mod netlink;
 mod promotion;
+pub(super) mod sockets;
+pub(super) mod tickle;
 
 /// The mark on addresses that hastmon has added, shown as "proto" by `ip address`. Linux keeps it since 5.18, and
 /// nothing else uses this value.

@@ -17,7 +17,7 @@ use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource};
+use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
@@ -65,6 +65,7 @@ struct DraftResource {
     /// The settings of each node's `on` section.
     on: Vec<Settings>,
     probes: Probes,
+    proxies: Vec<ClientProxy>,
     /// The probes of each node's `on` section.
     node_probes: Vec<Probes>,
     /// The parts that each node's `on` section replaces.
@@ -109,7 +110,16 @@ impl Draft {
             let node_parts = nodes.iter().map(own_parts).collect();
             // A replicating script may be set only in `on` sections.
             parts.retain(|part| !matches!(part, Part::ReplicatedExec(path) if path.is_empty()));
-            DraftResource { name: resource.name.clone(), parts, settings, on: on(), probes, node_probes, node_parts }
+            DraftResource {
+                name: resource.name.clone(),
+                parts,
+                settings,
+                on: on(),
+                probes,
+                proxies: resource.proxies.clone(),
+                node_probes,
+                node_parts,
+            }
         });
         let resources = resources.collect();
         let mut top = Settings::default();
@@ -290,6 +300,7 @@ impl Draft {
             });
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
             resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
+            resource.proxies.iter().for_each(|proxy| write(format!("\t{}\n", proxy.line())));
             let own = resource.node_parts.iter().zip(&resource.node_probes);
             for ((node, settings), (parts, probes)) in self.nodes.iter().zip(&resource.on).zip(own) {
                 let lines: Vec<_> = parts.iter().map(|part| part.line(masked)).chain(probes.lines(masked)).collect();

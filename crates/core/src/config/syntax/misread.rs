@@ -30,6 +30,10 @@ impl<'t> Parser<'t, '_> {
         let value = self.tokens.clone().nth(1).filter(|token| !token.first_on_line);
         let value = value.map_or("", |token| raw(self.text, &token)).trim_matches('"');
         match keyword.name {
+            Name::Pgbouncer => {
+                let mut line = self.tokens.clone().skip(1).take_while(|token| !token.first_on_line);
+                !line.any(|token| raw(self.text, &token).contains('='))
+            }
             Name::Http => !Address::has_port(value),
             Name::Replication => value.parse::<ReplicationMode>().is_err(),
             _ => !value.starts_with('/'),

@@ -1,9 +1,11 @@
 //! Parses the lines that declare the parts of a resource. A part extends to the end of its line.
 
 use alloc::borrow::Cow;
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::super::client_proxy::{ClientProxy, MAX_PROXIES};
 use super::super::diagnostic::MAX_SHOWN;
 use super::super::fence_agent::FenceAgent;
 use super::super::lexer::Lexeme;
@@ -80,6 +82,36 @@ impl Parser<'_, '_> {
         match FenceAgent::parse(&words) {
             Ok(agent) => self.current().fence_agents.push((agent, spans.first().cloned().unwrap_or(end))),
             Err((at, problem)) => self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
+        }
+    }
+
+    /// Parses a `pgbouncer` or `client_hold` line.
+    pub(super) fn client_proxy(&mut self, parameter: &Parameter, keyword: &Token) {
+        let Some((words, spans)) = self.words_of_line(keyword) else {
+            self.current().damaged = true;
+            return;
+        };
+        let is_secret = |word: &str| {
+            word.split_once('=').is_some_and(|(name, _)| name != "password_file" && program::is_like_secret(name))
+        };
+        if let Some((_, span)) = words.iter().zip(&spans).find(|(word, _)| is_secret(word)) {
+            self.problems.hide_line(span.start);
+        }
+        let end = spans.last().unwrap_or(&keyword.span).clone();
+        self.warn_if_part_is_cut(&end);
+        let proxies = match ClientProxy::parse(parameter.name, &words) {
+            Ok(proxies) => proxies,
+            Err((at, problem)) => return self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
+        };
+        for proxy in proxies {
+            let (known, name) = (&mut self.current().proxies, proxy.to_string());
+            if known.iter().any(|known| known.to_string() == name) {
+                return self.report_damage(keyword.span.clone(), &Problem::ParameterTwice { name: &name });
+            }
+            if known.len() == MAX_PROXIES {
+                return self.report_damage(keyword.span.clone(), &Problem::TooManyProxies(MAX_PROXIES));
+            }
+            known.push(proxy);
         }
     }
 

@@ -6,6 +6,7 @@ use alloc::string::String;
 
 use super::outlook;
 use crate::event::RoleReason;
+use crate::resource::clients::PlannedStop;
 use crate::resource::{Context, Supervisor};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -42,6 +43,9 @@ impl Supervisor {
         // The node may not know yet that it has left the in-sync set.
         let has_data = self.inbound.in_sync().newest().is_none_or(|set| set.member_on(&node).is_some());
         if theirs <= ours && holds && has_data && !is_blocked {
+            if self.awaits_client_hold(cx, PlannedStop::Failback { node: node.clone(), theirs }) {
+                return;
+            }
             self.failback = Failback(Some((node.clone(), cx.now)));
             self.set_role(cx, Role::Secondary, RoleReason::YieldsTo { node, theirs, ours });
         }

@@ -2,6 +2,7 @@
 //! failover behaviour. Changes nothing.
 
 mod apply;
+mod client_proxies;
 mod control;
 mod fence_agents;
 mod files;
@@ -146,6 +147,7 @@ pub(crate) fn check(
     if checked.daemon_answers && config.remote_apply {
         apply::check_outdated(control.unwrap_or(Path::new(&config.control)), &mut checked.found);
     }
+    client_proxies::check(&config, run, &mut checked.found);
     fence_agents::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);
     network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);

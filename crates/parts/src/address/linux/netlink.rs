@@ -1,4 +1,4 @@
-//! Lists, adds and removes addresses through the kernel's route socket.
+//! Lists, adds and removes addresses through the kernel's route socket, and carries other netlink requests.
 
 use std::io;
 use std::net::Ipv6Addr;
@@ -10,7 +10,7 @@ use netlink_packet_core::{
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressMessage;
 use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, sendto, socket_with};
+use rustix::net::{Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, sendto, socket_with};
 
 pub(super) const NEW_ADDRESS: u16 = 20;
 const REMOVE_ADDRESS: u16 = 21;
@@ -70,20 +70,35 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
     Err(io::Error::other("the addresses of this host keep changing while they are listed"))
 }
 
-/// Sends a request and returns the addresses or routes in the reply. Uses its own socket, so every reply belongs to
-/// this request. `None` if the list changed during the dump.
+/// Sends a request and returns the addresses or routes in the reply. `None` if the list changed during the dump.
 fn query(kind: u16, flags: u16, body: &[u8]) -> io::Result<Option<Vec<Vec<u8>>>> {
+    let mut found = Vec::new();
+    let is_consistent = exchange(None, kind, flags, body, &mut |kind, body| {
+        found.extend(matches!(kind, NEW_ADDRESS | NEW_ROUTE).then(|| body.to_vec()));
+    })?;
+    Ok(is_consistent.then_some(found))
+}
+
+/// Sends a request, and calls `visit` with the type and body of each message in the reply. Uses its own socket, so
+/// every reply belongs to this request. Returns false if the list changed during the dump.
+pub(super) fn exchange(
+    protocol: Option<Protocol>,
+    kind: u16,
+    flags: u16,
+    body: &[u8],
+    visit: &mut dyn FnMut(u16, &[u8]),
+) -> io::Result<bool> {
     let kernel = SocketAddrNetlink::new(0, 0);
-    let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+    let socket = socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
     bind(&socket, &kernel)?;
     sendto(&socket, &request(kind, flags, body)?, SendFlags::empty(), &kernel)?;
     let mut buffer = vec![0; MAX_DATAGRAM_LEN];
     let mut reply = NetlinkReply::default();
     while !reply.is_complete {
         let (length, _) = recv(&socket, buffer.as_mut_slice(), RecvFlags::empty())?;
-        reply.read(buffer.get(..length).unwrap_or_default())?;
+        reply.read(buffer.get(..length).unwrap_or_default(), visit)?;
     }
-    Ok((!reply.has_changed).then_some(reply.found))
+    Ok(!reply.has_changed)
 }
 
 fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<u8>> {
@@ -108,21 +123,19 @@ pub(super) fn messages(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
 
 #[derive(Default)]
 struct NetlinkReply {
-    found: Vec<Vec<u8>>,
     has_changed: bool,
     is_complete: bool,
 }
 
 impl NetlinkReply {
     /// Reads the messages of one datagram.
-    fn read(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn read(&mut self, mut bytes: &[u8], visit: &mut dyn FnMut(u16, &[u8])) -> io::Result<()> {
         while !bytes.is_empty() && !self.is_complete {
             let message = NetlinkBuffer::new_checked(bytes).map_err(io::Error::other)?;
             let length = usize::try_from(message.length()).map_err(io::Error::other)?;
             let body = bytes.get(HEADER_LENGTH..length).unwrap_or_default();
             self.has_changed |= message.flags() & NLM_F_DUMP_INTR != 0;
             match message.message_type() {
-                NEW_ADDRESS | NEW_ROUTE => self.found.push(body.to_vec()),
                 // Both begin with a negated errno; 0 means success.
                 NLMSG_DONE | NLMSG_ERROR => {
                     let code = body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
@@ -131,7 +144,7 @@ impl NetlinkReply {
                     }
                     self.is_complete = true;
                 }
-                _ => {}
+                kind => visit(kind, body),
             }
             bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
         }

@@ -1,0 +1,89 @@
+//! Lists the TCP connections of this host: its sockets, as ss(8) does, and those that it forwards to containers.
+
+use std::io;
+use std::net::SocketAddr;
+
+use netlink_packet_core::NLM_F_DUMP;
+use rustix::net::netlink::{NETFILTER, SOCK_DIAG};
+
+use super::super::ip_from;
+use super::netlink::exchange;
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+const TCP: u8 = 6;
+/// The states in which a client may still be waiting: `ESTABLISHED`, `FIN_WAIT1`, `CLOSE_WAIT` and `LAST_ACK`.
+const OPEN_STATES: u32 = 1 << 1 | 1 << 4 | 1 << 8 | 1 << 9;
+/// The size of `inet_diag_sockid`.
+const SOCKET_ID_LEN: usize = 48;
+
+/// `IPCTNL_MSG_CT_GET` of the conntrack subsystem.
+const LIST_TRACKED: u16 = 0x101;
+const CTA_STATUS: u16 = 3;
+/// `IPS_DST_NAT`.
+const IS_FORWARDED: u32 = 1 << 5;
+/// The path `CTA_PROTOINFO`, `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`.
+const TRACKED_STATE: [u16; 3] = [4, 1, 1];
+/// Conntrack's states from `ESTABLISHED` to `LAST_ACK`.
+const TRACKED_OPEN: std::ops::RangeInclusive<u8> = 3..=6;
+
+/// Calls `found` with the local and the remote end of each connection.
+pub(in crate::address) fn visit(found: &mut dyn FnMut(SocketAddr, SocketAddr)) -> io::Result<()> {
+    let mut dump = |protocol, kind, request: &[u8], parse: fn(&[u8]) -> Option<(SocketAddr, SocketAddr)>| {
+        exchange(Some(protocol), kind, NLM_F_DUMP, request, &mut |_, message| {
+            parse(message).into_iter().for_each(|(local, remote)| found(local, remote));
+        })
+    };
+    // An IPv6 socket may have an IPv4 client.
+    for family in [AF_INET, AF_INET6] {
+        let request = [&[family, TCP, 0, 0][..], &OPEN_STATES.to_ne_bytes(), &[0; SOCKET_ID_LEN]].concat();
+        dump(SOCK_DIAG, SOCK_DIAG_BY_FAMILY, &request, socket)?;
+    }
+    // A request would load conntrack on a host that does not use it.
+    if std::fs::read("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|count| count != b"0\n") {
+        let request =
+            [&[0; 4][..], &8_u16.to_ne_bytes(), &CTA_STATUS.to_ne_bytes(), &IS_FORWARDED.to_be_bytes()].concat();
+        // The kernel may lack this interface, and the sockets are useful without it.
+        let _ = dump(NETFILTER, LIST_TRACKED, &request, forwarded);
+    }
+    Ok(())
+}
+
+fn end(ip: &[u8], port: &[u8]) -> Option<SocketAddr> {
+    Some(SocketAddr::new(ip_from(ip)?.to_canonical(), u16::from_be_bytes(*port.first_chunk()?)))
+}
+
+/// Reads an `inet_diag_msg`, which has the ports at offsets 4 and 6, and the addresses at 8 and 24.
+fn socket(message: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let length = if *message.first()? == AF_INET { 4 } else { 16 };
+    let end_at = |ip: usize, port: usize| end(message.get(ip..ip + length)?, message.get(port..)?);
+    end_at(8, 4).zip(end_at(24, 6))
+}
+
+/// Reads a conntrack entry. Older kernels ignore the filter of the request.
+fn forwarded(message: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let at = |path: &[u16]| path.iter().try_fold(message.get(4..)?, |bytes, kind| attribute(bytes, *kind));
+    let is_forwarded = u32::from_be_bytes(*at(&[CTA_STATUS])?.first_chunk()?) & IS_FORWARDED != 0;
+    if !is_forwarded || !TRACKED_OPEN.contains(at(&TRACKED_STATE)?.first()?) {
+        return None;
+    }
+    // The original tuple (1) has addresses (1) and ports (2). Each destination follows its source.
+    let (source_ip, source_port): (u16, u16) = (if *message.first()? == AF_INET { 1 } else { 3 }, 2);
+    let end_of = |side: u16| end(at(&[1, 1, source_ip + side])?, at(&[1, 2, source_port + side])?);
+    end_of(1).zip(end_of(0))
+}
+
+/// The value of the netlink attribute of this kind.
+fn attribute(mut bytes: &[u8], kind: u16) -> Option<&[u8]> {
+    const KIND_MASK: u16 = 0x3fff;
+    loop {
+        let &[a, b, c, d] = bytes.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = bytes.get(4..length)?;
+        if u16::from_ne_bytes([c, d]) & KIND_MASK == kind {
+            return Some(value);
+        }
+        bytes = bytes.get(length.next_multiple_of(4)..)?;
+    }
+}
