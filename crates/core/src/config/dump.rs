@@ -43,6 +43,7 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     if let Program::Parts(parts) = &resource.exec {
         parts.iter().for_each(|part| *text += &format!("\t{part}\n"));
     }
+    resource.server_lines().iter().for_each(|line| *text += &format!("\t{}\n", line.line(true)));
     probe_lines(resource.checks.iter(), resource.requirements.iter(), true)
         .for_each(|line| *text += &format!("\t{line}\n"));
     resource.proxies.iter().for_each(|proxy| *text += &format!("\t{}\n", proxy.line()));
@@ -145,6 +146,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Postgresql | Name::Redis | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
             return None;
         }
+        Name::PgSetting | Name::PgHba => return None,
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
         Name::ReplicaOnly => {
             let nodes = resource.replication.as_ref()?.replica_only.iter();

@@ -6,11 +6,13 @@ use alloc::string::String;
 use super::lexer::Lexer;
 use super::mask::short_options::Scanner;
 use super::mask::{self, is_like_secret};
+use super::postgresql::holds_secret;
 use super::secret::MASK;
 
 /// The text with the mask in place of the cluster's secret and of everything that looks like a password.
 pub fn masked_text(text: &str) -> String {
     let (mut shown, mut from, mut is_secret) = (String::new(), 0, false);
+    let mut is_setting = false;
     let mut tokens = Lexer::new(text).peekable();
     let mut scanner = Scanner::default();
     while let Some(token) = tokens.next() {
@@ -27,7 +29,11 @@ pub fn masked_text(text: &str) -> String {
         let word = text.get(span).unwrap_or_default();
         shown += &if is_secret && token.is_word() { MASK.into() } else { masked_word(word, &mut scanner) };
         let bare = word.trim_matches('"');
-        is_secret = bare == "secret" || (bare.starts_with('-') && !bare.contains('=') && is_like_secret(bare));
+        is_secret = bare == "secret"
+            || (is_secret && bare == "=")
+            || (is_setting && holds_secret(bare))
+            || (bare.starts_with('-') && !bare.contains('=') && is_like_secret(bare));
+        is_setting = word == "pg_setting";
     }
     push_comments(&mut shown, text.get(from..).unwrap_or_default());
     shown
@@ -67,6 +73,7 @@ mod tests {
     fn secrets_are_masked_and_lines_are_kept() {
         for text in [
             "secret hunter2",
+            "pg_setting app.jwt_secret = hunter2",
             "secret\"hunter2\"",
             "key { algorithm SHA256 secret # new\r\n \"a # hunter2\"}\n",
             "# secret \"hunter2\"\nnode a 192.0.2.1\n",

@@ -51,6 +51,7 @@ mod misread_tests;
 #[cfg(test)]
 mod node_line_tests;
 mod params;
+mod postgresql;
 mod probe;
 mod probe_line;
 #[cfg(test)]
@@ -94,6 +95,7 @@ pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
 pub use masked_text::masked_text;
+pub use postgresql::ServerLine;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;
 pub use process_line::ProcessLine;
@@ -369,6 +371,17 @@ impl NodeName {
 }
 
 impl Resource {
+    /// The `pg_setting` and `pg_hba` lines.
+    pub fn server_lines(&self) -> &[ServerLine] {
+        self.replication.as_ref().map_or(&[], |replication| &replication.server_lines)
+    }
+
+    /// The replicating part, with all [`server_lines`](Self::server_lines) among its options.
+    pub fn replica_part(&self) -> Option<Part> {
+        let others = self.server_lines().iter().filter(|line| !line.needs_restart());
+        Some(self.exec.replicated_part()?.clone().with_server_lines(others))
+    }
+
     /// The stop budget: how long the resource may keep running after the lease expires. This is the time limit of
     /// `kill`, or of `stop` if there is no `kill`. A dead primary's votes stay bound for `lease` plus this, plus clock
     /// drift.

@@ -103,7 +103,7 @@ pub(super) enum ValueKind {
     Node,
     /// Names of nodes, up to the end of the line.
     Names,
-    /// A part of a resource: the whole line.
+    /// A part of a resource, or a line that belongs to one: the whole line.
     Part,
     /// A probe with its options: the whole line.
     Probe,
@@ -210,6 +210,8 @@ parameters![
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
     (Postgresql, "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),
+    (PgSetting, "pg_setting", ValueKind::Part, &[Resource], "max_connections 200", CONTEXTUAL),
+    (PgHba, "pg_hba", ValueKind::Part, &[Resource], "host app app 192.0.2.0/24 scram-sha-256", CONTEXTUAL),
     (Redis, "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),

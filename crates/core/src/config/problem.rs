@@ -336,11 +336,13 @@ pub(super) enum Problem<'a> {
     PostgresqlNeedsSecret,
     #[error("`postgresql` has no option `{}`", clip(.0))]
     #[strum(
-        message = "the options are bin, config, user, port, waldir, clone, sslmode and sslrootcert; server settings belong in postgresql.conf"
+        message = "the options are bin, config, user, superuser, passfile, slots, port, waldir, clone, sslmode and sslrootcert; server settings belong in `pg_setting` lines"
     )]
     UnknownPostgresqlOption(&'a str),
     #[error("`{name}` must be {expected}")]
     InvalidPostgresqlOption { name: &'a str, expected: &'static str },
+    #[error("{0}")]
+    InvalidServerLine(&'static str),
     #[error("this part is missing for node `{}`", clip(.node))]
     #[strum(message = "write it in the resource itself, and repeat it in `on NODE` only where it differs")]
     NoDatabaseOn { node: &'a str },

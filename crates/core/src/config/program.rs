@@ -14,6 +14,7 @@ use super::limits::{MAX_DURATION, MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN,
 pub(super) use super::mask::is_like_secret;
 use super::mask::{self, announces_secret, without_secret};
 use super::params::Name;
+use super::postgresql::ServerLine;
 use super::problem::Problem;
 use super::process_line::ProcessLine;
 use super::secret::MASK;
@@ -120,6 +121,9 @@ impl Program {
         if matches!(self.replicated_part(), Some(Part::ReplicatedExec(_))) {
             // Any mode marks the script as replicating.
             lines.push("replication sync".to_owned());
+        }
+        if let Some(Part::Postgresql { options, .. }) = self.replicated_part() {
+            lines.extend(options.iter().filter_map(ServerLine::from_option).map(|line| line.line(false)));
         }
         lines.iter().all(|line| !line.contains('\n')).then(|| lines.join("\n"))
     }
@@ -237,6 +241,16 @@ impl Part {
         !self.properties().replication_modes.is_empty()
     }
 
+    /// Adds these lines to the options of a `postgresql` part. Only the order of rules matters.
+    pub(super) fn with_server_lines<'a>(mut self, lines: impl Iterator<Item = &'a ServerLine>) -> Self {
+        if let Self::Postgresql { options, .. } = &mut self {
+            let mut added: Vec<_> = lines.map(ServerLine::option).collect();
+            added.sort_by(|one, other| one.0.cmp(&other.0));
+            options.extend(added);
+        }
+        self
+    }
+
     /// Whether the part is a floating address.
     pub const fn is_address(&self) -> bool {
         matches!(self, Self::Address { .. })
@@ -282,7 +296,8 @@ impl Part {
             }
             Self::Unit(name) => return format!("unit {}", word(name)),
             Self::Postgresql { directory, options } => {
-                (format!("postgresql {}", word(directory)), options.iter().map(pair).collect())
+                let written = options.iter().filter(|option| ServerLine::from_option(option).is_none());
+                (format!("postgresql {}", word(directory)), written.map(pair).collect())
             }
             Self::Redis { config, options } => (format!("redis {}", word(config)), options.iter().map(pair).collect()),
             Self::Exec(path) | Self::ReplicatedExec(path) => return format!("exec {}", word(path)),
@@ -468,8 +483,10 @@ fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
 fn check_postgresql_option(word: &str) -> Result<(), Problem<'_>> {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
     let (is_valid, expected) = match name {
-        "bin" | "config" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
+        "bin" | "config" | "passfile" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
         "clone" => (value.contains("PGDATA"), "a command in quotes that writes a backup to $PGDATA"),
+        "superuser" => (!value.is_empty() && !value.contains('"'), "the name of a database role"),
+        "slots" => (matches!(value, "failover" | "local"), "failover or local"),
         "user" => (!matches!(value, "" | "root"), "a user other than root"),
         "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),
         "sslmode" => (

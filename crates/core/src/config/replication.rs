@@ -5,6 +5,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::postgresql::ServerLine;
+
 /// How a resource replicates. All its nodes have the same value, witnesses included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
@@ -14,6 +16,9 @@ pub struct Replication {
     pub max_lag: u64,
     /// The nodes that are not witnesses, in the order of the file.
     pub data_nodes: Vec<String>,
+    /// The `pg_setting` and `pg_hba` lines, in the order of the file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub server_lines: Vec<ServerLine>,
     /// The data nodes that never join the in-sync set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replica_only: Vec<String>,

@@ -31,6 +31,7 @@ fn all_nodes_agree_on_replication_and_it_survives_rewriting() {
             assert_eq!(
                 found.replication,
                 Some(Replication {
+                    server_lines: Vec::new(),
                     mode,
                     max_lag,
                     data_nodes: ["a".into(), "b".into()].into(),
@@ -44,6 +45,48 @@ fn all_nodes_agree_on_replication_and_it_survives_rewriting() {
         }
         assert!(config(&file(lines), "a").why_not_legacy().is_some());
         short(&ConfigFiles::new("", file(lines).into())).expect(lines);
+    }
+}
+
+#[test]
+fn only_a_setting_that_needs_a_restart_changes_the_part() {
+    let lines = "postgresql /db\npg_setting Work_Mem = 8MB\npg_hba host a,b \"c d\" ::1/128 ldap ldapbasedn=o=x,c=y";
+    let (plain, restarted) = (resource("postgresql /db", "a"), format!("{lines}\npg_setting wal_level logical"));
+    assert_eq!(resource(lines, "a").exec, plain.exec);
+    let found = resource(&restarted, "a");
+    assert!(found.exec != plain.exec && found.exec.to_string() == "postgresql /db");
+    let Some(Part::Postgresql { options, .. }) = found.replica_part() else { panic!() };
+    let values: Vec<_> = options.into_iter().map(|option| option.1).collect();
+    assert_eq!(values, ["logical", "host a,b \"c d\" ::1/128 ldap \"ldapbasedn=o=x,c=y\"", "8MB"]);
+    assert_eq!(Program::from_lines(&found.exec.lines().unwrap()).as_ref(), Some(&found.exec));
+    assert_eq!(config(&config(&file(&restarted), "a").dump(), "a").resources[0].replica_part(), found.replica_part());
+    short(&ConfigFiles::new("", file(&restarted).into())).unwrap();
+    let secrets = format!("{lines} ldapbindpasswd=\"a hunter2\"\npg_setting app.jwt_secret hunter2");
+    assert!(!config(&file(&secrets), "a").dump().contains("hunter2"));
+}
+
+#[test]
+fn faulty_settings_and_access_rules_are_refused() {
+    let is_valid = |lines: &str| load(&file(lines), &NodeName::new("a").unwrap()).config.is_some();
+    assert!(is_valid("postgresql /db\npg_hba local all all peer\npg_hba host all all 10.0.0.0 255.0.0.0 md5"));
+    assert!(!is_valid("redis /r\npg_setting work_mem 8MB"));
+    for line in [
+        "pg_setting work_mem",
+        "pg_setting work_mem =",
+        "pg_setting work_mem 8 MB",
+        "pg_setting work-mem 8MB",
+        "pg_setting work_mem 8MB\npg_setting WORK_MEM 9MB",
+        "pg_setting synchronous_standby_names b",
+        "pg_setting include /x",
+        "pg_hba",
+        "pg_hba hots all all all md5",
+        "pg_hba host all all md5",
+        "pg_hba host all all 10.0.0.1 md5",
+        "pg_hba host all all 10.0.0.0/33 md5",
+        "pg_hba host all all all peer",
+        "pg_hba local all all scram",
+    ] {
+        assert!(!is_valid(&format!("postgresql /db\n{line}")), "{line}");
     }
 }
 

@@ -16,6 +16,7 @@ use super::files::{ConfigFiles, JoinedText};
 use super::habits;
 use super::lexer::{LexError, Lexeme, Lexer, Token};
 use super::params::{self, Name, Parameter, Scope, ValueKind};
+use super::postgresql::ServerLine;
 use super::probe::Probe;
 use super::problem::Problem;
 use super::secret::{self, AfterSecret};
@@ -53,6 +54,8 @@ pub(super) struct Section {
     pub(super) parts: Vec<PartLine>,
     /// There is at least one part line, possibly an invalid one.
     pub(super) has_parts: bool,
+    /// The `pg_setting` and `pg_hba` lines, each with the span of its keyword.
+    pub(super) server_lines: Vec<(ServerLine, Range<usize>)>,
     /// The `check` and `require` lines, in file order.
     pub(super) probes: Vec<ProbeLine>,
     /// The proxies of the `pgbouncer` and `client_hold` lines.
@@ -226,6 +229,7 @@ impl<'t> Parser<'t, '_> {
                 ValueKind::Section { named } => self.section(parameter, named, token),
                 ValueKind::Node => self.node_line(parameter, token),
                 ValueKind::Include => self.include(parameter, token),
+                _ if matches!(parameter.name, Name::PgSetting | Name::PgHba) => self.server_line(parameter, token),
                 ValueKind::Part => self.part(parameter, token),
                 ValueKind::ClientProxy => self.client_proxy(parameter, token),
                 ValueKind::FenceAgent => self.fence_agent(token),

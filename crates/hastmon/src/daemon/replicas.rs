@@ -82,7 +82,7 @@ fn helper_setup(resource: &Resource, node: String, statedir: &str) -> Option<Hel
     let replication = resource.replication.as_ref()?;
     let peers = resource.peer_names.iter().filter(|(_, name)| replication.data_nodes.contains(name));
     Some(HelperSetup {
-        part: resource.exec.replicated_part()?.clone(),
+        part: resource.replica_part()?,
         resource: resource.name.clone(),
         node,
         peers: peers.map(|(address, name)| (name.clone(), hosts(address))).collect(),

@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use hastmon_core::config::Part;
+use hastmon_core::config::{Part, Resource};
+use hastmon_core::types::Role;
 use hastmon_parts::postgresql::{DiskWatch, Postgresql, PostgresqlReplica};
 use hastmon_parts::redis::{RedisLine, RedisReplica};
 use hastmon_parts::replica::ReplicaSetup;
@@ -167,6 +168,13 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
             send_at = clock::now() + REPEAT_INTERVAL;
         }
     }
+}
+
+/// Why this node's server would not accept the resource's `pg_setting` and `pg_hba` lines. Runs programs.
+pub(crate) fn server_lines_fault(resource: &Resource) -> Option<String> {
+    let has_server = resource.role_on_start != Role::Witness && !resource.server_lines().is_empty();
+    let Part::Postgresql { directory, options } = resource.replica_part().filter(|_| has_server)? else { return None };
+    Postgresql::new(&directory, &options).check_settings().err().map(|why| format!("{}: {why}", resource.name))
 }
 
 /// The report on a copy whose state cannot be found out.

@@ -41,7 +41,8 @@ pub(super) fn program(section: &Section, layers: &Layers<'_>) -> Program {
     let lines = section.parts.iter().filter(|line| !line.part.is_replicated()).chain(database);
     let mut parts: Vec<(usize, Part)> = lines.map(on_this_node).chain(script).collect();
     parts.sort_by_key(|(start, _)| *start);
-    Program::Parts(parts.into_iter().map(|(_, part)| part).collect())
+    let at_start = || section.server_lines.iter().map(|(line, _)| line).filter(|line| line.needs_restart());
+    Program::Parts(parts.into_iter().map(|(_, part)| part.with_server_lines(at_start())).collect())
 }
 
 /// Whether the resource has `require` lines and no script of its own.
@@ -68,7 +69,8 @@ pub(super) fn replication(file: &Section, section: &Section) -> Option<Replicati
     let (data_nodes, named) =
         (data_nodes(file, section), layers.get(Name::ReplicaOnly, Value::try_as_names).unwrap_or_default());
     let replica_only = data_nodes.iter().filter(|node| named.iter().any(|(name, _)| name == *node)).cloned().collect();
-    Some(Replication { mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes, replica_only })
+    let server_lines = section.server_lines.iter().map(|(line, _)| line.clone()).collect();
+    Some(Replication { server_lines, mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes, replica_only })
 }
 
 /// The `on` section of a node. Either side may use the full name while the other uses the short one.
@@ -116,6 +118,12 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
     if let Some(lag) = section.setting(Name::MaxLag).filter(|_| mode != Some(ReplicationMode::Async)) {
         let why = "it applies only to `replication async`";
         problems.report(lag.span.clone(), &Problem::NoEffect { word: "max_lag", why });
+    }
+    if let Some((_, span)) = section.server_lines.first()
+        && !databases(section).any(|line| matches!(line.part, Part::Postgresql { .. }))
+    {
+        problems
+            .report(span.clone(), &Problem::InvalidServerLine("this line needs a `postgresql` line in its resource"));
     }
     let Some(first) = databases(section).next() else {
         if let Some(setting) = written.filter(|_| section.has_parts && section.setting(Name::Exec).is_none()) {

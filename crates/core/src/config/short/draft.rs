@@ -17,7 +17,7 @@ use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource};
+use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, ServerLine};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
@@ -61,6 +61,7 @@ impl Probes {
 struct DraftResource {
     name: String,
     parts: Vec<Part>,
+    server_lines: Vec<ServerLine>,
     settings: Settings,
     /// The settings of each node's `on` section.
     on: Vec<Settings>,
@@ -113,6 +114,7 @@ impl Draft {
             DraftResource {
                 name: resource.name.clone(),
                 parts,
+                server_lines: resource.server_lines().to_vec(),
                 settings,
                 on: on(),
                 probes,
@@ -299,6 +301,7 @@ impl Draft {
                 write(line("\t", name, &shown(name, value, masked)));
             });
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
+            resource.server_lines.iter().for_each(|line| write(format!("\t{}\n", line.line(masked))));
             resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
             resource.proxies.iter().for_each(|proxy| write(format!("\t{}\n", proxy.line())));
             let own = resource.node_parts.iter().zip(&resource.node_probes);

@@ -12,6 +12,7 @@ use super::super::lexer::Lexeme;
 use super::super::limits::{MAX_ADDRESSES, MAX_PARTS};
 use super::super::mask;
 use super::super::params::Parameter;
+use super::super::postgresql::ServerLine;
 use super::super::problem::Problem;
 use super::super::program::{self, Part};
 use super::{Parser, Token};
@@ -59,6 +60,24 @@ impl Parser<'_, '_> {
                 self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem);
                 self.current().damaged = true;
             }
+        }
+    }
+
+    /// Parses a `pg_setting` or `pg_hba` line.
+    pub(super) fn server_line(&mut self, parameter: &'static Parameter, keyword: &Token) {
+        let Some((words, spans)) = self.words_of_line(keyword) else { return };
+        if words.iter().any(|word| program::is_like_secret(word) || !mask::secrets(word).is_empty()) {
+            self.problems.hide_line(keyword.span.end + 1);
+        }
+        let end = spans.last().unwrap_or(&keyword.span).clone();
+        self.warn_if_part_is_cut(&end);
+        match ServerLine::parse(parameter.name, &words) {
+            Ok(line) if self.current().server_lines.iter().any(|(earlier, _)| earlier.sets_same(&line)) => {
+                let problem = Problem::InvalidServerLine("an earlier line has the same setting: remove one");
+                self.problems.report(keyword.span.clone(), &problem);
+            }
+            Ok(line) => self.current().server_lines.push((line, keyword.span.clone())),
+            Err((at, problem)) => self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem),
         }
     }
 

@@ -11,6 +11,7 @@ use hastmon_parts::sequence::Named;
 
 use super::{Findings, files, prefix};
 use crate::helper::parts;
+use crate::helper::replica::server_lines_fault;
 
 /// A database needs at least this long to stop.
 const SHORT_STOP: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     // Scripts and programs are checked in more detail elsewhere.
     let is_checked_elsewhere = |part: &&Part| matches!(part, Part::Exec(_) | Part::Process(_));
     let text: Vec<String> = parts.iter().filter(is_checked_elsewhere).map(ToString::to_string).collect();
-    let named = match parts::named(parts, node, std::slice::from_ref(name)) {
+    let mut named = match parts::named(parts, node, std::slice::from_ref(name)) {
         Ok(named) => named,
         Err(why) => return found.error(format!("{name}: on {node}: {why}")),
     };
@@ -58,6 +59,15 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
                 named.name
             ));
         }
+    }
+    if let Some(why) = server_lines_fault(resource) {
+        found.error(why);
+    }
+    // The server's warnings depend on all its settings.
+    if let Some(Part::Postgresql { directory, options }) = resource.replica_part()
+        && let Some((_, server)) = parts.iter().zip(&mut named).find(|(part, _)| part.is_replicated())
+    {
+        server.part = Box::new(Postgresql::new(&directory, &options));
     }
     check_advice(resource, &named, locations, found);
     for part in parts {

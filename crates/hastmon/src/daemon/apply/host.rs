@@ -19,6 +19,7 @@ use hastmon_probes::Outcome;
 use crate::daemon::probes::try_all;
 use crate::daemon::sockets::listen_addresses;
 use crate::helper::probes;
+use crate::helper::replica::server_lines_fault;
 use crate::net::source_to;
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -71,6 +72,9 @@ impl InUse {
         let own = paths(old().flat_map(|old| &old.own_addresses));
         let peers = paths(old().flat_map(|old| &old.remotes));
         let mut faults: Vec<String> = self.kept(new).filter_map(|(old, new)| directory_fault(old, new)).collect();
+        let old_lines = |new: &Resource| self.resources.get(&new.name).map(|old| old.settings.server_lines());
+        let changed = new.resources.iter().filter(|new| old_lines(new) != Some(new.server_lines()));
+        faults.extend(changed.filter_map(server_lines_fault));
         for (text, address) in paths(new.resources.iter().flat_map(|new| &new.own_addresses)) {
             // Behind a router that forwards its address, the host does not have the old one either.
             if !own.contains_key(&text) && own.values().all(|old| is_own(old)) && !is_own(address) {

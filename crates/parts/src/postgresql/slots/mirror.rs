@@ -98,16 +98,19 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
         listing(),
         primary.member.copy
     );
-    let sources = match ask(instance, primary, &sql).and_then(|json| parse(&json)) {
+    let mut sources = match ask(instance, primary, &sql).and_then(|json| parse(&json)) {
         Ok(sources) if !sources.is_empty() || !recorded.is_empty() => sources,
         Err(why) if !recorded.is_empty() => return Err(why),
         _ => return Ok(Round::default()),
     };
     let mut connection = Connection::open(instance, postmaster)?.with_timeout(STATEMENT_TIMEOUT);
-    let [mirrors, replayed, is_native] = connection.row(&format!(
-        "SELECT ({}), pg_last_wal_replay_lsn(), current_setting('sync_replication_slots', true) WHERE pg_is_in_recovery()",
+    let [mirrors, replayed, is_native, delay] = connection.row(&format!(
+        "SELECT ({}), pg_last_wal_replay_lsn(), current_setting('sync_replication_slots', true),
+            current_setting('recovery_min_apply_delay') WHERE pg_is_in_recovery()",
         listing()
     ))?;
+    // The feedback of a delayed standby would hold back vacuum for the whole delay.
+    sources.retain(|_| delay == "0");
     let mirrors = parse(&mirrors)?;
     let known = mirrors.iter().filter(|slot| recorded.lines().any(|name| name == slot.name));
     let slots =
