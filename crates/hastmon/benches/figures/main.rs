@@ -14,6 +14,9 @@ fn main() {
 }
 
 #[cfg(test)]
+#[path = "../../tests/postgresql/applications.rs"]
+mod applications;
+#[cfg(test)]
 #[path = "../../tests/postgresql/clients.rs"]
 #[expect(dead_code, reason = "the figures use a part of what the tests use")]
 mod clients;
@@ -26,6 +29,8 @@ mod database;
 #[expect(dead_code, reason = "the figures use a part of what the tests use")]
 mod support;
 
+#[cfg(test)]
+mod client_view;
 #[cfg(test)]
 mod cluster;
 #[cfg(test)]

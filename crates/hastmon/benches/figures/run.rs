@@ -17,6 +17,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
         failover::MEASUREMENTS,
         health::MEASUREMENTS,
         postgresql::MEASUREMENTS,
+        crate::client_view::MEASUREMENTS,
         redis::MEASUREMENTS,
         costs::MEASUREMENTS,
         programs::MEASUREMENTS,

@@ -1,12 +1,9 @@
 //! examples/haproxy.cfg with the real HAProxy, on the clients' host.
 
-use std::process::Stdio;
-
 use crate::database::{Database, address, bin};
 use crate::support::command::run;
 use crate::support::time::wait_for;
 
-const EXAMPLE: &str = include_str!("../../../../examples/haproxy.cfg");
 const PRIMARY: (&str, &str) =
     ("-p5000", "INSERT INTO written SELECT least(min(id), 0) - 1 FROM written RETURNING inet_server_addr()");
 const REPLICAS: (&str, &str) = ("-p5001", "SELECT inet_server_addr() WHERE pg_is_in_recovery()");
@@ -25,13 +22,7 @@ fn wait_routed(db: &Database, (port, sql): (&str, &str), node: &str) {
 #[test]
 fn haproxy_follows_a_switchover_and_a_failover() {
     let Some(db) = Database::start(&["a", "b", "w"], "http 0.0.0.0:8459", "") else { return };
-    let config =
-        EXAMPLE.replace("192.0.2.1", &address("a").to_string()).replace("192.0.2.2", &address("b").to_string());
-    let file = db.path("", "haproxy.cfg");
-    std::fs::write(&file, config).unwrap();
-    // It ends with the other processes of its host.
-    let started = db.hosts.command("x", "haproxy").args(["-D", "-f"]).arg(file).stdout(Stdio::null()).status();
-    assert!(started.unwrap().success());
+    db.start_haproxy(|example| example);
 
     let (first, second) = if db.settle() == "a" { ("a", "b") } else { ("b", "a") };
     wait_routed(&db, PRIMARY, first);

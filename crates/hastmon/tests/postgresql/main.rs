@@ -24,9 +24,12 @@ mod support {
     pub(crate) mod released;
     pub(crate) mod time;
 }
+mod applications;
+mod client_hold;
 mod clients;
 mod database;
 mod disks;
+mod documented_clients;
 mod faults;
 mod from_patroni;
 mod haproxy;

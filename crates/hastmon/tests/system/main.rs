@@ -11,6 +11,7 @@ mod adoption;
 mod agents;
 #[cfg(test)]
 mod check;
+mod clients;
 #[cfg(test)]
 mod command_line;
 #[cfg(test)]
