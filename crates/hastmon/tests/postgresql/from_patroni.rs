@@ -32,7 +32,7 @@ fn shell(db: &Database, node: &str, line: &str) -> String {
 #[test]
 #[ignore = "needs Patroni 4 and etcd"]
 fn guide_moves_a_patroni_cluster_without_a_clone() {
-    let Some(db) = patroni::start(&TWO_COPIES) else { return };
+    let Some(db) = Database::create(&TWO_COPIES, "", "").map(patroni::start) else { return };
     assert!(shell(&db, "a", "patroni --version").starts_with("patroni 4."));
     let began = now_ns();
     let steps = GUIDE.lines().filter_map(|line| line.split_once("# ")).filter(|(node, _)| TWO_COPIES.contains(node));
