@@ -366,6 +366,33 @@ fn existing_data_is_replaced_only_on_request() {
 }
 
 #[test]
+fn password_that_is_changed_in_the_wrong_order_kills_no_server() {
+    let settings = "aclfile users.acl\nmasteruser admin\nmasterauth 0ld-one\nprotected-mode no";
+    let Some(cluster) = &redis::cluster(PAIR, settings, LEASE) else { return };
+    let users = "user default on nopass ~* +@all\nuser admin on >0ld-one +@admin +@connection +info\n";
+    cluster.data_nodes().for_each(|node| fs::write(cluster.lab.node_dir(node).join("data/users.acl"), users).unwrap());
+    let (primary, writer) = start(cluster);
+    let pid = server(cluster, primary);
+    let change = "ACL SETUSER admin resetpass >n3w\r\nCONFIG SET masterauth n3w\r\nCLIENT KILL TYPE normal USER admin";
+    call(cluster, primary, change);
+    wait_detail(cluster, primary, "rejects hastmon's password");
+    assert_stays(Duration::from_secs(7), "the server is not taken for hung", || process::alive(pid));
+    for node in cluster.data_nodes() {
+        let config = redis::config(cluster, node);
+        fs::write(&config, fs::read_to_string(&config).unwrap().replace("0ld-one", "n3w")).unwrap();
+        call(cluster, node, change);
+        wait_for("hastmon has logged in", || {
+            call(cluster, node, "CLIENT LIST TYPE normal").contains("cmd=info user=admin")
+        });
+        wait_for("the copy works", || cluster.copy(node, node)["detail"].is_null());
+    }
+    assert_eq!(cluster.wait_in_sync(), primary);
+    cluster.ctl(primary, &["switchover"]);
+    assert_stored(&writer.acknowledged(), &numbers(cluster, cluster.wait_in_sync()));
+    assert_eq!(server(cluster, primary), pid);
+}
+
+#[test]
 fn faulty_server_configuration_is_reported_without_its_password() {
     let Some(cluster) = &redis::cluster(PAIR, "bind 127.0.0.1\nrequirepass S3cret words", LEASE) else { return };
     cluster.lab.start("a");

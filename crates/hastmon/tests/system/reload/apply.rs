@@ -1,5 +1,7 @@
 //! Tests of `hastmonctl apply`, `reload --dry-run` and `control_group`. Each node has its own configuration file.
 
+mod guards;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
