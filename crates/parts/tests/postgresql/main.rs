@@ -5,6 +5,8 @@
 
 mod archive;
 mod node;
+mod production;
+mod slots;
 mod takeover;
 
 use std::process::Child;
@@ -295,11 +297,10 @@ fn running_server_is_taken_over_and_never_starts_writable_again() {
     let mut a = Node::with_database("a");
     a.shell("pg_ctl -l log start");
     a.sql("CREATE ROLE hasty; ALTER ROLE hasty SET synchronous_commit = off");
-    assert_eq!((a.part.check(), a.part.status()), (Ok(()), PartState::Running));
+    assert_eq!((a.part.check(), a.part.status()), (Ok(()), PartState::Stopped));
     assert!(a.part.warning().unwrap().contains("role hasty"));
     assert!(a.part.planned_changes().concat().contains("RESTART"));
-    a.reach(Goal::Standby, CopyState::Preparing);
-    a.part.stop(LIMIT).unwrap();
+    a.take_over();
     a.lead_alone();
     assert!(a.part.planned_changes().is_empty());
     a.signal_postmaster("STOP");

@@ -4,13 +4,13 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::replica::ReplicaSetup;
+use hastmon_parts::{Part as _, PartState};
 use hastmon_replica::{
     Act, CopyState, Coverage, Evidence, Goal, Member, Position, Rebuild, Replica as _, Report, Upstream,
 };
@@ -22,7 +22,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) struct Node {
     name: &'static str,
     home: TempDir,
-    port: u16,
+    pub(crate) port: u16,
     pub(crate) data: PathBuf,
     pub(crate) part: Postgresql,
     replica: Option<PostgresqlReplica>,
@@ -35,6 +35,12 @@ fn bin() -> PathBuf {
     let packaged = || Some(fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|it| it.path()).max()?.join("bin"));
     let bin = std::env::var_os("HASTMON_TEST_PG_BIN").map(PathBuf::from).or_else(packaged);
     bin.expect("install PostgreSQL, or set HASTMON_TEST_PG_BIN to the directory of its programs")
+}
+
+fn part(data: &Path, port: u16, more: &[(&str, &str)]) -> Postgresql {
+    let mut options = vec![("port".to_owned(), port.to_string()), ("bin".to_owned(), bin().display().to_string())];
+    options.extend(more.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+    Postgresql::new(data.to_str().unwrap(), &options)
 }
 
 #[expect(clippy::disallowed_methods, reason = "a test has no event loop to block")]
@@ -61,8 +67,7 @@ impl Node {
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o1777)).unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let data = home.path().join("it's data");
-        let options = [("port".to_owned(), port.to_string()), ("bin".to_owned(), bin().display().to_string())];
-        let part = Postgresql::new(data.to_str().unwrap(), &options);
+        let part = part(&data, port, &[]);
         Self {
             name,
             home,
@@ -89,6 +94,18 @@ impl Node {
     pub(crate) fn configure(&self, lines: &str) {
         let path = self.data.join("postgresql.conf");
         fs::write(&path, fs::read_to_string(&path).unwrap() + lines + "\n").unwrap();
+    }
+
+    /// Replaces the part's further options, without restarting the server.
+    pub(crate) fn set_options(&mut self, options: &[(&str, &str)]) {
+        (self.part, self.replica) = (part(&self.data, self.port, options), None);
+    }
+
+    /// Stops a server that was started by hand, once it counts as the running resource.
+    #[track_caller]
+    pub(crate) fn take_over(&mut self) {
+        until(&mut [self], |node| node.part.status() == PartState::Running);
+        self.part.stop(LIMIT).unwrap();
     }
 
     fn command(&self, program: &str) -> Command {
@@ -216,6 +233,8 @@ impl Drop for Node {
             println!("--- {}\n{}\n{}", self.name, last.join("\n"), self.side_file("rebuild.log"));
         }
         let _ = self.part.stop(LIMIT);
+        // The part leaves a server alone that it has not taken over.
+        let _ = self.command("pg_ctl").args(["-W", "stop"]).output();
         self.goal = Goal::Stop;
         for _ in 0..600 {
             self.step();
