@@ -6,6 +6,8 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
+use sha2::{Digest as _, Sha256};
+
 use super::cluster::{Cluster, ROLE};
 use super::connection::{Connection, QueryError};
 use super::files;
@@ -34,7 +36,7 @@ pub(super) fn log_in(instance: &Instance, postmaster: &Postmaster, timeout: Dura
         };
         if until.is_none() {
             if admit_self(instance).map_err(|more| Failure::LockedOut(format!("{why}; {more}")))? {
-                let _ = writeln!(io::stderr(), "added a line for hastmon's own login to pg_hba.conf, because it {why}");
+                let _ = writeln!(io::stderr(), "added a peer line to pg_hba.conf, which refused hastmon's own login");
             }
             postmaster.reload();
         }
@@ -93,11 +95,12 @@ fn marked(text: &[u8], mark: &str) -> Vec<Vec<u8>> {
 }
 
 /// Brings hastmon's lines up to date. Returns why the server rejects the file, if it does. New rules are then taken
-/// back, because the server would not start with them.
+/// back, because the server would not start with them. The same file is tried again only if `is_first`.
 pub(super) fn update(
     (instance, postmaster): (&Instance, &Postmaster),
     cluster: &Cluster,
     connection: &mut Connection,
+    is_first: bool,
 ) -> Result<Option<String>, String> {
     let [path] = connection.row("SHOW hba_file")?;
     let file = Path::new(&path);
@@ -110,17 +113,29 @@ pub(super) fn update(
         own.iter().chain(rules).map(Vec::as_slice).chain(theirs).collect::<Vec<_>>().concat()
     };
     let rules: Vec<_> = instance.access_rules().map(|rule| format!("{rule} {RULE_MARK}\n").into_bytes()).collect();
-    if !files::replace_with_backup(file, with(&rules))? {
+    let (new, rejected) = (with(&rules), instance.side.join("pg_hba.rejected"));
+    let (fallback, digest) = (with(&marked(&old, RULE_MARK)), format!("{:02x?} ", Sha256::digest(&new).to_vec()));
+    if let Some(why) = files::text(&rejected).strip_prefix(&digest).filter(|_| !is_first && old == fallback) {
+        return Ok(Some(why.to_owned()));
+    }
+    files::remove(&rejected)?;
+    if !files::replace_with_backup(file, new)? {
         return Ok(None);
     }
     let errors = connection
         .query("SELECT coalesce(error, 'see the server''s log') FROM pg_hba_file_rules WHERE type IS NULL LIMIT 1");
+    let has_answered = errors.is_ok();
     let error = errors.map_or_else(|why| Some(why.into()), |rows| rows.concat().pop());
-    if error.is_some() {
-        files::replace(file, with(&marked(&old, RULE_MARK)))?;
+    let error =
+        error.map(|why| format!("new access rules are not in effect: {why}; correct the pg_hba lines or {path}"));
+    if let Some(why) = &error {
+        files::replace(file, fallback)?;
+        if has_answered {
+            files::replace_unsynced(&rejected, &(digest + why))?;
+        }
     }
     postmaster.reload();
-    Ok(error.map(|why| format!("new access rules are not in effect: {why}; correct the pg_hba lines or {path}")))
+    Ok(error)
 }
 
 /// A line for each address of the other nodes, and whether all their names were resolved.

@@ -107,5 +107,8 @@ fn private_settings(real: &Instance, major: Option<u32>) -> Result<Vec<String>, 
         format!("--unix_socket_directories={side}"),
         format!("--external_pid_file={side}/private.pid"),
     ];
-    Ok(fixed.into_iter().map(String::from).chain(paths).collect())
+    // The data may need these, such as `shared_preload_libraries`. Later arguments override them.
+    let shared =
+        real.settings().filter(|(name, _)| *name != "restore_command").map(|(name, value)| format!("--{name}={value}"));
+    Ok(shared.chain(fixed.map(String::from)).chain(paths).collect())
 }

@@ -13,11 +13,13 @@ use super::processes;
 use super::records::Records;
 use super::standby::Outside;
 use super::unchanged::Unchanged;
-use super::wal::PAGE_BYTES;
+use super::wal::{PAGE_BYTES, segment_start};
 use crate::program::now;
 
 /// A start that is going to succeed by itself rarely takes longer than this, unless it has WAL to replay.
 const START_TIME: Duration = Duration::from_secs(1);
+/// The same with `update_process_title = off`, which hides the progress of replay.
+const UNTITLED_START_TIME: Duration = Duration::from_secs(20);
 /// How long one step reads WAL.
 const READ_BUDGET: Duration = Duration::from_millis(400);
 
@@ -26,20 +28,26 @@ const READ_BUDGET: Duration = Duration::from_millis(400);
 pub(super) struct Closed {
     started: Unchanged<()>,
     records: Option<Records>,
-    /// The WAL has been read to its end once, and that end makes the data consistent.
+    /// Replay has reached the end of the WAL once, and that end makes the data consistent.
     is_consistent: bool,
 }
 
 impl Closed {
     /// `None` while the server is still recovering.
     pub(super) fn observe(&mut self, instance: &Instance, control: Control) -> Option<Outside> {
-        if self.started.age(()) < START_TIME || !control.is_in_archive_recovery() {
+        let age = self.started.age(());
+        if age < START_TIME || !control.is_in_archive_recovery() {
             return None;
         }
         // In this order, the WAL of a server that waits and has no receiver is read to its final end.
         let receiver = processes::titled(instance, "walreceiver");
         let awaits_wal = processes::titled(instance, "startup").is_some_and(|(pid, _)| !processes::reads_wal(pid));
-        if self.records.is_none() && !awaits_wal && receiver.is_none() {
+        let segment = processes::recovering_segment(instance);
+        // Before replay begins, the server may sync its files for a long time, with no segment in its title.
+        let has_no_titles = || {
+            age > UNTITLED_START_TIME && instance.configured("update_process_title").is_ok_and(|value| value == "off")
+        };
+        if self.records.is_none() && !((awaits_wal || receiver.is_some()) && (segment.is_some() || has_no_titles())) {
             return None;
         }
         let wal = LocalWal::find(instance);
@@ -61,7 +69,10 @@ impl Closed {
         let is_at_end = now() < until && is_readable;
         let last = records.last?;
         let generation = history.spans().iter().rfind(|span| span.begin <= last)?.timeline;
-        self.is_consistent = self.is_consistent || (is_at_end && control::is_consistent_at(instance, records.end));
+        let replayed = segment.and_then(|name| segment_start(&name, wal.segment_size));
+        let is_replayed = replayed.map_or(awaits_wal, |start| last < start + wal.segment_size);
+        self.is_consistent =
+            self.is_consistent || (is_at_end && is_replayed && control::is_consistent_at(instance, records.end));
         self.is_consistent.then(|| Outside {
             end: Position { generation, offset: records.end },
             awaits_wal: awaits_wal && is_at_end,

@@ -169,13 +169,13 @@ pub(super) fn is_unused_copy(instance: &Instance) -> bool {
 
 /// When a file was created, in seconds and nanoseconds. `Metadata::created` differs between glibc and musl.
 #[cfg(target_os = "linux")]
-fn birth_time(path: &Path) -> Option<(i64, i64)> {
+pub(super) fn birth_time(path: &Path) -> Option<(i64, i64)> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
     let time = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?.stx_btime;
     Some((time.tv_sec, time.tv_nsec.into()))
 }
 
 #[cfg(not(target_os = "linux"))]
-const fn birth_time(_: &Path) -> Option<(i64, i64)> {
+pub(super) const fn birth_time(_: &Path) -> Option<(i64, i64)> {
     None
 }

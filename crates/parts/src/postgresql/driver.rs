@@ -144,7 +144,8 @@ impl Driver {
         }
         if let Some(postmaster) = &postmaster {
             let is_done = self.checkpoint.step(&self.instance, postmaster, evidence.wants_checkpoint);
-            report.needs_checkpoint = report.state == CopyState::Writable && !is_done;
+            report.needs_checkpoint =
+                report.state == CopyState::Writable && (!is_done || slots::has_new(&self.instance));
         }
         if let Some(refusal) = refused {
             report.detail.take_if(|_| refusal.needs_operator());

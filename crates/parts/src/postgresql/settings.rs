@@ -141,10 +141,15 @@ pub(super) fn validate(instance: &Instance) -> Result<(), String> {
 
 /// Writes the `pg_setting` lines, and returns whether they have changed. If they are invalid, the old ones stay.
 pub(super) fn write_cluster(instance: &Instance) -> Result<bool, String> {
-    let path = instance.side.join("cluster.conf");
+    let path = cluster_file(instance);
     let text =
         instance.settings().map(|(name, value)| format!("{name} = {}\n", quote(value))).collect::<Vec<_>>().concat();
     if files::text(&path) == text { Ok(false) } else { validate(instance).and_then(|()| files::replace(&path, text)) }
+}
+
+/// Has the `pg_setting` lines.
+pub(super) fn cluster_file(instance: &Instance) -> PathBuf {
+    instance.side.join("cluster.conf")
 }
 
 /// Has the settings that users' replication slots need.
@@ -168,13 +173,14 @@ pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
          max_slot_wal_keep_size = {slot_mb}MB\n\
          wal_keep_size = {}MB\n\
          include {}\n\
-         include 'cluster.conf'\n\
-         include 'slots.conf'\n\
+         include_if_exists 'cluster.conf'\n\
+         include_if_exists 'slots.conf'\n\
          include 'replication.conf'\n",
         slot_mb.min(KEPT_WAL_MB),
         quote(&instance.config_file().to_string_lossy()),
     );
-    files::open(&instance.side.join("cluster.conf"))?;
+    // The server logs each missing file at each reload.
+    files::open(&cluster_file(instance))?;
     files::open(&slots_file(instance))?;
     let path = instance.side.join("postgresql.conf");
     files::replace_unsynced(&path, &text).map(|_| path)

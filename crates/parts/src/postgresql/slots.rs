@@ -1,7 +1,7 @@
 //! Makes users' replication slots survive a failover. Each standby keeps a mirror of every slot of the primary, at or
 //! before the consumer's position. `plan` decides, and `mirror` acts.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_replica::{CopyId, Member, Upstream};
 use rustix::process::Signal;
@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use self::mirror::{Round, SlotFile};
 use super::cluster::{ROLE, SLOT_PREFIX, slot_name};
 use super::connection::{Connection, QueryError};
-use super::control::Control;
+use super::control::{Control, birth_time};
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::task::Task;
@@ -22,7 +22,9 @@ mod plan;
 /// The time between two rounds. After a failover, a consumer may get the changes of this time again.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The least time between two restarts of a standby for new logical slots. Commits wait for each.
-const RESTART_INTERVAL: Duration = Duration::from_secs(30);
+const RESTART_INTERVAL: Duration = Duration::from_secs(8);
+/// By this age in seconds, a slot is mirrored unless a standby reports an obstacle.
+const MIRRORED_AFTER: u64 = 15;
 /// How long a consumer may delay a shutdown. It gets the rest from the next primary.
 const CONSUMER_GRACE: Duration = Duration::from_millis(500);
 /// The same with `slots=local`, where it does not.
@@ -39,6 +41,15 @@ fn of_users() -> String {
 
 fn are_local(instance: &Instance) -> bool {
     instance.option("slots") == Some("local")
+}
+
+/// Whether a user's slot is so new that a switchover could lose it.
+pub(super) fn has_new(instance: &Instance) -> bool {
+    let clock = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let is_of_user = |name: &str| ![SLOT_PREFIX, "pg_basebackup_"].iter().any(|prefix| name.starts_with(prefix));
+    let slots = files::entries(&instance.data.join("pg_replslot")).filter(|path| is_of_user(files::name(path)));
+    let mut births = slots.filter_map(|path| birth_time(&path));
+    !are_local(instance) && births.any(|(birth, _)| birth.unsigned_abs().abs_diff(clock) < MIRRORED_AFTER)
 }
 
 /// Makes the slots of a former primary mirrors, and keeps only a standby's settings for slots.

@@ -86,7 +86,7 @@ impl Upkeep {
             if is_promoted && (is_first || role.is_empty()) {
                 set_role(&mut connection, if role.is_empty() { "CREATE" } else { "ALTER" }, &cluster.password)?;
             }
-            let rejected = access::update((&instance, &postmaster), &cluster, &mut connection)?;
+            let rejected = access::update((&instance, &postmaster), &cluster, &mut connection, is_first)?;
             if is_first {
                 // An earlier release may have started the server with fewer included files.
                 settings::write_main(&instance)?;

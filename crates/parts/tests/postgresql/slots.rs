@@ -85,7 +85,6 @@ fn consumers_miss_nothing_after_a_switchover_and_a_crash() {
     receive_wal(&c, &a);
 
     // A rewound copy gets its mirrors again, and they end with their source.
-    a.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'own'");
     b.restart_helper();
     await_answer(&mut b, &mut a, SLOTS, "backup,feed");
     c.sql("DROP SUBSCRIPTION feed");

@@ -10,7 +10,7 @@ use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::session::HANG_TIMEOUT;
-use crate::postgresql::{debian, files};
+use crate::postgresql::{debian, files, settings};
 
 /// The settings that the server has from hastmon, and that its clients depend on.
 const INHERITED: [&str; 2] = ["listen_addresses", "port"];
@@ -30,7 +30,7 @@ fn connect(instance: &Instance) -> Result<Connection, String> {
 }
 
 pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
-    let (mut connection, mut lines) = (connect(instance)?, String::new());
+    let (mut connection, mut lines) = (connect(instance)?, files::text(&settings::cluster_file(instance)));
     for name in INHERITED {
         let [live] = connection.row(&format!("SHOW {name}"))?;
         lines.extend((instance.configured(name)? != live).then(|| format!("{name} = '{live}'\n")));

@@ -69,6 +69,9 @@ fn recover(real: &Instance) -> Result<String, String> {
         .args(private_settings(real, restored.major())?)
         .args(["--hot_standby=off", "--recovery_target_action=promote"]);
     command.args(["--wal_log_hints=on", "--log_min_messages=fatal"]);
+    if !files::text(&path.join("postgresql.auto.conf")).contains("restore_command") {
+        command.args(real.setting("restore_command").map(|value| format!("--restore_command={value}")));
+    }
     let mut server = command.stdin(Stdio::null()).spawn().map_err(|error| format!("cannot start postgres: {error}"))?;
     // Recovery may take any time. The operator can interrupt it.
     while let Ok(None) = server.try_wait() {
