@@ -104,7 +104,7 @@ fn full_disk(manager: &Manager) -> Vec<f64> {
 fn replay_backlog(manager: &Manager) -> Vec<f64> {
     let (db, primary) = start(manager, Disk::Ext4);
     slow_down(&db, db.data_nodes().find(|node| *node != primary).unwrap(), "startup", "pread64");
-    sql(&db, primary, "SELECT pg_logical_emit_message(true, '', repeat('x', 100000)) FROM generate_series(1, 1000)");
+    sql(&db, primary, "SELECT pg_logical_emit_message(true, '', repeat('x', 100000)) FROM generate_series(1, 500)");
     checked_gap(&db, || (manager.switch_from)(&db, primary))
 }
 
@@ -130,7 +130,9 @@ fn sql(db: &Database, node: &str, sql: &str) -> String {
 /// Each row takes a page of 8 kB.
 fn change_buffers(db: &Database, primary: &str, megabytes: u32) {
     sql(db, primary, "CREATE TABLE pages (pad text) WITH (fillfactor = 10, autovacuum_enabled = off)");
-    sql(db, primary, &format!("INSERT INTO pages SELECT repeat('x', 500) FROM generate_series(1, {megabytes} * 128)"));
+    for _ in 0..megabytes / 10 {
+        sql(db, primary, "INSERT INTO pages SELECT repeat('x', 500) FROM generate_series(1, 1280)");
+    }
 }
 
 /// Adds 3 ms to these system calls in one process of a server, as a slow disk would.
