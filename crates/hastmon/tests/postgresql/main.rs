@@ -41,6 +41,7 @@ mod production;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;
+mod readiness;
 mod released;
 
 use std::collections::BTreeMap;

@@ -62,6 +62,18 @@ fn helper(cluster: &Replicated, node: &str) -> i32 {
 }
 
 #[test]
+fn replica_with_other_users_or_settings_is_not_ready() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    for (node, verdict) in [(primary, " in ACL users, maxmemory-policy: "), (cluster.other(primary), " is ready\n")] {
+        call(cluster, node, "ACL SETUSER app on >hunter2 ~* +get");
+        call(cluster, node, "CONFIG SET maxmemory-policy allkeys-lru");
+        wait_for(verdict, || cluster.ctl("w", &["status"]).contains(verdict));
+    }
+}
+
+#[test]
 fn switchover_loses_nothing_and_keeps_the_servers() {
     let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
     let (first, writer) = start(cluster);
