@@ -172,7 +172,8 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
     let differs = (node.same_configuration == Some(false) && lineages.outdated(me).is_none()).then(|| {
         format!("the configurations of {name} and {me} differ: apply the current one from the node that has it")
     });
-    let differs = lineages.outdated(name).or(differs).map(|text| (text, Some("hastmonctl apply".to_string())));
+    let command = lineages.outdated(me).is_none().then(|| "hastmonctl apply".to_string());
+    let differs = lineages.outdated(name).or(differs).map(|text| (text, command));
     let at = if node.up { String::new() } else { format!(" (at {})", node.addresses.join(", ")) };
     let all = [node.error.clone().map(|error| (error + &at, None)), differs, drained].into_iter().flatten();
     all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
