@@ -415,7 +415,10 @@ fn faulty_server_configuration_is_reported_without_its_password() {
     assert!(checked.contains("loopback"), "{checked}");
     assert!(cluster.lab.ctl("a", &["test-exec", "--yes", cluster.name()]).stderr.contains("drill"));
     let config = redis::config(cluster, "a");
-    fs::write(&config, fs::read_to_string(&config).unwrap().replace(" words", "")).unwrap();
+    let valid = fs::read_to_string(&config).unwrap().replace(" words", "");
+    fs::write(&config, format!("{valid}\nlogfile start.log\nbind 203.0.113.99\n")).unwrap();
+    wait_for("the log is quoted", || cluster.ctl("a", &["status"]).contains("203.0.113.99"));
+    fs::write(&config, valid).unwrap();
     wait_for("the server starts", || cluster.copy("a", "a")["state"] == "standby");
 }
 

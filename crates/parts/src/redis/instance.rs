@@ -203,7 +203,10 @@ impl Instance {
         let output = self.server.last_output();
         match output.split_once(">>> ") {
             Some((before, line)) => format!("{before}{}", line.rsplit_once("'; ").map_or("", |(_, after)| after)),
-            None if output.is_empty() => self.log_tail().unwrap_or_else(|| "no output".to_owned()),
+            // The server prints this line before it knows of its log file.
+            None if output.is_empty() || output.ends_with("config from stdin") => {
+                self.log_tail().unwrap_or_else(|| "no output".to_owned())
+            }
             None => output,
         }
     }
@@ -211,7 +214,12 @@ impl Instance {
     fn log_tail(&self) -> Option<String> {
         let (settings, account) = self.line.load().ok()?;
         let path = settings.path("logfile")?;
-        Some(last_lines(&account.act(|| Ok(files::tail(&path, 0))).ok()?))
+        let tail = account.act(|| Ok(files::tail(&path, 0))).ok()?;
+        // `#` marks errors, and also advice on tuning the host. The last error often only says that the server gives up.
+        let errors = tail.lines().rev().map_while(|line| Some(line.split_once(" # ")?.1));
+        let mut errors: Vec<&str> = errors.take_while(|text| !text.starts_with("WARNING")).take(2).collect();
+        errors.reverse();
+        Some(if errors.is_empty() { last_lines(tail.lines().last()?) } else { last_lines(&errors.join("\n")) })
     }
 }
 
