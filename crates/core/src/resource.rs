@@ -290,10 +290,9 @@ impl Supervisor {
             | WorkerProcess::Exiting { .. }
             | WorkerProcess::RestartAt(_) => {}
         }
-        self.current
-            .machine
-            .iter_mut()
-            .for_each(|machine| machine.set_own_vote_fails(self.inbound.storage_error().is_some()));
+        self.current.machine.iter_mut().for_each(|machine| {
+            machine.set_own_vote_fails(self.inbound.storage_error().is_some() || self.inbound.has_slow_disk())
+        });
         self.check_restrictions(cx);
         self.drive_role(cx);
         self.check_liveness(cx);

@@ -60,7 +60,8 @@ mod tests {
     use alloc::format;
 
     use crate::hooks::Hook;
-    use crate::testing::net::{A, B, C, Net};
+    use crate::node::Input;
+    use crate::testing::net::{A, B, C, Net, file};
     use crate::testing::{RESOURCE, ms, s};
 
     /// A cluster in which a runs the resource. `third` is the keyword of node c.
@@ -88,6 +89,18 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn new_lease_times_wait_while_a_slow_voter_is_needed() {
+        let mut net = Net::steady(&[RESOURCE]);
+        net.cut_off(B);
+        net.nodes[C].write_time = s(7);
+        net.give(C, Input::StateDirSlow(true));
+        net.wait(s(10));
+        net.reload(A, &file(&[&format!("{RESOURCE} lease 4")]));
+        net.wait(s(30));
+        assert!(net.runs(A, RESOURCE) && net.calls(A, Hook::Stop) == 0, "{:?}", net.events(A));
     }
 
     #[test]

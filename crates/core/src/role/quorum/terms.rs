@@ -14,7 +14,7 @@ use crate::time::Instant;
 const RENEWALS_PER_LEASE: u32 = 3;
 
 impl Quorum {
-    /// Records whether this node's own voter is unable to write its vote.
+    /// Records whether this node's own voter is unable to write its vote in time.
     pub(crate) const fn set_own_vote_fails(&mut self, fails: bool) {
         self.own_vote_fails = fails;
     }
@@ -36,11 +36,11 @@ impl Quorum {
         }
     }
 
-    /// Whether voters report that they cannot vote, and the others in reach are not a majority.
+    /// Whether voters report that they cannot vote in time, and the others in reach are not a majority.
     fn lacks_working_voters(&self) -> bool {
         let reports = self.voting().filter_map(|member| member.readiness(self.lease.claim.me(), None));
-        let failing =
-            reports.filter(|(_, readiness)| readiness.vote.is_some()).count() + usize::from(self.own_vote_fails);
+        let failing = reports.filter(|(_, readiness)| readiness.vote.is_some() || readiness.has_slow_disk).count()
+            + usize::from(self.own_vote_fails);
         let available = self.reachable() + usize::from(self.lease.claim.assumed_peer().is_some());
         failing > 0 && available.saturating_sub(failing) < self.lease.claim.voters().quorum()
     }
