@@ -25,7 +25,8 @@ fn sql(db: &Database, node: &str, sql: &str) -> Vec<String> {
 
 /// Runs `hastmonctl postgresql` on a host, where it sees that host's servers.
 fn task(db: &Database, node: &str, args: &[&str]) -> Output {
-    let mut command = db.hosts.command(node, db.path("", "hastmonctl").to_str().unwrap());
+    let mut command = db.hosts.command(node, "sh");
+    command.args(["-c", "mount --bind run /run && exec ../hastmonctl \"$@\"", "sh"]).current_dir(db.path(node, ""));
     let output = command
         .arg("-c")
         .arg(db.path("", "hastmon.conf"))
@@ -127,7 +128,11 @@ fn pgbackrest_clones_a_standby_and_restores_the_database() {
 /// The new version is `HASTMON_NEWEST_PG_BIN`, or else the same one.
 #[test]
 fn major_upgrade_and_detaching_lose_no_row() {
-    let Some(db) = Database::start(&TWO_COPIES, "", "") else { return };
+    let Some(db) = Database::create(&TWO_COPIES, "", "") else { return };
+    // pg_upgrade needs an absolute path of the socket.
+    db.shell("", "install -d -o postgres a/run/pg b/run/pg; echo \"unix_socket_directories = '/run/pg'\" >>a/disk/data/postgresql.conf");
+    start(&db);
+    assert_eq!(db.settle(), "a");
     let programs = std::env::var("HASTMON_NEWEST_PG_BIN").unwrap_or_else(|_| bin().display().to_string());
     let upgrade = |node| {
         task(&db, node, &["upgrade", "db", db.path(node, "disk/new").to_str().unwrap(), &format!("bin={programs}")])

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use super::{private_settings, run};
 use crate::postgresql::archive::backlog;
 use crate::postgresql::connection::Connection;
@@ -81,7 +83,8 @@ fn recover(real: &Instance) -> Result<String, String> {
             let sql = "SELECT ' up to the transaction of ' || pg_last_xact_replay_timestamp()";
             let [reached] =
                 Connection::open(&restored, &postmaster).and_then(|mut open| open.row(sql)).unwrap_or_default();
-            postmaster.shut_down();
+            // A fast shutdown would print a FATAL message about the session above.
+            processes::signal(&[postmaster.pid], Signal::TERM);
             if server.wait().is_ok_and(|status| status.success()) {
                 return Ok(reached);
             }
