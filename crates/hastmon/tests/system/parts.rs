@@ -116,6 +116,22 @@ fn wait_for_floating(lab: &Lab, node: &str, wanted: &[&str]) {
 }
 
 #[test]
+fn one_part_is_restarted_alone_and_its_failure_is_reported() {
+    let Some(lab) = cluster("address 10.77.0.100/24") else { return };
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_status("a", "primary", "run");
+    let calls = || (lab.count("a", "start res"), lab.count("a", "stop res"));
+    for (part, code, expected) in [("none", 1, (1, 0)), ("1", 0, (1, 0)), ("res.sh", 0, (2, 1))] {
+        let output = lab.ctl("a", &["restart", "res", part]);
+        assert_eq!((output.code, calls(), has_floating_address(&lab, "a")), (code, expected, true), "{output:?}");
+    }
+    lab.before_hook("a", "start", "exit 1");
+    assert_eq!(lab.ctl("a", &["restart", "res", "exec"]).code, 1);
+    lab.clear_before("a", "start");
+    wait_for("it is started again", || lab.running("a") == 1);
+}
+
+#[test]
 fn reload_changes_addresses_without_touching_the_other_parts() {
     let Some(lab) = cluster("# none") else { return };
     ["a", "w"].into_iter().for_each(|node| lab.start(node));

@@ -81,6 +81,13 @@ mod upkeep;
 mod wal;
 mod writer;
 
+/// The number that all copies of one database share. `None` if the data directory has no readable database.
+#[must_use]
+pub fn system_identifier(directory: &std::path::Path) -> Option<u64> {
+    let control = files::read(&directory.join("global/pg_control")).ok()??;
+    control.first_chunk().copied().map(u64::from_ne_bytes)
+}
+
 /// A PostgreSQL server as a part. The part is running while the server is writable.
 #[derive(Clone, Debug)]
 pub struct Postgresql {
@@ -99,12 +106,6 @@ impl Postgresql {
     #[must_use]
     pub fn planned_changes(&self) -> Vec<String> {
         self.act(|instance| Ok(check::changes(instance))).unwrap_or_default()
-    }
-
-    /// The number that all copies of one database share. `None` if the directory has no readable database.
-    #[must_use]
-    pub fn system_identifier(&self) -> Option<u64> {
-        Some(control::Control::read(&self.instance().ok()?)?.database)
     }
 
     /// Checks the `pg_setting` and `pg_hba` options against this node's server.

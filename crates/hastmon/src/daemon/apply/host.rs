@@ -13,7 +13,7 @@ use hastmon_core::node::Daemon;
 use hastmon_core::report::replication;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::{Role, State};
-use hastmon_parts::postgresql::Postgresql;
+use hastmon_parts::postgresql::system_identifier;
 use hastmon_probes::Outcome;
 
 use crate::daemon::probes::try_all;
@@ -173,7 +173,7 @@ fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
 
 /// Why a database could not continue in its new directory. In the role init, the operator manages the data.
 fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
-    let (Part::Postgresql { directory: from, options: before }, Part::Postgresql { directory: to, options }) =
+    let (Part::Postgresql { directory: from, .. }, Part::Postgresql { directory: to, .. }) =
         (old.settings.exec.replicated_part()?, new.exec.replicated_part()?)
     else {
         return None;
@@ -183,8 +183,8 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
     if is_same || !matches!(old.role, Role::Primary | Role::Secondary) || new.role_on_start == Role::Witness {
         return None;
     }
-    let ours = Postgresql::new(from, before).system_identifier()?;
-    let why = match Postgresql::new(to, options).system_identifier() {
+    let ours = system_identifier(Path::new(from))?;
+    let why = match system_identifier(Path::new(to)) {
         None if !Path::new(to).is_dir() => {
             "does not exist. Correct the path; to move the data, first create the directory"
         }
@@ -193,4 +193,48 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
         _ => return None,
     };
     Some(format!("{}: the data is in {from}, and the new directory {to} {why}", new.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use hastmon_core::config::{NodeName, load};
+
+    use super::*;
+
+    #[test]
+    fn changes_that_cannot_work_on_this_host_are_found() {
+        let lab = tempfile::tempdir().unwrap();
+        for (name, identifier) in [("main", 1), ("other", 2)] {
+            fs::create_dir_all(lab.path().join(name).join("global")).unwrap();
+            fs::write(lab.path().join(name).join("global/pg_control"), [identifier; 64]).unwrap();
+        }
+        fs::create_dir(lab.path().join("empty")).unwrap();
+        let old = format!(
+            "secret unused\nnode a 127.0.0.1\nnode b 127.0.0.2\nresource db {{\npostgresql {}/main\n}}",
+            lab.path().display()
+        );
+        let parse = |text: &str| load(text, &NodeName::new("a").unwrap()).config.unwrap();
+        for (word, slip, has_spare_copy, why) in [
+            ("/main", "/mian", true, "does not exist"),
+            ("/main", "/other", true, "holds another database"),
+            ("/main", "/empty", false, "no other copy"),
+            ("/main", "/empty", true, ""),
+            ("127.0.0.1", "203.0.113.77", true, "not an address of this host"),
+            ("}", "notify /no/such\n}", true, "notify /no/such"),
+        ] {
+            let mut config = parse(&old);
+            let db = ResourceInUse {
+                settings: config.resources.remove(0),
+                role: Role::Primary,
+                is_healthy: true,
+                has_spare_copy,
+            };
+            let found = InUse { config, resources: [("db".into(), db)].into() }
+                .faults(&parse(&old.replace(word, slip)))
+                .concat();
+            assert!(found.contains(why) && found.is_empty() == why.is_empty(), "{slip}: {found}");
+        }
+    }
 }

@@ -159,6 +159,7 @@ fn rolling_reboot_interrupts_each_resource_only_for_its_switchovers() {
     let lab = running(plan().set("key", SECRET).resources(["res", "web"].map(String::from)));
     for node in ["a", "b", "w"] {
         ok(&lab, node, &format!("drain {node}"));
+        wait_for("it is not needed", || ok(&lab, node, &format!("drain {node}")).ends_with("can be shut down now.\n"));
         assert_eq!((lab.running(node), lab.running("a") + lab.running("b")), (0, 2));
         assert_eq!(lab.stop(node), 0);
         lab.start(node);

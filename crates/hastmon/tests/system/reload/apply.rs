@@ -152,6 +152,18 @@ fn one_refusal_changes_nothing_anywhere() {
 }
 
 #[test]
+fn failing_check_and_rename_of_a_stopped_resource_are_refused() {
+    let lab = cluster();
+    edit(&lab, "b", "resource res {", "resource res {\ncheck command /bin/false timeout 5s");
+    expect(&lab, "b", "apply --yes", 78, "node a: res: check command /bin/false fails");
+    edit(&lab, "b", "/bin/false", "/bin/true");
+    expect(&lab, "b", "apply --dry-run", 0, "Nothing will be started");
+    expect(&lab, "b", "stop res", 0, "stopped");
+    edit(&lab, "b", "resource res", "resource new");
+    expect(&lab, "b", "apply --yes", 78, "it is stopped, and would start");
+}
+
+#[test]
 fn cluster_without_a_secret_refuses() {
     let lab = prepare();
     NODES.into_iter().for_each(|node| edit(&lab, node, SECRET, ""));
