@@ -435,7 +435,7 @@ fn primary_without_a_free_connection_saves_before_it_is_replaced() {
 }
 
 #[test]
-fn server_that_cannot_save_is_reported_and_stops_once_it_can() {
+fn server_that_cannot_save_gives_way_or_is_reported_and_stops_once_it_can() {
     let Some(cluster) = &redis::cluster(PAIR, "save 3600 1\nlogfile log", LEASE) else { return };
     cluster.lab.start_all();
     let primary = cluster.wait_in_sync();
@@ -444,8 +444,16 @@ fn server_that_cannot_save_is_reported_and_stops_once_it_can() {
         let _ = fs::remove_file(file(node, "dump.rdb"));
         fs::create_dir(file(node, "dump.rdb")).unwrap();
     }
+    call(cluster, primary, "SADD numbers 77");
     call(cluster, primary, "BGSAVE SCHEDULE");
-    wait_for("status warns", || cluster.lab.ctl(primary, &["status", "--probe"]).stdout.contains("cannot save"));
+    let primary = cluster.other(primary);
+    wait_for("the replica has taken over", || cluster.wait_in_sync() == primary);
+    assert!(numbers(cluster, primary).contains("77"));
+    call(cluster, primary, "BGSAVE SCHEDULE");
+    wait_for("the probe is critical", || {
+        let probe = cluster.lab.ctl(primary, &["status", "--probe"]);
+        probe.code == 2 && probe.stdout.contains("cannot write")
+    });
 
     let replica = cluster.other(primary);
     let pid = server(cluster, replica);
