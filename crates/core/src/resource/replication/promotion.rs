@@ -138,6 +138,10 @@ impl Replicas {
             let older = || self.status_within(facts, node, Duration::MAX).filter(|_| is_released);
             let Some(status) = self.recent_status(facts, node).or_else(older) else { continue };
             let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
+            // A server on a hung disk sends nothing more, and its last report may still say that it is writable.
+            if report.disk == Some(DiskFault::Hung) {
+                continue;
+            }
             let has_more = report.position > own && report.state != CopyState::Failed;
             if has_more && waited >= FINAL_POSITION_WAIT && facts.is_eligible_node(node) {
                 return Err(Obstacle::Unfit(format!("{node} has writes that did not reach this node")));
