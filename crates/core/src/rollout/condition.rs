@@ -26,8 +26,10 @@ pub struct Condition {
     pub(crate) is_stopped: bool,
     /// A hook is starting or stopping the resource.
     pub(crate) is_busy: bool,
-    /// The node is neither a witness nor drained.
+    /// The node is not a witness, not drained, and not `replica_only`.
     pub(crate) may_run: bool,
+    /// The copy is never in sync.
+    pub(crate) is_replica_only: bool,
     /// The nodes of the resource that this node does not hear.
     pub(crate) unheard: BTreeSet<String>,
     /// A failed `start` or `stop`, or a crash loop.
@@ -59,13 +61,16 @@ impl Condition {
         let in_sync = copies().filter(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
         let is_synchronous = detail.replication.as_ref().is_some_and(|of| of.is_synchronous);
         let copy = copies().find(|copy| copy.node == *me);
+        let is_replica_only = copy.is_some_and(|copy| copy.is_replica_only);
         Self {
+            is_replica_only,
             is_primary: role == Some(Role::Primary),
             runs: detail.runs_on.as_ref() == Some(me),
             is_held: detail.bound.is_some(),
             is_stopped: detail.restrictions.stop().is_some(),
             is_busy: matches!(state, Some(State::Starting | State::Stopping)) && detail.script_failures.is_empty(),
-            may_run: matches!(role, Some(Role::Primary | Role::Secondary))
+            may_run: !is_replica_only
+                && matches!(role, Some(Role::Primary | Role::Secondary))
                 && detail.restrictions.drain_of(me).is_none(),
             unheard: detail.nodes.iter().filter(|of| of.role.is_none()).map(|of| of.node.clone()).collect(),
             failed_probe: failed.map(ToString::to_string),

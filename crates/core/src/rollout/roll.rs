@@ -35,7 +35,7 @@ pub(super) fn next<'a>(terms: &Terms, view: &View, pending: &'a [String]) -> Opt
 fn obstacle(terms: &Terms, view: &View, pending: &[String], node: &String, name: &String) -> Option<Move> {
     let wait = Some(Move::Wait(name.clone()));
     let Some(primary) = view.healthy_on(name) else { return wait };
-    let others = || view.of(name).filter(|(other, it)| *other != node && it.copy.is_some());
+    let others = || view.of(name).filter(|(other, it)| *other != node && it.copy.is_some() && !it.is_replica_only);
     let is_behind = |other: &String| terms.before.is_in_sync(other, name) && !view.is_in_sync(other, name);
     if others().any(|(other, _)| !pending.contains(other) && is_behind(other)) {
         return wait;
@@ -60,6 +60,9 @@ pub(super) fn forecast(terms: &Terms) -> String {
         }
         lines.extend(terms.restarts_on(&node).map(|name| match view.healthy_on(name) {
             Some(on) if *on == node => format!("  {name}: RESTART the primary on {node}: no standby can take over\n"),
+            _ if view.get(&node, name).is_some_and(|it| it.is_replica_only) => {
+                format!("  {name}: change the replica on {node}\n")
+            }
             Some(_) => format!("  {name}: change the standby on {node}, and wait until it is in sync\n"),
             None => format!("  {name}: restart on {node} without waiting, because it is not healthy now\n"),
         }));

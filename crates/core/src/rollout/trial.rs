@@ -24,6 +24,11 @@ const SETTLE_TIME: (Duration, Duration) = (Duration::from_secs(2), Duration::fro
 /// The shortest time between two lines about a wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A line of progress without its figures, which change all the time.
+fn words(text: &str) -> impl Iterator<Item = char> {
+    text.chars().filter(|letter| letter.is_alphabetic())
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
@@ -232,7 +237,7 @@ impl Trial {
         }
         if let Some(Trouble { text, .. }) = troubles.first()
             && now.since(self.progress.0) >= PROGRESS_INTERVAL
-            && *text != self.progress.1
+            && (!words(text).eq(words(&self.progress.1)) || now.since(self.progress.0) >= PATIENCE)
         {
             *shown += &format!("  waiting: {text}\n");
             self.progress = (now, text.clone());

@@ -83,7 +83,12 @@ fn faults<'a>(
 
 /// The trouble of a replica that is not in sync.
 pub(super) fn replica(view: &View, node: &str, name: &str) -> Option<Trouble> {
-    let (state, text) = view.get(node, name)?.copy.as_ref().filter(|_| !view.is_in_sync(node, name))?;
+    let (state, text) = view
+        .get(node, name)
+        .filter(|it| !it.is_replica_only)?
+        .copy
+        .as_ref()
+        .filter(|_| !view.is_in_sync(node, name))?;
     let limit = match state {
         CopyState::Failed => GRACE,
         CopyState::Preparing => WORK_TIME,

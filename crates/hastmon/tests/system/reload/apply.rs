@@ -2,6 +2,8 @@
 
 mod guards;
 
+mod undo;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
@@ -178,7 +180,7 @@ fn interrupted_rename_excludes_other_runs_and_can_be_repeated() {
     let lab = cluster();
     lab.before_hook("a", "stop", "for _ in $(seq 500); do [ -e \"$lab/go\" ] || sleep 0.1; done");
     edit(&lab, "b", "resource res", "resource new");
-    let mut first = command(&lab, "b", "apply --yes").stdout(Stdio::null()).spawn().unwrap();
+    let mut first = command(&lab, "b", "apply --yes --wait 1h").stdout(Stdio::null()).spawn().unwrap();
     lab.wait_call("a", "stop res", 1);
     expect(&lab, "b", "apply --dry-run", 0, "res: will be STOPPED on a");
     expect(&lab, "b", "apply --yes", 1, "another apply is running on this node");

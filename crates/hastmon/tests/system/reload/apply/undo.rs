@@ -1,0 +1,117 @@
+//! Tests of an `apply` that rolls or undoes itself. The model in the core covers every step; these cover the I/O.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Child;
+
+use super::*;
+use crate::support::redis;
+use crate::support::replicated::{Writer, assert_stored};
+
+fn included(lab: &Lab, node: &str) -> PathBuf {
+    path(lab, node).with_file_name("conf.d/more.conf")
+}
+
+/// Begins a change of two files on b that cannot be confirmed, because `start` waits for [`end`]. Returns when
+/// this many nodes have reloaded.
+fn begin(lab: &Lab, words: &str, reloads: usize) -> Child {
+    lab.before_hook("a", "start", "for _ in $(seq 900); do [ -e \"$lab/go\" ] || sleep 0.1; done");
+    let _ = fs::remove_file(lab.dir().join("go"));
+    edit(lab, "b", "/res.sh", "/./res.sh");
+    fs::write(included(lab, "b"), "max_hooks 7\n").unwrap();
+    let mut child = command(lab, "b", words).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.filter(|line| line.contains(": reloaded")).take(reloads).count(), reloads);
+    child
+}
+
+fn end(lab: &Lab, mut command: Child) {
+    command.kill().unwrap();
+    command.wait().unwrap();
+    fs::write(lab.dir().join("go"), "").unwrap();
+}
+
+fn wait_undone(lab: &Lab, before: &str) {
+    wait_for("the files are restored", || {
+        NODES.iter().all(|node| text(lab, node) == before && !included(lab, node).exists())
+    });
+    wait_for("they are in effect", || ctl(lab, "b", "apply --dry-run").stdout.contains("Nothing to do"));
+    wait_for("the resource runs", || NODES.iter().all(|node| ctl(lab, node, "status --probe").code == 0));
+    lab.assert_no_overlap();
+}
+
+#[test]
+fn change_that_does_not_start_is_undone_also_under_a_new_name() {
+    let lab = cluster();
+    let before = text(&lab, "b");
+    for node in ["a", "b"] {
+        lab.before_hook(node, "start", "case \"$0 $2\" in */./* | *\\ new) exit 1 ;; esac");
+    }
+    for (old, new) in [("/res.sh", "/./res.sh"), ("resource res", "resource new")] {
+        edit(&lab, "b", old, new);
+        let edited = text(&lab, "b");
+        expect(&lab, "b", "apply --yes", 1, "the previous configuration is in effect on a, b, w");
+        assert_eq!(fs::read_to_string(lab.state_dir("b").join("config.undone")).unwrap(), edited);
+        wait_undone(&lab, &before);
+    }
+    assert!(!fs::read_to_string(lab.state_dir("w").join("config.trial")).unwrap().contains("laboratory"));
+}
+
+#[test]
+fn daemons_undo_without_the_command_even_after_a_crash_between_two_files() {
+    let lab = cluster();
+    let before = text(&lab, "b");
+    for (reloads, victim) in [(3, None), (1, Some("a")), (2, Some("b")), (3, Some("w"))] {
+        end(&lab, begin(&lab, victim.map_or("apply --yes", |_| "apply --yes --wait 1h"), reloads));
+        if let Some(node) = victim {
+            lab.kill(node);
+            fs::write(included(&lab, node), "this does not fit the main file {").unwrap();
+            start_under(&lab, node, &[]);
+        }
+        wait_undone(&lab, &before);
+        wait_for("it runs on a", || lab.running("a") == 1 || ctl(&lab, "b", "switchover res a").code == 0);
+    }
+    assert!(lab.log_text("w").contains("the command on b has been silent"));
+}
+
+#[test]
+fn redis_without_persistence_rolls_with_one_switchover_and_keeps_its_keys() {
+    let Some(cluster) = &redis::cluster(&NODES, "", "lease 5\nkill_timeout 2") else { return };
+    let lab = &cluster.lab;
+    let config = format!("remote_apply on\n{}", fs::read_to_string(lab.config()).unwrap());
+    lab.write_config(&config);
+    lab.start_all();
+    let (first, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
+    let second = cluster.other(first);
+    writer.wait_writes(first);
+    lab.write_config(&config.replace("redis.conf", "redis.conf user=nobody"));
+    let run_id =
+        |node| redis::call(cluster, node, "INFO").lines().find(|line| line.starts_with("run_id")).unwrap().to_owned();
+    for (more, to) in [(&[][..], second), (&["--restart", cluster.name()], first)] {
+        let servers = ["a", "b"].map(run_id);
+        let output = lab.ctl("w", &[&["apply", "--yes", "--wait", "30s"], more].concat());
+        assert_eq!(output.code, 0, "{output:?}");
+        assert!(["a", "b"].map(run_id).iter().all(|server| !servers.contains(server)));
+        writer.wait_writes(to);
+    }
+    assert_stored(&writer.acknowledged(), &redis::call(cluster, first, "SMEMBERS numbers"));
+    assert_eq!(writer.primaries(), [first, second, first]);
+}
+
+mod released {
+    use super::*;
+    use crate::support::released::{WITH_DATABASES, program_of};
+
+    #[test]
+    #[ignore = "needs the programs of the releases, which tests/run builds"]
+    fn node_of_the_release_is_undone_by_another_and_takes_a_good_change() {
+        let lab = prepare();
+        let program = program_of(WITH_DATABASES, "hastmon");
+        start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
+        let before = text(&lab, "b");
+        end(&lab, begin(&lab, "apply --yes", 3));
+        wait_undone(&lab, &before);
+        edit(&lab, "b", "attempts 5", "attempts 6");
+        apply(&lab, "b", "in effect on a, b, w");
+        assert!(!lab.state_dir("w").join("config.trial").exists());
+    }
+}
