@@ -27,7 +27,7 @@ fn working_file() -> String {
     format!(
         "secret a-secret-only-for-these-tests\nremote_apply on\nnode a {a}\nnode b {b}\nwitness w {w}\nlease 5s\n\
          resource db {{\naddress 10.78.0.100/24\npostgresql /run/disk/data bin={}\nreplication sync\n}}\n\
-         resource slips-cache {{\naddress 10.78.0.101/24 eth0\nredis /run/disk/redis.conf\ncheck tcp 127.0.0.1:6379\n}}\n\
+         resource slips-cache {{\naddress 10.78.0.101/24 eth0\nredis /run/disk/redis.conf\ncheck tcp://127.0.0.1:6379\n}}\n\
          resource slips-web {{\naddress {WEB}/24\nprocess user=nobody /usr/bin/python3 -m http.server 8080 --directory /run/www\n\
          check http://{WEB}:8080/index.html timeout 3s\nrequire link eth0\n}}\n",
         bin.display()
