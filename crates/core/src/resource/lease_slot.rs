@@ -2,9 +2,11 @@
 //! so the supervisor and the role machine cannot disagree about the lease.
 
 use super::Supervisor;
+use crate::lease::Voters;
 use crate::lease::holder::LeaseHolder;
+use crate::lease::timing::terms;
 use crate::role::RoleMachine;
-use crate::types::Role;
+use crate::types::{Role, State};
 
 /// Has the lease between two role machines, and is empty while one has borrowed it. Use [`Supervisor::lease`].
 #[derive(Debug, Default)]
@@ -31,10 +33,32 @@ impl Supervisor {
         lease
     }
 
+    /// Whether the next role machine renews this lease, as it does after a restart of the daemon. A database that is being
+    /// restarted could not win a new one: voters refuse a copy that is down.
+    fn renews_through_restart(&self) -> bool {
+        let is_restarting = self.replicas.as_ref().is_some_and(|replicas| replicas.is_restarting());
+        if !is_restarting || self.role != Role::Primary || self.leaving || self.current.state() != Some(State::Stopped)
+        {
+            return false;
+        }
+        // Changed voters or times need new votes. Pinned votes have no grant, and stay with this node anyway.
+        let (claim, next) = (&self.lease().claim, self.settings_for_worker());
+        self.current.acts_as_primary
+            && !claim.is_forced()
+            && claim.grant().is_some()
+            && claim.terms() == terms(&next)
+            && *claim.voters() == Voters::of(&next)
+    }
+
     /// Drops the role machine, and takes the lease back from it.
     pub(super) fn end_role_machine(&mut self) {
+        let renews = self.renews_through_restart();
         if let Some(lease) = self.current.machine.take().as_deref_mut().and_then(RoleMachine::lease_mut) {
             lease.end_role();
+            if renews {
+                lease.clear_earlier();
+                lease.pass_on();
+            }
             self.lease_slot.0 = core::mem::take(lease);
         }
     }

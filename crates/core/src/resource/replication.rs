@@ -76,6 +76,10 @@ impl Replicas {
         Self { began: now, ..Self::default() }
     }
 
+    pub(super) const fn is_restarting(&self) -> bool {
+        self.is_restarting
+    }
+
     pub(super) const fn expect_restart(&mut self) {
         self.is_restarting = true;
     }

@@ -28,6 +28,8 @@ struct Store {
     /// Replication does not reach this store.
     is_cut_off: bool,
     is_down: bool,
+    /// The server is starting, and reports no position.
+    is_starting: bool,
     audit: hastmon_replica::Audit,
     /// Further fields of the reports.
     more: Report,
@@ -126,6 +128,7 @@ impl Cluster {
         let followers = followers.filter_map(|store| Some((store.copy?, store.offset))).collect();
         let leader = Some(LeaderReport { followers, waits_since: Some(offset), floor: Some(self.acknowledged) });
         let (database, position) = (Some(database.to_string()), Some(Position { generation: 0, offset }));
+        let position = position.filter(|_| !self.stores[at].is_starting);
         let report = Report { state, copy, database, position, leader, ..self.stores[at].more.clone() };
         let report = Report { audit: self.stores[at].audit.clone().into(), ..report };
         self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report });
@@ -242,14 +245,16 @@ fn rebuild_on_the_unwanted_node_decides_a_first_start() {
 
 #[test]
 fn restarted_primary_waits_for_its_own_copy_for_a_limited_time() {
-    for (down_ms, primary) in [(2000, A), (9000, B)] {
-        let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nstart_timeout 5"));
+    for (down_ms, primary) in [(8000, A), (14_000, B)] {
+        let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nstart_timeout 10"));
+        let epoch = cluster.net.resource(A, RESOURCE).epoch();
         let operation = crate::wire::operation::Operation::Restart;
         cluster.net.control(A, &Request::Operate { resources: [RESOURCE.into()].into(), operation, by: "root".into() });
-        cluster.stores[A].is_down = true;
+        (cluster.stores[A].is_down, cluster.stores[A].is_starting) = (true, true);
         cluster.report(A);
         cluster.run(down_ms);
-        cluster.stores[A].is_down = false;
+        assert_eq!(cluster.net.resource(A, RESOURCE).epoch() == epoch, primary == A, "no election is needed");
+        (cluster.stores[A].is_down, cluster.stores[A].is_starting) = (false, false);
         assert!(cluster.run(3000));
         assert_eq!(cluster.primary(), Some(primary));
     }
