@@ -205,6 +205,14 @@ impl FromStr for Address {
 }
 
 impl Address {
+    /// The host and the port, even if the configuration leaves the port out.
+    pub fn endpoint(&self) -> String {
+        match &self.host {
+            Host::Ip(ip) => alloc::format!("{}", core::net::SocketAddr::new(*ip, self.port)),
+            Host::Name(name) => alloc::format!("{name}:{}", self.port),
+        }
+    }
+
     /// Parses a single address; `default` is the port to use if the text has none.
     pub(super) fn parse_with_port(text: &str, default: u16) -> Result<Self, AddressError> {
         let (family, rest) = match text.split_once("://") {

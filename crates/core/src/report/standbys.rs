@@ -55,11 +55,9 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
                 // A witness is no other node's remote.
                 let mut remotes = settings.peer_names.iter().filter(|(address, _)| settings.remotes.contains(address));
                 let (address, _) = remotes.find(|(_, known)| known == name)?;
-                [(
-                    Cause::Unreachable,
-                    public!("it does not answer at {address}: start hastmon there, or repair the network"),
-                )]
-                .into()
+                let known = supervisor.quorum()?.unreachable(settings).find(|(node, _)| node == name);
+                let why = known.map_or_else(|| "check that host and the network".into(), |(_, why)| public!("{why}"));
+                [(Cause::Unreachable, public!("it does not answer at {}: ", address.endpoint()) + why)].into()
             }
             Some(Node { role: Role::Primary | Role::Witness, .. }) => return None,
             Some(node) => causes(supervisor, node, &nodes),
@@ -86,6 +84,10 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
         causes.extend(faults(copy, primary.is_some()));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
+        if let Some((name, why)) = primary.and_then(|(name, theirs)| Some((name, theirs.audit.error.as_ref()?))) {
+            let head = public!("its settings cannot be compared, because a test session on {name} fails: ");
+            causes.push((Cause::Unknown, head + sanitize(why)));
+        }
     }
     if let Some(why) = &node.readiness.takeover {
         causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} there")));
@@ -163,7 +165,9 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
         let has_failed =
             copies.any(|copy| copy.node == *node && (copy.needs_operator || copy.state == Some(CopyState::Failed)));
         let new = causes.iter().filter(|(cause, _)| match cause {
-            Cause::Unreachable | Cause::Takeover => false,
+            Cause::Takeover => false,
+            // The missing vote is reported too, but only after the effect on the data.
+            Cause::Unreachable => detail.replication.is_some(),
             Cause::Replication => !has_failed,
             _ => true,
         });

@@ -174,8 +174,7 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
     });
     let command = lineages.outdated(me).is_none().then(|| "hastmonctl apply".to_string());
     let differs = lineages.outdated(name).or(differs).map(|text| (text, command));
-    let at = if node.up { String::new() } else { format!(" (at {})", node.addresses.join(", ")) };
-    let all = [node.error.clone().map(|error| (error + &at, None)), differs, drained].into_iter().flatten();
+    let all = [node.error.clone().map(|error| (error, None)), differs, drained].into_iter().flatten();
     all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
 }
 

@@ -136,7 +136,9 @@ impl Peer {
                 Err(error) => why = error.to_string(),
             }
         }
-        Err(CallError::Unreachable(format!("{name} cannot be reached: {why}")))
+        let tried = self.addresses.iter().map(Address::endpoint).collect::<Vec<_>>().join(", ");
+        let tried = if tried.is_empty() { tried } else { format!(" (tried {tried})") };
+        Err(CallError::Unreachable(format!("{name} cannot be reached: {why}{tried}")))
     }
 }
 
