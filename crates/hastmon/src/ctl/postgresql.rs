@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, Resource};
-use hastmon_core::replication::{CopyDetail, CopyState};
+use hastmon_core::replication::{CopyDetail, CopyState, ReplicaCommand};
 use hastmon_core::restriction::Scope;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
-use hastmon_core::wire::reply::{ReloadReply, Reply, RoleReply};
+use hastmon_core::wire::reply::{PauseReply, ReloadReply, Reply, RoleReply};
 use hastmon_core::wire::request::Request;
 use hastmon_parts::postgresql::{Postgresql, Task};
 
@@ -19,7 +19,7 @@ use crate::config_file::ConfigSource;
 use crate::config_file::install::Installation;
 use crate::config_file::snapshot::Snapshot;
 use crate::ctl::client::ControlError::{self, Refused};
-use crate::ctl::client::{confirm, control_in_use, done, print, query, query_within};
+use crate::ctl::client::{confirm, control_in_use, done, print, query, query_within, status};
 use crate::ctl::forward::detail_of;
 use crate::ctl::operate;
 use crate::os::{clock, sysexits};
@@ -209,7 +209,12 @@ impl Database<'_> {
             Ok(())
         };
         attempt().inspect_err(|_| _ = self.undrain(&drained))?;
-        let is_down = |detail: &StatusDetail| detail.runs_on.is_none() && self.server.is_down();
+        // The worker's `stop` would kill the servers of the task too.
+        let is_idle = || {
+            status(&self.control, std::slice::from_ref(name))
+                .is_ok_and(|all| all.iter().all(|entry| entry.outcome.as_ref().is_ok_and(|of| of.workerpid == 0)))
+        };
+        let is_down = |detail: &StatusDetail| detail.runs_on.is_none() && is_idle() && self.server.is_down();
         self.set_role(Role::Init, false)
             .and_then(|()| self.wait("stop", is_down))
             .map_err(|error| self.go_back(&drained, &error))?;
@@ -251,6 +256,11 @@ impl Database<'_> {
         changed.map_err(|error| self.go_back(drained, &error))?;
         self.set_role(Role::Primary, true)?;
         self.wait("start", |detail| {
+            // The new directory looks like a first takeover. Its unlogged tables are emptied, as by any restart.
+            if copies(detail).any(|copy| copy.node == detail.node && copy.needs_operator) {
+                let request = Request::Replica { resource: name.clone(), command: ReplicaCommand::Confirm };
+                _ = query(&self.control, &request, PauseReply::decode);
+            }
             detail.runs_on.is_some()
                 && !detail.is_forced
                 && copies(detail).any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Writable))

@@ -139,6 +139,9 @@ fn major_upgrade_and_detaching_lose_no_row() {
     };
     assert!(upgrade("b").stderr.contains("on the primary first"));
     let server = db.pid("a", "disk/data/postmaster.pid");
+    assert!(upgrade("a").stderr.contains("single-user mode"));
+    sql(&db, "a", "ALTER TABLE written RENAME TO old; CREATE TABLE written AS TABLE old; DROP TABLE old");
+    sql(&db, "a", "CREATE UNLOGGED TABLE cache AS SELECT 1");
     sql(&db, "a", "CREATE TABLE obstacle (name regproc)");
     let failed = upgrade("a");
     assert!(failed.stderr.contains("public.obstacle.name") && failed.stderr.contains("Nothing was changed"));

@@ -20,6 +20,9 @@ const CHECKSUMS_BY_DEFAULT: u32 = 18;
 /// The properties that `pg_upgrade` needs to be the same in both directories. The first superuser has the OID 10.
 const PROPERTIES: &str = "SELECT pg_get_userbyid(10), pg_encoding_to_char(encoding), datcollate, datctype,
     data_page_checksum_version, bytes_per_wal_segment >> 20 FROM pg_database, pg_control_init() WHERE datname = 'template0'";
+/// `pg_upgrade` takes a table with a low OID for part of the system, and silently leaves its rows behind.
+const SKIPPED_TABLES: &str = "SELECT oid::regclass FROM pg_class WHERE oid < 16384 AND relkind IN ('r', 'm')
+    AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')";
 
 pub(super) fn locate(old: &Instance, new: &Postgresql) -> Result<Instance, String> {
     let options: Vec<_> = new.options.iter().cloned().chain([("user".into(), old.account.name.clone())]).collect();
@@ -68,7 +71,9 @@ pub(super) fn prepare(old: &Instance, new: &Instance, link: bool) -> Result<Stri
     check_upgrade(old, new, link).inspect_err(|_| _ = abandon(new))?;
     let [from, to] = [old, new].map(|of| of.major().unwrap_or_default());
     let rest = if link { "The standbys keep the old data" } else { "All nodes keep the old data" };
-    Ok(format!("The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. {rest}."))
+    Ok(format!(
+        "The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. Unlogged tables are emptied. {rest}."
+    ))
 }
 
 fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), String> {
@@ -78,6 +83,19 @@ fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), Strin
     }
     let [user, encoding, collate, ctype, checksums, segment] =
         Connection::open(old, &postmaster)?.with_timeout(HANG_TIMEOUT).row(PROPERTIES)?;
+    for name in Connection::open(old, &postmaster)?
+        .with_timeout(HANG_TIMEOUT)
+        .query("SELECT datname FROM pg_database WHERE datallowconn")?
+        .concat()
+    {
+        let tables =
+            Connection::open_database(old, &postmaster, &name)?.with_timeout(HANG_TIMEOUT).query(SKIPPED_TABLES)?;
+        if let Some(table) = tables.concat().first() {
+            return Err(format!(
+                "pg_upgrade would empty the table {table} in {name}, which was created in single-user mode: copy it to a new table, and drop it"
+            ));
+        }
+    }
     let mut initdb = new.tool("initdb")?;
     initdb.arg(&new.data).args(["--auth=reject", "-U", &user, "-E", &encoding, "--lc-collate", &collate]);
     initdb
@@ -124,9 +142,11 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
 
 pub(super) fn convert(old: &Instance, new: &Instance, link: bool) -> Result<(), String> {
     let mut command = pg_upgrade(old, new, link)?;
+    // No client writes to the old data, so the record of its origin stays true.
+    let origin = files::text(&old.standby_signal());
     files::remove(&old.standby_signal())?;
     let result = run("pg_upgrade", &mut command);
-    [old, new].iter().try_for_each(|of| files::create(&of.standby_signal())).and(result)
+    files::replace(&old.standby_signal(), origin).and(result).and_then(|()| files::create(&new.standby_signal()))
 }
 
 /// Removes the new directories, which were empty before. The reports of `pg_upgrade` are printed first.
