@@ -32,6 +32,8 @@ pub struct Condition {
     pub(crate) is_replica_only: bool,
     /// The nodes of the resource that this node does not hear.
     pub(crate) unheard: BTreeSet<String>,
+    /// One of them has a copy of the data.
+    pub(crate) misses_copy: bool,
     /// A failed `start` or `stop`, or a crash loop.
     pub(crate) failure: Option<String>,
     /// A probe that fails, or has failed and never passed.
@@ -64,6 +66,7 @@ impl Condition {
         let is_replica_only = copy.is_some_and(|copy| copy.is_replica_only);
         Self {
             is_replica_only,
+            misses_copy: copies().any(|copy| detail.nodes.iter().any(|of| of.node == copy.node && of.role.is_none())),
             is_primary: role == Some(Role::Primary),
             runs: detail.runs_on.as_ref() == Some(me),
             is_held: detail.bound.is_some(),

@@ -69,6 +69,7 @@ pub struct Guard {
     pending: Vec<String>,
     down_since: Option<Instant>,
     restoring_since: Option<Instant>,
+    postponed: Option<String>,
 }
 
 impl Guard {
@@ -90,6 +91,11 @@ impl Guard {
     /// Whether the new configuration may be in effect.
     pub const fn has_new(&self) -> bool {
         self.has_new
+    }
+
+    /// Why the undo waits without a time limit. The text follows the name of this node.
+    pub fn postponed(&self) -> Option<&String> {
+        self.postponed.as_ref().filter(|_| self.record.phase == Phase::Undoing)
     }
 
     /// Whether the present phase is on disk.
@@ -179,7 +185,8 @@ impl Guard {
         };
         let (id, why) = (self.record.terms.id, self.record.why.clone());
         let change = (self.record.terms.origin.clone(), self.record.terms.identity);
-        Standing { id, change, phase, why, has_new: self.has_new, conditions, ..Standing::default() }
+        let postponed = self.postponed().cloned();
+        Standing { id, change, postponed, phase, why, has_new: self.has_new, conditions, ..Standing::default() }
     }
 
     /// Checks the deadline. Returns an order for all nodes, including this one, whose replies go to [`Self::step`].
@@ -214,19 +221,28 @@ impl Guard {
         None
     }
 
-    /// With `is_over`, the other nodes must be left as they are.
-    fn step_undo(&mut self, now: Instant, me: &str, all: &Standings, is_over: bool) -> Option<Act> {
-        let (terms, view) = (&self.record.terms, view_of(all));
+    /// Updates the state that the waits of an undo depend on.
+    fn observe(&mut self, now: Instant, me: &str, all: &Standings, view: &View, is_over: bool) {
+        let terms = &self.record.terms;
         let has_new =
             |node: &&String| all.get(*node).is_some_and(|of| of.has_new && (of.is_earlier || of.phase.is_open()));
         let pending: Vec<_> =
             terms.nodes.iter().filter(has_new).filter(|node| !is_over || *node == me).cloned().collect();
-        if pending != self.pending {
+        let last =
+            roll::last_copy(terms, view, me).filter(|name| self.record.uses_new && view.healthy_on(name).is_some());
+        self.postponed = last.map(|name| format!("keeps the new configuration until a standby of {name} is back, because a restart would take {name} down"));
+        if pending != self.pending || self.postponed.is_some() {
             (self.pending, self.since) = (pending, now);
         }
         let is_down = |name: &String| view.healthy_on(name).is_none() && !view.of(name).any(|(_, it)| it.is_busy);
         self.down_since = terms.before.healthy().any(is_down).then(|| self.down_since.unwrap_or(now));
-        let waited = now.since(self.since);
+    }
+
+    /// With `is_over`, the other nodes must be left as they are.
+    fn step_undo(&mut self, now: Instant, me: &str, all: &Standings, is_over: bool) -> Option<Act> {
+        let view = view_of(all);
+        self.observe(now, me, all, &view, is_over);
+        let (terms, waited) = (&self.record.terms, now.since(self.since));
         // After another node has finished, a stop or a start would override the operator.
         let may_operate = !is_over && all.values().all(|of| of.phase != Phase::Undone);
         // An added resource may be a stopped one under a new name, so it must end before that one returns.
@@ -281,6 +297,11 @@ impl Guard {
         let is_down = self.down_since.is_some_and(|since| now.since(since) >= DOWN_TIME);
         let is_working = terms.restarts_on(node).any(|name| view.of(name).any(|(_, it)| it.is_working()));
         let limit = if is_working { WORK_TIME } else { PATIENCE } * if turn == node { 1 } else { 2 };
+        // The last copy gets the time for a failover. It cannot wait for longer, because the change may have cut it off.
+        let is_needed = |name: &String| view.healthy_on(name).is_some() || (waited < PATIENCE && !fails_here);
+        if roll::last_copy(terms, view, node).is_some_and(is_needed) {
+            return None;
+        }
         if rolled().next().is_none() || fails_here || is_down || waited >= limit {
             return Some(Move::Reload);
         }

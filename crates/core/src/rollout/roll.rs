@@ -46,6 +46,15 @@ fn obstacle(terms: &Terms, view: &View, pending: &[String], node: &String, name:
     if view.is_in_sync(to, name) { Some(Move::Switchover { resource: name.clone(), to: to.clone() }) } else { wait }
 }
 
+/// A resource whose last usable copy the reload of `node` would restart. It could not be promoted again before the missing
+/// copies have been compared with it.
+pub(super) fn last_copy<'a>(terms: &'a Terms, view: &View, node: &str) -> Option<&'a String> {
+    terms.restarts.get(node)?.intersection(&terms.volatile).find(|name| {
+        let has_spare = view.of(name).any(|(other, it)| other != node && it.may_run && view.is_in_sync(other, name));
+        !has_spare && view.get(node, name).is_some_and(|it| it.misses_copy)
+    })
+}
+
 /// Describes the moves that follow if every replica gets in sync. Empty if no replicated resource is interrupted.
 pub(super) fn forecast(terms: &Terms) -> String {
     let (mut view, mut pending, mut lines) = (terms.before.clone(), terms.nodes.clone(), Vec::new());

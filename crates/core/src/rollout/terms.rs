@@ -39,6 +39,8 @@ pub struct Terms {
     pub(super) grace: Duration,
     /// For each node, the replicated resources that its reload interrupts.
     pub(super) restarts: BTreeMap<String, BTreeSet<String>>,
+    /// Those whose copy leaves the in-sync set when its server restarts.
+    pub(super) volatile: BTreeSet<String>,
     /// The removed resources that the command stops.
     pub(super) stops: BTreeSet<String>,
     /// The resources that no node had before.
@@ -121,6 +123,8 @@ pub struct Standing {
     pub phase: Phase,
     /// Why it is undone.
     pub why: String,
+    /// Why the undo waits without a time limit.
+    pub postponed: Option<String>,
     /// The new configuration may be in effect.
     pub has_new: bool,
     /// The node has an earlier release, and the caller has put this reply together.

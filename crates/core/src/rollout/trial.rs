@@ -14,7 +14,7 @@ use super::roll::{self, Move};
 use super::round::{Failure, Next, Procedure, Replies};
 use super::terms::{GRACE, Order, PATIENCE, Phase, Standing, Standings, Terms, WORK_TIME, view_of};
 use super::trouble::{self, Trouble};
-use super::{Effect, Plan};
+use super::{CopyEffect, Effect, Plan};
 use crate::time::{Duration, Instant};
 
 /// A change must work for this many heartbeats, so that `status` has run and the leases were renewed with it.
@@ -100,6 +100,9 @@ impl Trial {
             interrupted.extend(preview.copies.iter().filter(|(_, it)| it.restarts()).map(|(name, _)| name.clone()));
             trial.terms.added.extend(with(Effect::Started).chain(with(Effect::Added)));
             trial.starting.extend(with(Effect::Started).chain(with(Effect::Readdressed)));
+            let volatile =
+                preview.copies.iter().filter(|(_, it)| matches!(it, CopyEffect::Emptied | CopyEffect::Moved));
+            trial.terms.volatile.extend(volatile.map(|(name, _)| name.clone()));
             trial.renames.extend(preview.renames.clone());
         }
         for (node, Report { preview, .. }) in reports {
@@ -113,7 +116,7 @@ impl Trial {
     /// Describes the order of the restarts and switchovers, given the present state of the nodes.
     ///
     /// # Errors
-    /// Why a requested restart is not possible.
+    /// Why a restart is not possible.
     pub fn forecast(&self, all: &Standings) -> Result<String, String> {
         let terms = self.terms_for(all);
         for name in &self.forced {
@@ -123,6 +126,15 @@ impl Trial {
             } else if copies().filter(|(_, it)| it.may_run).count() < 2 {
                 return Err(format!(
                     "--restart: {name} is not a replicated resource with a standby that could take over"
+                ));
+            }
+        }
+        for node in &terms.nodes {
+            if let Some(name) =
+                roll::last_copy(&terms, &terms.before, node).filter(|name| terms.before.is_in_sync(node, name))
+            {
+                return Err(format!(
+                    "{name}: {node} has the only copy in reach, and after its restart {name} would stay down. Bring the standby back first"
                 ));
             }
         }
@@ -292,7 +304,7 @@ impl Trial {
     fn await_undo(&mut self, now: Instant, all: &Standings, why: &str) {
         let terms = &self.terms;
         let is_open = |of: &Standing| of.id == terms.id && of.phase.is_open();
-        if all.values().any(is_open) {
+        if all.values().any(|of| is_open(of) && of.postponed.is_none()) {
             self.active_at = now;
         }
         let (mut done, mut notes) = (Vec::new(), String::new());
@@ -300,6 +312,7 @@ impl Trial {
             let note = match all.get(node) {
                 None if terms.earlier.contains(node) => "does not answer. When it is back, run: hastmonctl apply",
                 None => "does not answer. Its daemon undoes the change by itself, at the latest when it starts",
+                Some(Standing { postponed: Some(why), .. }) => why,
                 Some(of) if is_open(of) => "is still undoing the change. More: hastmonctl history --cluster",
                 Some(of) if of.has_new && (of.is_earlier || of.id == terms.id) => {
                     "could NOT undo the change. More: hastmonctl history --cluster"

@@ -75,7 +75,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let (id, wait) = (random()?, options.wait.unwrap_or_default());
     let trial = Trial::new(id, nodes.identity, nodes.me, &plan, &reports, wait, &options.restart);
     let method = match trial.forecast(&standings) {
-        Ok(_) if options.at_once => AT_ONCE.to_string(),
+        _ if options.at_once => AT_ONCE.to_string(),
         Ok(moves) => moves + undo_note(&standings),
         Err(why) => return Ok(refuse(&[why])),
     };

@@ -57,6 +57,8 @@ struct World {
     switchovers: usize,
     /// A server was restarted while the other did not have the data.
     has_risked_data: bool,
+    /// A healthy primary was restarted while the standby was out of reach.
+    has_ended_last_copy: bool,
     outage: Duration,
     shown: String,
 }
@@ -90,6 +92,7 @@ impl World {
             is_primary,
             runs: is_primary && self.runs(),
             may_run: at < 2,
+            misses_copy: (0..2).any(|other| !self.reaches(at, other)),
             failure: (is_primary && self.has(at, Change::BreaksPrimary)).then(|| "start failed".into()),
             copy: (at < 2).then(|| (CopyState::Standby, NODES[at].into())),
             in_sync: self.is_synced(standby).then(|| NODES[standby].into()).into_iter().collect(),
@@ -125,6 +128,7 @@ impl World {
 
     fn load(&mut self, at: usize, is_new: bool) {
         if at < 2 && self.nodes[at].has_new != is_new {
+            self.has_ended_last_copy |= at == self.primary && self.runs() && !self.reaches(at, 1 - at);
             self.has_risked_data |= !self.is_synced(1 - at);
             self.nodes[at].syncs_at = self.now + SYNC_TIME;
         }
@@ -194,7 +198,9 @@ impl World {
     }
 
     fn tick(&mut self) {
-        self.now = self.now + TICK;
+        // Little happens during a long absence, so larger ticks save most of the test's time.
+        let is_slow = self.nodes.iter().any(|node| node.dead_until.unwrap_or(node.cut_until) > self.now + GRACE);
+        self.now = self.now + if is_slow { TICK * 4 } else { TICK };
         assert!(self.now.since(Instant::default()) < WORK_TIME, "no end: {:?} {:?}", self.change, self.faults);
         self.outage += TICK * u32::from(!self.runs());
         for at in 0..3 {
@@ -208,7 +214,8 @@ impl World {
     fn trial(&self, id: u64) -> Trial {
         let report = |node| {
             let effects = (!self.nodes[index(node)].has_new).then(|| ("db".into(), Effect::Restarted));
-            let preview = Preview { effects: effects.into_iter().collect(), ..Preview::default() };
+            let copies = effects.iter().map(|_| ("db".into(), CopyEffect::Emptied)).collect();
+            let preview = Preview { copies, effects: effects.into_iter().collect(), ..Preview::default() };
             (node, Report { preview, ..Report::default() })
         };
         let plan = Plan { stops: BTreeMap::new(), order: NODES.into() };
@@ -274,6 +281,14 @@ fn change_rolls_as_forecast_with_one_switchover() {
 }
 
 #[test]
+fn restart_of_the_last_volatile_copy_is_refused() {
+    let mut world = World::default();
+    world.nodes[1].dead_until = Some(world.now + LONG);
+    let all = ["a", "w"].map(|node| (node.into(), world.standing(index(node)))).into();
+    assert!(world.trial(1).forecast(&all).unwrap_err().contains("a has the only copy in reach"));
+}
+
+#[test]
 fn nodes_agree_after_any_fault_at_any_step() {
     for (change, origin) in [
         (Change::Works, 0),
@@ -286,6 +301,7 @@ fn nodes_agree_after_any_fault_at_any_step() {
             for fault in faults() {
                 let world = world(change, origin, &[(step, fault)]).run(1);
                 let case = format!("{change:?}: {fault:?} at {step}");
+                assert!(!world.has_ended_last_copy, "{case}");
                 // The model has no failover, so a node that is gone for long makes an outage by itself.
                 if matches!(fault, Fault::Command | Fault::Reply | Fault::Daemon(_, SHORT)) {
                     assert!(!world.has_risked_data && world.outage < GRACE * 2, "{case}");

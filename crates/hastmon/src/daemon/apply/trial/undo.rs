@@ -75,7 +75,7 @@ impl Watcher {
         let is_current = guard.borrow().record().terms.id == id && guard.borrow_mut().poll(clock::now()) == Some(order);
         let act = if is_current { guard.borrow_mut().step(clock::now(), &self.me, &all) } else { None };
         let (node, request) = match act {
-            None => return stored,
+            None => return guard.borrow().postponed().map_or(stored, |why| Err(format!("{} {why}", self.me))),
             Some(Act::Restore) => return self.restore().await,
             Some(Act::RestoreOther(node)) => return self.restore_other(&node).await,
             Some(Act::Switchover(from, resource, to)) => (from, Request::Switchover { resource, to: Some(to) }),
