@@ -55,7 +55,7 @@ pub(super) fn sample(instance: &Instance, hosts: &[String], received_before: u64
     let replay = match is_paused.as_str() {
         "t" => Some("its replay is paused: run SELECT pg_wal_replay_resume() there".to_owned()),
         "f" if delay != "0" => Some(format!("its replay is delayed by {delay}: remove recovery_min_apply_delay there")),
-        "f" => backlog(received_before, received, replayed),
+        "f" => backlog(received_before, received, replayed).or_else(|| super::slots::problem(instance)),
         _ => None,
     };
     let space = space(instance, max_wal.parse().unwrap_or_default());

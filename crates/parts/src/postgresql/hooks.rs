@@ -28,6 +28,13 @@ const ARCHIVE_GRACE: Duration = Duration::from_secs(1);
 /// The time for standbys and the archiver to take the last WAL after the shutdown checkpoint.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Ends a standby's readers if they leave no connection for the clients that will write.
+const MAKE_ROOM: &str = "WITH clients AS (SELECT * FROM pg_stat_activity WHERE backend_type = 'client backend')
+    SELECT pg_terminate_backend(pid) FROM clients WHERE application_name <> 'hastmon' AND pg_is_in_recovery()
+        AND (SELECT count(*) FROM clients) >= current_setting('max_connections')::int
+            - current_setting('superuser_reserved_connections')::int
+            - coalesce(current_setting('reserved_connections', true)::int, 0)";
+
 /// Promotes the standby. PostgreSQL first stops its WAL receiver and replays all that it has acknowledged.
 pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     let gone = || format!("the server is not running; see {}", instance.log_file().display());
@@ -78,6 +85,7 @@ fn end_recovery(
     postmaster: &Postmaster,
     connection: &mut Connection,
 ) -> Result<Option<()>, String> {
+    connection.query(MAKE_ROOM)?;
     connection.query("SELECT pg_promote(false) WHERE pg_is_in_recovery()")?;
     let (mut readers_until, archive_until) = (now() + READER_GRACE, now() + ARCHIVE_GRACE);
     // The hook's timeout limits this loop.

@@ -115,7 +115,7 @@ impl Running {
         let Some(seen) = self.closed.observe(server.0, control) else { return Ok(None) };
         let sample = self.standby.sample_from_outside(seen, Source::written(server.0));
         let mut report = self.steer(server, may_act, follower, &sample)?;
-        let why = "it accepts no readers until the primary's transactions with many subtransactions have ended";
+        let why = "it accepts no readers yet; an open transaction with many subtransactions can delay that";
         report.detail.get_or_insert_with(|| why.to_owned());
         Ok(Some(report))
     }

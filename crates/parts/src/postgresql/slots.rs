@@ -1,6 +1,7 @@
 //! Makes users' replication slots survive a failover. Each standby keeps a mirror of every slot of the primary, at or
 //! before the consumer's position. `plan` decides, and `mirror` acts.
 
+use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_replica::{CopyId, Member, Upstream};
@@ -43,6 +44,16 @@ fn are_local(instance: &Instance) -> bool {
     instance.option("slots") == Some("local")
 }
 
+fn problem_file(instance: &Instance) -> PathBuf {
+    instance.side.join("slots.problem")
+}
+
+/// The last result of [`Slots::step`], for the readiness verdict.
+pub(super) fn problem(instance: &Instance) -> Option<String> {
+    let why = Some(files::text(&problem_file(instance))).filter(|text| !text.is_empty())?;
+    processes::titled(instance, "walreceiver").map(|_| why)
+}
+
 /// Whether a user's slot is so new that a switchover could lose it.
 pub(super) fn has_new(instance: &Instance) -> bool {
     let clock = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
@@ -57,6 +68,7 @@ pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
     if Control::read(instance).is_some_and(Control::was_writable) {
         mirror::claim_all(instance)?;
     }
+    files::remove(&problem_file(instance))?;
     let path = settings::slots_file(instance);
     if files::text(&path) == FEEDBACK && !are_local(instance) { Ok(()) } else { files::remove(&path) }
 }
@@ -83,6 +95,8 @@ impl Slots {
             let problem =
                 result.and_then(|round| self.install((instance, postmaster), &round.files).map(|()| round.problem));
             self.problem = problem.unwrap_or_else(|why| Some(format!("cannot mirror the replication slots: {why}")));
+            // On a full disk, the report still has it.
+            let _ = files::replace_unsynced(&problem_file(instance), self.problem.as_deref().unwrap_or_default());
         }
         if self.task.is_none() && now() >= self.due && !are_local(instance) {
             let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());

@@ -99,6 +99,14 @@ fn cluster_settings_are_validated_and_a_limit_is_lowered_by_a_switchover() {
     a.follow_until(&mut b, Rebuild::Forbidden, |a| a.report.state == CopyState::Streaming && show(a) == "4");
     b.wait_for(&[a.member()]);
     b.part.kill(LIMIT).unwrap();
+    a.goal = Goal::Observe;
+    until(&mut [&mut a], |a| {
+        sleepers.push(a.begin("SELECT pg_sleep(300)"));
+        a.shell(count) == "4"
+    });
+    a.lead_alone();
+    assert_ne!(a.shell(count), "4");
+    a.part.kill(LIMIT).unwrap();
     assert!(sleepers.into_iter().all(fails));
 }
 
