@@ -189,6 +189,10 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
             "does not exist. Correct the path; to move the data, first create the directory"
         }
         Some(theirs) if theirs != ours => "holds another database. Correct the path",
+        // An undo would return the primary to its old directory, which lacks the writes since the change.
+        _ if old.role == Role::Primary => {
+            "cannot replace it on the primary. Move a standby's data with an `on` section, and then switch over"
+        }
         _ if !old.has_spare_copy => "could not be filled, because no other copy is running and in sync",
         _ => return None,
     };
@@ -216,21 +220,17 @@ mod tests {
             lab.path().display()
         );
         let parse = |text: &str| load(text, &NodeName::new("a").unwrap()).config.unwrap();
-        for (word, slip, has_spare_copy, why) in [
-            ("/main", "/mian", true, "does not exist"),
-            ("/main", "/other", true, "holds another database"),
-            ("/main", "/empty", false, "no other copy"),
-            ("/main", "/empty", true, ""),
-            ("127.0.0.1", "203.0.113.77", true, "not an address of this host"),
-            ("}", "notify /no/such\n}", true, "notify /no/such"),
+        for (word, slip, (role, has_spare_copy), why) in [
+            ("/main", "/empty", (Role::Primary, true), "on the primary"),
+            ("/main", "/mian", (Role::Secondary, true), "does not exist"),
+            ("/main", "/other", (Role::Secondary, true), "holds another database"),
+            ("/main", "/empty", (Role::Secondary, false), "no other copy"),
+            ("/main", "/empty", (Role::Secondary, true), ""),
+            ("127.0.0.1", "203.0.113.77", (Role::Secondary, true), "not an address of this host"),
+            ("}", "notify /no/such\n}", (Role::Secondary, true), "notify /no/such"),
         ] {
             let mut config = parse(&old);
-            let db = ResourceInUse {
-                settings: config.resources.remove(0),
-                role: Role::Primary,
-                is_healthy: true,
-                has_spare_copy,
-            };
+            let db = ResourceInUse { settings: config.resources.remove(0), role, is_healthy: true, has_spare_copy };
             let found = InUse { config, resources: [("db".into(), db)].into() }
                 .faults(&parse(&old.replace(word, slip)))
                 .concat();
