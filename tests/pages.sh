@@ -55,7 +55,7 @@ prepare() { # NODE
     plug_in "$1"
     mkdir "$root/root/debs"
     cp "$debs"/*.deb "$root/root/debs/"
-    [ "$1" != w ] || rm -f "$root"/root/debs/{nginx,postgresql,pgbackrest}*
+    [ "$1" != w ] || rm -f "$root"/root/debs/{nginx,postgresql,pgbackrest,podman}*
     # dpkg does not order pre-dependencies, and those of Python are two deep.
     on "$1" sh -c 'for _ in 1 2 3; do DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -E -i /root/debs/*.deb && exit; done' || return 1
     cp target/packages/hastmon_*_"$(dpkg --print-architecture)".deb "$root/root/"

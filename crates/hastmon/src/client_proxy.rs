@@ -19,8 +19,8 @@ use crate::os::realtime::{self, Starter};
 use crate::os::thread;
 use crate::script::{locale, one_shot, why_not_started};
 
-/// The time for a login and a few commands. It allows for one lost packet.
-const CONSOLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for a login and a few commands. It allows for lost packets, and for SCRAM on an overloaded primary.
+const CONSOLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs `work` in a new session of the admin console.
 pub(crate) async fn in_console<T: Send + 'static>(

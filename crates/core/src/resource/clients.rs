@@ -16,7 +16,7 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 
 /// The time to log in to the proxies and record the client hold, before any client is held.
-const SETUP_TIME: Duration = Duration::from_secs(10);
+const SETUP_TIME: Duration = Duration::from_secs(15);
 /// The new primary has this long to make the proxies reconnect and release them, before the old one releases them.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(2);
 

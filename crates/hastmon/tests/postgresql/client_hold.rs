@@ -1,4 +1,4 @@
-//! The client hold with the real PgBouncer, which has its default timeouts.
+//! The client hold with the real PgBouncer, which has its default timeouts and authentication (MD5).
 
 use std::thread;
 
@@ -10,7 +10,7 @@ use crate::support::process;
 use crate::support::time::wait_for;
 
 fn start(options: &str) -> Option<Database> {
-    Database::with_pgbouncer("remote_apply on", options, &["server_", "tcp_"]).map(Database::boot)
+    Database::with_pgbouncer("remote_apply on", options, &["auth_type", "server_", "tcp_"]).map(Database::boot)
 }
 
 #[track_caller]

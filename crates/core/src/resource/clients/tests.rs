@@ -83,7 +83,7 @@ fn failed_or_silent_proxy_stops_nothing_and_is_released() {
         if answers {
             answer(&mut net, id, Err("no".into()));
         }
-        net.wait(if answers { ms(500) } else { s(8) });
+        net.wait(if answers { ms(500) } else { SETUP_TIME });
         assert_eq!(orders(&net, A)[1..], [ClientOrder::Release(id)]);
         assert_eq!(net.count(A, |action| matches!(action, Action::Reply { .. })), 1);
         answer(&mut net, id, Ok(()));
@@ -107,7 +107,7 @@ fn shutdown_and_failback_go_ahead_without_the_proxies() {
     for (stop, from, to) in [(shut_down as fn(&mut Net), A, B), (fail_back, B, A)] {
         let mut net = running();
         stop(&mut net);
-        net.wait(s(25));
+        net.wait(SETUP_TIME * 2);
         assert!(matches!(orders(&net, from)[0], ClientOrder::Hold { goes_ahead: true, .. }));
         assert!(net.runs(to, RESOURCE));
     }
