@@ -20,7 +20,9 @@ use crate::os::{clock, thread};
 
 /// The file in the state directory.
 const FILE: &str = "config.lineage";
-/// The time between two comparisons after the one at the start. A node also misses changes while it is cut off.
+/// The time between the first two comparisons, which then doubles. The network may not work yet at the start.
+const FIRST_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest time between two comparisons. A node also misses changes while it is cut off.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// A node that takes longer to accept the connection is left for the next comparison.
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
@@ -35,6 +37,7 @@ pub(in crate::daemon) struct Revision {
     /// The advice of the last comparison, if this node is outdated.
     outdated: Rc<RefCell<Option<String>>>,
     next_comparison: Option<Instant>,
+    interval: Duration,
 }
 
 fn time_of_day() -> u64 {
@@ -94,7 +97,8 @@ impl Revision {
     /// Asks the other nodes if that is due, and logs when this node turns out to be outdated.
     pub(super) fn compare(&mut self, daemon: &Daemon, resolver: &Resolver) {
         let Some(own) = self.lineage().filter(|_| self.next_comparison <= Some(clock::now())) else { return };
-        self.next_comparison = Some(clock::now() + COMPARE_INTERVAL);
+        self.interval = (self.interval * 2).clamp(FIRST_INTERVAL, COMPARE_INTERVAL);
+        self.next_comparison = Some(clock::now() + self.interval);
         let (me, peers, resolver) = (daemon.own_name().to_owned(), Peer::of_daemon(daemon), resolver.clone());
         let outdated = Rc::downgrade(&self.outdated);
         tokio::task::spawn_local(async move {
