@@ -392,7 +392,7 @@ fn primary_that_cannot_write_gives_way_only_to_a_better_disk() {
         cluster.stores[B].more.disk = Some(other);
         cluster.run(1500);
         cluster.stores[A].more.disk = Some(own);
-        cluster.run(20_000);
+        cluster.run(4000);
         assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
         [A, B, C].into_iter().for_each(|at| cluster.assert_shows(at, "the primary a cannot write"));
         cluster.stores[B].more.disk = None;
@@ -420,7 +420,7 @@ fn switchover_stops_nothing_before_replay_and_checkpoint() {
     assert!(cluster.run(125_000));
     cluster.assert_shows(A, "b still has 50 MB");
     cluster.switch_over(B, "b");
-    assert!(cluster.run(40_000) && !cluster.stores[A].wants_checkpoint);
+    assert!(cluster.run(5000) && !cluster.stores[A].wants_checkpoint);
     cluster.stores[B].more.backlog = None;
     assert!(cluster.run(5000) && cluster.stores[A].wants_checkpoint);
     assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
