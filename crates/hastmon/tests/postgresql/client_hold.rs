@@ -10,7 +10,9 @@ use crate::support::process;
 use crate::support::time::wait_for;
 
 fn start(options: &str) -> Option<Database> {
-    Database::with_pgbouncer("remote_apply on", options, &["auth_type", "server_", "tcp_"]).map(Database::boot)
+    let db = Database::with_pgbouncer("remote_apply on", options, &["auth_type", "server_", "tcp_"])?;
+    db.nodes.iter().for_each(|node| db.shell(node, "cp -p ../hastmon.conf ."));
+    Some(db.boot())
 }
 
 #[track_caller]
@@ -27,7 +29,7 @@ fn is_paused(db: &Database) -> bool {
 #[track_caller]
 fn await_pooled_write(db: &Database) {
     wait_for("PgBouncer is not paused", || !is_paused(db));
-    wait_for("a client writes", || db.psql(THROUGH_PGBOUNCER, "INSERT INTO orders DEFAULT VALUES").code == 0);
+    wait_for("a client writes", || db.psql(THROUGH_PGBOUNCER, "SELECT txid_current()").code == 0);
 }
 
 /// Runs `work` while a query occupies a server connection.
@@ -66,8 +68,9 @@ fn drain_apply_and_shutdown_fail_no_transaction() {
         let first = db.settle();
         succeeds(&db, &["drain", first]);
         succeeds(&db, &["undrain", first]);
-        db.shell("", "umask 077; sed 's, bin=/, bin=/./,' hastmon.conf >new.conf");
-        succeeds(&db, &["apply", db.path("", "new.conf").to_str().unwrap()]);
+        db.shell(first, "sed -i 's, bin=/, bin=/./,' hastmon.conf");
+        let output = db.hosts.inside(first, || db.ctl(first, &["apply", "--yes"]));
+        assert_eq!(output.code, 0, "{output:?}");
         assert_eq!(db.settle(), first, "the change was rolled out with a switchover");
         process::signal(db.pid(first, "run/pid"), Signal::TERM);
         db.await_write(|server| server != first);
