@@ -38,8 +38,9 @@ pub(super) struct Takeover {
     task: Option<Task<Finding>>,
     found: Option<Result<Finding, String>>,
     due: Duration,
-    /// Why the stopped server cannot start, and when that is examined again.
-    start_obstacle: Option<String>,
+    /// The same three for a stopped server.
+    start_task: Option<Task<()>>,
+    start_found: Option<Result<(), String>>,
     start_due: Duration,
 }
 
@@ -55,7 +56,8 @@ impl Takeover {
         // Beside a primary of the cluster, the server must stop in any case.
         let report =
             if *goal == Goal::Standby { self.why_wait((instance, postmaster), cluster, evidence) } else { None };
-        (self.start_obstacle, self.start_due) = (None, now() + INTERVAL);
+        // If the server stops now, the administrator may be restarting it.
+        (self.start_task, self.start_found, self.start_due) = (None, None, now() + INTERVAL);
         if report.is_none() {
             files::create(&instance.server_input())?;
             check::end_automatic_start(instance)?;
@@ -65,20 +67,21 @@ impl Takeover {
 
     /// Whether a stopped server can start as a standby. A failed attempt would also prevent a start by hand.
     pub(super) fn may_start(&mut self, instance: &Instance) -> Result<bool, String> {
-        // The administrator may be restarting the server.
-        if now() < self.start_due {
-            return self.start_obstacle.clone().map_or(Ok(false), Err);
+        (self.task, self.found) = (None, None);
+        if let Some(found) = self.start_task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
+            (self.start_task, self.start_found, self.start_due) = (None, Some(found), now() + INTERVAL);
         }
-        (self.task, self.found, self.start_obstacle) = (None, None, check::replicable(instance).err());
-        let Some(why) = self.start_obstacle.clone() else { return Ok(true) };
-        self.start_due = now() + INTERVAL;
-        Err(why)
+        if self.start_task.is_none() && now() >= self.start_due {
+            let instance = instance.clone();
+            self.start_task = Some(Task::start(move || check::replicable(&instance)));
+        }
+        self.start_found.clone().transpose().map(|found| found.is_some())
     }
 
     fn why_wait(&mut self, server: (&Instance, &Postmaster), cluster: &Cluster, evidence: &Evidence) -> Option<Report> {
         let report = |state, detail: &str| Some(Report { state, detail: Some(detail.to_owned()), ..Report::default() });
         if server.1.phase != Phase::Ready {
-            *self = Self::default();
+            (self.task, self.found) = (None, None);
             return report(CopyState::Preparing, "waiting for the server to accept connections, or to stop");
         }
         if let Some(found) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
