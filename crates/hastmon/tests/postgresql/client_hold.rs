@@ -128,7 +128,10 @@ fn no_fault_leaves_clients_held() {
         await_pooled_write(&db);
         primary
     };
-    interrupt(&|primary| process::signal(db.pid(primary, "run/pid"), Signal::KILL));
+    interrupt(&|primary| {
+        process::signal(db.pid(primary, "run/pid"), Signal::KILL);
+        db.start_daemon(primary);
+    });
 
     let primary = interrupt(&|primary| db.hosts.cut_one_way(primary, "x"));
     let warns = || db.ctl(primary, &["status", "db"]).stdout.contains("may still hold its clients");
