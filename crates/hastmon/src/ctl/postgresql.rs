@@ -69,7 +69,7 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
     };
     let warning = db.server.prepare(&task).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
     let is_wanted = wanted.yes || confirm(&(warning + "\n"), "you are sure", &format!("stop {name} now"))?;
-    let drained = match is_wanted.then(|| db.stop(!matches!(task, Task::Restore(_)))) {
+    let drained = match is_wanted.then(|| db.stop(&task)) {
         Some(Ok(drained)) => drained,
         other => return db.server.abandon(&task).map_err(Refused).and(other.transpose()).map(|_| sysexits::USAGE),
     };
@@ -187,8 +187,9 @@ impl Database<'_> {
     }
 
     /// Stops the database everywhere, and the server on this node. Returns the nodes that were drained for that.
-    fn stop(&self, needs_primary: bool) -> Result<Vec<String>, ControlError> {
+    fn stop(&self, task: &Task) -> Result<Vec<String>, ControlError> {
         let (before, name) = (self.detail()?, &self.settings.name);
+        let needs_primary = !matches!(task, Task::Restore(_));
         let is_moved = |detail: &StatusDetail| needs_primary && detail.runs_on.as_ref() != Some(&detail.node);
         let moved = || Refused(format!("{name} no longer runs on this node. Its data was not changed."));
         if is_moved(&before) {
@@ -206,7 +207,8 @@ impl Database<'_> {
             if is_moved(&self.detail()?) {
                 return Err(moved());
             }
-            Ok(())
+            // Unlike the drains, a stop survives an `undrain` that is meant for other resources.
+            if matches!(task, Task::Detach) { self.operate(Operation::Restrict(Scope::Everywhere)) } else { Ok(()) }
         };
         attempt().inspect_err(|_| _ = self.undrain(&drained))?;
         // The worker's `stop` would kill the servers of the task too.
@@ -226,8 +228,11 @@ impl Database<'_> {
     }
 
     fn go_back(&self, drained: &[String], cause: &ControlError) -> ControlError {
-        Refused(match self.set_role(Role::Secondary, false).and_then(|()| self.undrain(drained)) {
-            Ok(()) => format!("{cause}. The database is starting again with its old data; see: hastmonctl cluster"),
+        let has_quorum = |detail: &StatusDetail| detail.reachable > Some(detail.voters / 2);
+        let is_back =
+            self.set_role(Role::Secondary, false).and_then(|()| self.wait("reach the other nodes", has_quorum));
+        Refused(match is_back.and_then(|()| self.undrain(drained)) {
+            Ok(()) => format!("{cause}. The database is back at its old data; see: hastmonctl cluster"),
             Err(error) => {
                 format!("{cause}. The database is DOWN, because the return to its old data has failed: {error}")
             }
@@ -243,9 +248,6 @@ impl Database<'_> {
     ) -> Result<u8, ControlError> {
         let name = &self.settings.name;
         if matches!(task, Task::Detach) {
-            // The drains stay, and a stop survives an `undrain` for other resources.
-            let stopped = self.operate(Operation::Restrict(Scope::Everywhere));
-            stopped.map_err(|error| self.go_back(drained, &error))?;
             self.server.carry_out(task).map_err(Refused)?;
             return done(&format!(
                 "The server runs without hastmon. Now remove hastmon, or the resource {name}, on all nodes.\n"
