@@ -132,9 +132,9 @@ fn vote_is_sent_only_after_its_record_is_on_disk() {
     bench.take();
     ask(&mut bench, b, 2, "b", VoteKind::Vote, 1);
     assert_eq!(vote_reply(&bench, b), None);
-    // A second request before the write completes gets its own record, because the first write may fail.
+    // A second request before the write completes waits for the same write.
     ask(&mut bench, b, 3, "b", VoteKind::Renew, 1);
-    assert_eq!((vote_reply(&bench, b), bench.records().len()), (None, 2));
+    assert_eq!((vote_reply(&bench, b), bench.records().len()), (None, 1));
     assert_eq!(
         bench.records()[0].1,
         VoteRecord {
