@@ -43,3 +43,23 @@ impl Damping {
 pub(super) fn doubled(first: Duration, times: u32, limit: Duration) -> Duration {
     first.saturating_mul(2_u32.saturating_pow(times)).min(limit)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delay_grows_and_ends_after_a_quiet_time() {
+        for (is_bearing, quiet) in [(true, MAX_DELAY), (false, MEMORY)] {
+            let (mut damping, start) = (Damping::default(), Instant::from_nanos(0));
+            for expected in [0, 60, 120, 240, 480, 600] {
+                damping.on_move(start);
+                assert_eq!(damping.delay().as_secs(), expected);
+            }
+            for (passed, expected) in [(Duration::ZERO, MAX_DELAY), (quiet / 2, MAX_DELAY), (quiet, Duration::ZERO)] {
+                damping.observe(start + passed, is_bearing);
+                assert_eq!(damping.delay(), expected);
+            }
+        }
+    }
+}

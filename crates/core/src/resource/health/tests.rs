@@ -230,20 +230,15 @@ fn overload(net: &mut Net, nodes: &[usize], seconds: u64) {
 }
 
 #[test]
-fn failure_that_follows_the_resource_is_damped_until_a_node_bears_it() {
+fn failure_that_follows_the_resource_is_damped() {
     for failback in ["off", "on"] {
         let mut net = running(&format!("{REQUIRE}\nfailback {failback}"));
         let moves = |net: &Net| net.calls(A, Hook::Start) + net.calls(B, Hook::Start);
         overload(&mut net, &[A, B], 50);
         assert_eq!(moves(&net), 4, "{failback}");
         assert!(count(&net, A, "move_delayed") > 0 && problems(&net, C).contains("require unit haproxy fails"));
-        overload(&mut net, &[A, B], 900);
-        assert!((8..=14).contains(&moves(&net)), "{failback}: {}", moves(&net));
-        [A, B].into_iter().for_each(|at| net.nodes[at].host.failing.clear());
-        net.wait(s(3600));
-        net.clear_logs();
-        overload(&mut net, &[A, B], 50);
-        assert_eq!(moves(&net), 4, "{failback}");
+        overload(&mut net, &[A, B], 150);
+        assert!((5..=8).contains(&moves(&net)), "{failback}: {}", moves(&net));
     }
 }
 
