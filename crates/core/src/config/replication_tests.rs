@@ -122,3 +122,13 @@ fn wrong_options_of_postgresql_are_refused() {
         assert!(outcome.config.is_none(), "{option}");
     }
 }
+
+#[test]
+fn replica_only_names_data_nodes_and_leaves_enough_others() {
+    let on_a = resource("postgresql /db\nreplica_only b", "a");
+    assert!(on_a.is_replica_only("b") && !on_a.is_replica_only("a"));
+    for lines in ["replica_only w", "replica_only a b", "replica_only b\nreplication strict"] {
+        let outcome = load(&file(&format!("postgresql /db\n{lines}")), &NodeName::new("a").unwrap());
+        assert!(outcome.config.is_none(), "{lines}");
+    }
+}
