@@ -56,13 +56,7 @@ fn recover(real: &Instance) -> Result<String, String> {
     if Control::read(real).is_some_and(|own| own.database != found.database) {
         return Err("the backup is of another database, or from before a major upgrade".to_owned());
     }
-    let places = |of: &Instance| -> Vec<PathBuf> {
-        files::entries(&of.data.join("pg_tblspc")).filter_map(|link| link.canonicalize().ok()).collect()
-    };
-    let is_shared = |place: &PathBuf| places(real).contains(place) || place.starts_with(&path);
-    if path.join("pg_wal").is_symlink() || places(&restored).iter().any(is_shared) {
-        return Err("restore pg_wal as a directory, and each tablespace to a new location outside $PGDATA".to_owned());
-    }
+    check_locations(&real.data, &path)?;
     files::remove(&restored.standby_signal())?;
     files::remove(&path.join("postmaster.pid"))?;
     let mut command = restored.tool("postgres")?;
@@ -94,6 +88,30 @@ fn recover(real: &Instance) -> Result<String, String> {
     Err("the backup cannot be recovered: see the server's messages above".to_owned())
 }
 
+/// Checks that the recovery of the backup would write to no directory of the running database.
+fn check_locations(real: &Path, restored: &Path) -> Result<(), String> {
+    let links = |data: &Path| files::entries(&data.join("pg_tblspc")).filter(|path| path.is_symlink());
+    let used: Vec<_> = links(real).filter_map(|link| link.canonicalize().ok()).collect();
+    // A backup in tar format has this file, from which the server creates the links.
+    let map = files::text(&restored.join("tablespace_map"));
+    let mapped = || map.lines().filter_map(|line| line.split_once(' '));
+    let places = links(restored).chain(mapped().map(|(_, place)| PathBuf::from(place)));
+    let is_shared = |place: PathBuf| used.contains(&place) || place.starts_with(restored);
+    if restored.join("pg_wal").is_symlink() || places.filter_map(|place| place.canonicalize().ok()).any(is_shared) {
+        let advice = "restore pg_wal as a directory, and each tablespace to a new location outside $PGDATA";
+        return Err(format!("{advice}; if the backup has a tablespace_map, change it too"));
+    }
+    // The replay of CREATE TABLESPACE uses the original location.
+    let is_known = |oid: &str| restored.join("pg_tblspc").join(oid).exists() || mapped().any(|(of, _)| of == oid);
+    links(real).find(|link| link.exists() && !is_known(files::name(link))).map_or(Ok(()), |link| {
+        Err(format!(
+            "the backup lacks the tablespace {}, which its recovery could overwrite: use a later backup, or move the \
+             tables out of the tablespace and drop it",
+            link.display()
+        ))
+    })
+}
+
 pub(super) fn abandon(instance: &Instance) -> Result<(), String> {
     files::list(&directory(instance))?.iter().try_for_each(|path| rebuild::remove_unused(path))
 }
@@ -104,4 +122,36 @@ pub(super) fn install(instance: &Instance) -> Result<(), String> {
     let found = found.ok_or("the restored backup is gone or in use")?;
     Control::read(instance).map_or(Ok(()), |old| backlog::record(instance, old, true))?;
     rebuild::replace(instance, &restored, found.database)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn recovery_never_writes_to_a_tablespace_in_use() {
+        for (link, mapped, is_safe) in [
+            (Some("new"), None, true),
+            (None, Some("new"), true),
+            (Some("used"), None, false),
+            (None, Some("used"), false),
+            (Some("new"), Some("used"), false),
+            (None, None, false),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let at = |name: &str| root.path().join(name);
+            for name in ["real/pg_tblspc", "backup/pg_tblspc", "used", "new"] {
+                fs::create_dir_all(at(name)).unwrap();
+            }
+            symlink(at("used"), at("real/pg_tblspc/7")).unwrap();
+            if let Some(to) = link {
+                symlink(at(to), at("backup/pg_tblspc/7")).unwrap();
+            }
+            if let Some(to) = mapped {
+                fs::write(at("backup/tablespace_map"), format!("7 {}\n", at(to).display())).unwrap();
+            }
+            assert_eq!(super::check_locations(&at("real"), &at("backup")).is_ok(), is_safe, "{link:?} {mapped:?}");
+        }
+    }
 }
