@@ -57,6 +57,8 @@ pub(super) struct Replicas {
     lead: Option<Lead>,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
+    /// The last report before the latest such restart.
+    before_restart: Option<Box<Report>>,
     /// The status that was last sent at once, without the values that change all the time.
     announced: ReplicaStatus,
     /// The facts that the role machine last got.
@@ -80,7 +82,10 @@ impl Replicas {
         self.is_restarting
     }
 
-    pub(super) const fn expect_restart(&mut self) {
+    pub(super) fn expect_restart(&mut self) {
+        if !self.is_restarting {
+            self.before_restart = self.report().cloned().map(Box::new);
+        }
         self.is_restarting = true;
     }
 

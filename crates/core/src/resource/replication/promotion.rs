@@ -89,11 +89,26 @@ impl Replicas {
             Ok(()) if is_running => Ok(()),
             Ok(()) if set.is_synchronous => self.check_absent_peer(facts),
             Ok(()) => self.check_final_position(facts, set),
+            Err(Veto::OtherCopy) if self.has_survived_restart(facts, set, report) => Ok(()),
             Err(veto) if self.has_no_asynchronous_member(facts, set) => self
                 .check_all_copies(facts, true)
                 .map_err(|why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)))),
             Err(veto) => Err(Obstacle::Unfit(describe_veto(veto, set))),
         }
+    }
+
+    /// A store in memory is a new copy after a restart. If a planned one has kept the lease and the data, the primary need
+    /// not wait for the nodes that are off.
+    fn has_survived_restart(&self, facts: &Facts<'_>, set: &InSyncSet, own: &Report) -> bool {
+        let before = self.before_restart.as_deref().filter(|_| self.is_restarting && facts.holds_lease);
+        before.is_some_and(|before| {
+            before.state == CopyState::Writable
+                && own.ancestry.origin == Origin::Cluster
+                && relation(before, own).is_contained()
+                && is_admitted(set, facts.me, &Report { copy: before.copy, ..own.clone() })
+                && self.has_no_asynchronous_member(facts, set)
+                && self.recent_copies(facts).all(|(_, status)| status.position() <= own.position)
+        })
     }
 
     /// The set does not account for writes that a member took while it ran without hastmon. That member goes first.

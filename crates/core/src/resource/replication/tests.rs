@@ -261,6 +261,25 @@ fn restarted_primary_waits_for_its_own_copy_for_a_limited_time() {
 }
 
 #[test]
+fn restarted_store_in_memory_needs_no_standby_if_it_has_kept_its_data() {
+    for (lost, primary) in [(0, Some(A)), (10, None)] {
+        let mut cluster = Cluster::running("witness", "redis /redis.conf");
+        let ancestry = &mut cluster.stores[A].more.ancestry;
+        ancestry.branches.push(hastmon_replica::Branch { generation: 0, begin: 0, id: None });
+        ancestry.origin = hastmon_replica::Origin::Cluster;
+        cluster.power_off(B);
+        cluster.run(8000);
+        cluster.net.reload(A, &cluster.file.replace("/redis.conf", "/other.conf"));
+        (cluster.stores[A].is_down, cluster.stores[A].is_starting) = (true, true);
+        cluster.run(1000);
+        let store = &mut cluster.stores[A];
+        (store.is_down, store.is_starting, store.copy) = (false, false, Some(CopyId(2)));
+        store.offset -= lost;
+        assert_eq!((cluster.run(5000), cluster.primary()), (primary.is_some(), primary), "{:?}", cluster.net.events(A));
+    }
+}
+
+#[test]
 fn node_may_be_switched_off_only_if_votes_and_writes_continue() {
     for (mode, is_witness_off, why) in
         [("sync", false, ""), ("sync", true, "no vote from c"), ("strict", false, "writes would wait")]
