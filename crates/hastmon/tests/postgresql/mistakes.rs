@@ -123,7 +123,7 @@ fn await_health(database: &Database) {
 }
 
 #[test]
-#[ignore = "takes about a quarter of an hour"]
+#[ignore = "long: applies 100 files"]
 fn one_word_mistakes_lose_no_write_and_need_no_repair() {
     let Some(database) = &Database::create(&TWO_COPIES, "", "") else { return };
     let (good, mut random) = (working_file(), Random::new(number("HASTMON_TEST_SEED", 1)));
