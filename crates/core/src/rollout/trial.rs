@@ -21,6 +21,8 @@ use crate::time::{Duration, Instant};
 const SETTLE_BEATS: u32 = 3;
 /// The bounds of that time. A server with a wrong option may need a moment to exit, and the operator is waiting.
 const SETTLE_TIME: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(15));
+/// Slow replies lengthen the pause between two looks up to this time, so that watching adds little to a busy host.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The shortest time between two lines about a wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -67,6 +69,7 @@ pub struct Trial {
     switchover: Option<(Move, String)>,
     /// How long each trouble has lasted in all, so that one that comes and goes also reaches its limit.
     lasted: BTreeMap<(String, Duration), Duration>,
+    asked_at: Instant,
     looked_at: Option<Instant>,
     /// When the stage began, and when it last had a reason to go on.
     since: Instant,
@@ -395,7 +398,10 @@ impl Procedure for Trial {
         };
         self.sent = each(&self.terms.nodes, &Ask::Order(order));
         let waits = stage == self.stage && !has_reloaded;
-        Next::Round(if waits { self.terms.poll_interval() } else { Duration::ZERO }, self.sent.clone())
+        let backoff = if has_looked { (now.since(self.asked_at) * 2).min(MAX_BACKOFF) } else { Duration::ZERO };
+        let pause = if waits { self.terms.poll_interval().max(backoff) } else { Duration::ZERO };
+        self.asked_at = now + pause;
+        Next::Round(pause, self.sent.clone())
     }
 }
 

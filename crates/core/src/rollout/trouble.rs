@@ -92,6 +92,8 @@ pub(super) fn replica(view: &View, node: &str, name: &str) -> Option<Trouble> {
     let limit = match state {
         CopyState::Failed => GRACE,
         CopyState::Preparing => WORK_TIME,
+        // There is no primary to follow during a slow switchover, which has its own limit.
+        _ if view.healthy_on(name).is_none() => WORK_TIME,
         _ => PATIENCE,
     };
     Some(Trouble::new(name, limit, &format!("the copy on {text}")))

@@ -351,6 +351,13 @@ fn repeated_command_resumes_without_another_switchover() {
 }
 
 #[test]
+fn replica_is_not_blamed_for_a_slow_switchover() {
+    let standby = Condition { copy: Some((CopyState::Standby, String::new())), ..Condition::default() };
+    let view = View([("a".into(), [("db".into(), standby)].into())].into());
+    assert_eq!(trouble::replica(&view, "a", "db").unwrap().limit, WORK_TIME);
+}
+
+#[test]
 fn only_a_new_fault_counts_and_a_restarted_service_gets_time() {
     let runs = Condition { runs: true, ..Condition::default() };
     let fails = Condition { failed_probe: Some("no".into()), ..runs.clone() };
