@@ -10,7 +10,6 @@ use std::time::Duration;
 use hastmon_core::config::{Address, CheckFailure, Config, Part, Resource};
 use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::node::Daemon;
-use hastmon_core::report::replication;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::{Role, State};
 use hastmon_parts::postgresql::system_identifier;
@@ -21,7 +20,6 @@ use crate::daemon::sockets::listen_addresses;
 use crate::helper::probes;
 use crate::helper::replica::server_lines_fault;
 use crate::net::source_to;
-use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::script::file::why_it_cannot_start;
 
@@ -39,23 +37,16 @@ struct ResourceInUse {
     role: Role,
     /// It runs here, is not paused, and no probe fails.
     is_healthy: bool,
-    /// It runs, and another node has a working copy with all its data.
-    has_spare_copy: bool,
 }
 
 impl InUse {
     pub(super) fn of(daemon: &Daemon) -> Self {
         let resource = |of: &Supervisor| {
-            let copies = replication::collect(clock::now(), of).unwrap_or_default().copies;
-            let mut others = copies.iter().filter(|copy| copy.node != daemon.own_name());
             let runs = (of.role(), of.state()) == (Role::Primary, Some(State::Run)) && !of.is_paused();
             let in_use = ResourceInUse {
                 settings: of.settings().clone(),
                 role: of.role(),
                 is_healthy: runs && of.probes().all(|(probe, _)| probe.state != ProbeState::Failing),
-                has_spare_copy: !of.is_stopped()
-                    && !of.is_paused()
-                    && others.any(|copy| copy.is_in_sync && copy.state.is_some()),
             };
             (of.settings().name.clone(), in_use)
         };
@@ -185,16 +176,10 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
     }
     let ours = system_identifier(Path::new(from))?;
     let why = match system_identifier(Path::new(to)) {
-        None if !Path::new(to).is_dir() => {
-            "does not exist. Correct the path; to move the data, first create the directory"
-        }
+        None if !Path::new(to).is_dir() => "does not exist. Correct the path",
         Some(theirs) if theirs != ours => "holds another database. Correct the path",
-        // An undo would return the primary to its old directory, which lacks the writes since the change.
-        _ if old.role == Role::Primary => {
-            "cannot replace it on the primary. Move a standby's data with an `on` section, and then switch over"
-        }
-        _ if !old.has_spare_copy => "could not be filled, because no other copy is running and in sync",
-        _ => return None,
+        // After a failover, an undo would return the new primary to a directory without the latest writes.
+        _ => "is not a change that apply can undo. Move the data of one standby at a time, with hastmonctl reload",
     };
     Some(format!("{}: the data is in {from}, and the new directory {to} {why}", new.name))
 }
@@ -220,17 +205,16 @@ mod tests {
             lab.path().display()
         );
         let parse = |text: &str| load(text, &NodeName::new("a").unwrap()).config.unwrap();
-        for (word, slip, (role, has_spare_copy), why) in [
-            ("/main", "/empty", (Role::Primary, true), "on the primary"),
-            ("/main", "/mian", (Role::Secondary, true), "does not exist"),
-            ("/main", "/other", (Role::Secondary, true), "holds another database"),
-            ("/main", "/empty", (Role::Secondary, false), "no other copy"),
-            ("/main", "/empty", (Role::Secondary, true), ""),
-            ("127.0.0.1", "203.0.113.77", (Role::Secondary, true), "not an address of this host"),
-            ("}", "notify /no/such\n}", (Role::Secondary, true), "notify /no/such"),
+        for (word, slip, why) in [
+            ("/main", "/empty", "one standby at a time"),
+            ("/main", "/mian", "does not exist"),
+            ("/main", "/other", "holds another database"),
+            ("/main", "/main/.", ""),
+            ("127.0.0.1", "203.0.113.77", "not an address of this host"),
+            ("}", "notify /no/such\n}", "notify /no/such"),
         ] {
             let mut config = parse(&old);
-            let db = ResourceInUse { settings: config.resources.remove(0), role, is_healthy: true, has_spare_copy };
+            let db = ResourceInUse { settings: config.resources.remove(0), role: Role::Secondary, is_healthy: true };
             let found = InUse { config, resources: [("db".into(), db)].into() }
                 .faults(&parse(&old.replace(word, slip)))
                 .concat();
