@@ -20,7 +20,12 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Whether the hooks must leave the running server alone. This is never the case once hastmon has run a server here.
 pub(super) fn is_pending(instance: &Instance) -> bool {
-    instance.is_new() && Postmaster::find(instance).is_some_and(|found| found.is_foreign)
+    // The options still identify hastmon's own server if somebody has deleted the directory of hastmon's files.
+    let has_own_options = || {
+        files::text(&instance.data.join("postmaster.opts"))
+            .contains(&format!("--config_file={}/", instance.side.display()))
+    };
+    instance.is_new() && Postmaster::find(instance).is_some_and(|found| found.is_foreign) && !has_own_options()
 }
 
 enum Finding {
