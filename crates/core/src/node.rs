@@ -211,16 +211,11 @@ impl Daemon {
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
-            Input::WorkerReport(id, report) => {
-                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_report(cx, report))
-            }
+            Input::WorkerReport(id, report) => self.with_worker(step, id, |of, cx| of.on_worker_report(cx, report)),
             Input::Legacy(id, legacy_input) => self.with_worker(step, id, |supervisor, cx| {
                 supervisor.update_role(cx, |machine| machine.on_legacy(legacy_input))
             }),
-
-            Input::WorkerDrained(id) => {
-                self.with_worker(step, id, |supervisor, cx| supervisor.on_worker_drained(cx, id))
-            }
+            Input::WorkerDrained(id) => self.with_worker(step, id, |of, cx| of.on_worker_drained(cx, id)),
             Input::FenceAgentChecked { node, fault } => self.on_fence_agent_checked(step, node, fault),
             Input::FencePrechecked { resource, node, cut_off } => {
                 self.on_fence_precheck(step, &resource, node, cut_off)

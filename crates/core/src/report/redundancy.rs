@@ -118,9 +118,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let quorum = supervisor.quorum()?;
     let (peers, settings) = (supervisor.inbound(), supervisor.settings());
     let mut problems = Vec::new();
-    let mut add_problem = |node: &str, what, why: Message| {
-        problems.push(NodeProblem { node: node.to_string(), what, why });
-    };
+    let mut add_problem = |node: &str, what, why| problems.push(NodeProblem { node: node.into(), what, why });
     let statuses = peers.peer_statuses(now, settings);
     let is_heard = |node: &String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
     let unreached = |node: &String| if is_heard(node) { ProblemKind::NoReply } else { ProblemKind::Unreachable };
@@ -152,19 +150,14 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         });
     }
     for (node, _) in quorum.replies().filter(|(node, _)| !statuses.contains_key(node)) {
-        peers
-            .why_rejected(node)
-            .into_iter()
-            .for_each(|why| add_problem(node, ProblemKind::CannotConnect, public!("{why}")));
+        let rejection = peers.why_rejected(node).into_iter();
+        rejection.for_each(|why| add_problem(node, ProblemKind::CannotConnect, public!("{why}")));
     }
     let differ = statuses.keys().filter(|node| supervisor.has_another_secret(node));
     differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, SECRET_ADVICE.into()));
-    // A vote that is pinned on purpose is not a problem.
-    let is_pin_expected = supervisor.is_paused() || pins_votes(settings);
-    let holder = peers.bound(now).filter(|_| is_pin_expected).map(|bound| Reason::kept_for(bound.holder));
-    let spare_votes =
-        quorum.readiness().map(|(node, unfit)| (node, unfit.vote)).chain([(peers.me(), peers.why_no_vote(now, true))]);
-    for (node, why) in spare_votes.filter(|(_, why)| *why != holder) {
+    let votes = quorum.readiness().map(|(node, unfit)| (node, unfit.vote));
+    let expected = expected_pin(now, supervisor);
+    for (node, why) in votes.chain([(peers.me(), peers.why_no_vote(now, true))]).filter(|(_, why)| *why != expected) {
         why.iter().for_each(|why| add_problem(node, ProblemKind::NoVote, public!("{why}")));
     }
 
@@ -183,10 +176,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
             (Role::Primary | Role::Witness, _) => {}
         }
     }
-    obstacles
-        .iter()
-        .filter(|(node, _)| !settings.is_replica_only(node))
-        .for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
+    obstacles.retain(|(node, _)| !settings.is_replica_only(node));
+    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);
     idle.into_iter()
@@ -198,6 +189,12 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let may_fail = if is_running_unpaused(now, supervisor) { may_fail } else { 0 };
     let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
     Some(Redundancy { spare_votes, may_fail, problems, has_rejected_peer, missing })
+}
+
+/// A vote that is pinned on purpose is not a problem.
+fn expected_pin(now: Instant, supervisor: &Supervisor) -> Option<Reason<crate::readiness::NoVote>> {
+    let is_expected = supervisor.is_paused() || pins_votes(supervisor.settings());
+    supervisor.inbound().bound(now).filter(|_| is_expected).map(|bound| Reason::kept_for(bound.holder))
 }
 
 /// How many of the `reachable` voters may fail. `None` if too few of them can vote.

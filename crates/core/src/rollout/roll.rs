@@ -32,8 +32,8 @@ pub(super) fn next<'a>(terms: &Terms, view: &View, pending: &'a [String]) -> Opt
 }
 
 /// The move that must come before `node` restarts its server of the resource `name`.
-fn obstacle(terms: &Terms, view: &View, pending: &[String], node: &String, name: &String) -> Option<Move> {
-    let wait = Some(Move::Wait(name.clone()));
+fn obstacle(terms: &Terms, view: &View, pending: &[String], node: &String, name: &str) -> Option<Move> {
+    let wait = Some(Move::Wait(name.into()));
     let Some(primary) = view.healthy_on(name) else { return wait };
     let others = || view.of(name).filter(|(other, it)| *other != node && it.copy.is_some() && !it.is_replica_only);
     let is_behind = |other: &String| terms.before.is_in_sync(other, name) && !view.is_in_sync(other, name);
@@ -43,7 +43,7 @@ fn obstacle(terms: &Terms, view: &View, pending: &[String], node: &String, name:
     let standbys = others().filter(|(_, it)| it.may_run && primary == node).map(|(other, _)| other);
     // Without a standby, the server restarts in place.
     let to = standbys.min_by_key(|other| (!view.is_in_sync(other, name), pending.contains(other)))?;
-    if view.is_in_sync(to, name) { Some(Move::Switchover { resource: name.clone(), to: to.clone() }) } else { wait }
+    if view.is_in_sync(to, name) { Some(Move::Switchover { resource: name.into(), to: to.clone() }) } else { wait }
 }
 
 /// A resource whose last usable copy the reload of `node` would restart. It could not be promoted again before the missing

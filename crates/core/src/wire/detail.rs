@@ -508,6 +508,16 @@ mod tests {
         })
     }
 
+    fn failing_probe() -> ProbeReport {
+        ProbeReport {
+            kind: crate::health::ProbeKind::Require,
+            name: "link eth1".into(),
+            state: crate::health::ProbeState::Failing,
+            last_attempt_failed: true,
+            error: Some("no carrier".into()),
+        }
+    }
+
     fn detail() -> impl Strategy<Value = StatusDetail> {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
@@ -542,16 +552,7 @@ mod tests {
                 is_vote_recovered: health.2,
                 hardware_watchdog: health.3,
                 recent_exits: health.4,
-                probes: Vec::from([(
-                    "b".into(),
-                    ProbeReport {
-                        kind: crate::health::ProbeKind::Require,
-                        name: "link eth1".into(),
-                        state: crate::health::ProbeState::Failing,
-                        last_attempt_failed: true,
-                        error: Some("no carrier".into()),
-                    },
-                )]),
+                probes: Vec::from([("b".into(), failing_probe())]),
                 restrictions: Restrictions::from_text("restriction\tb\t1\tfalse\t2\ta\troot"),
                 pause: pause.0,
                 pinned_votes: pause.1,

@@ -192,7 +192,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let events = EventSink::new(history, &previous.workers, Notifier::new(to_loop.clone(), Rc::clone(&starter)));
         let feeder = FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter));
         let options = process_options(args, limit.inherited);
-        let checks = StatusClient::new(to_loop.clone(), options, Rc::clone(&starter));
         let forks =
             WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
         let votes = VoteStore::new(urgent.clone(), store)?;
@@ -207,9 +206,9 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config.statedir),
             web: super::Web::new(to_loop.clone()),
+            checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),
             starter,
             workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
-            checks,
             feeder,
             files: RuntimeFiles::new(Rc::clone(&pidfile), previous.workers.clone()),
             roles: None,

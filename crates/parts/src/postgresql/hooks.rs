@@ -142,9 +142,10 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
     kill(instance, within.saturating_sub(now() - began))?;
     // `kill` leaves this to the next start, because the disk may be slow.
     // Before a takeover, the signal would make even a start by hand empty the unlogged tables, or fail.
+    let would_fail = || instance.is_new() && control::has_minimal_wal(instance);
     if !instance.standby_signal().exists()
         && !instance.rebuilding_mark().exists()
-        && !(instance.is_new() && control::has_minimal_wal(instance))
+        && !would_fail()
         && Control::read(instance).is_some_and(|control| !unlogged::survive_restart(instance, control))
     {
         let _ = files::create(&instance.standby_signal());

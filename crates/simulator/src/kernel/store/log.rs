@@ -82,7 +82,9 @@ impl Acknowledged {
 
     /// Removes and returns the writes that `log` lacks, so that one loss is reported once.
     pub(crate) fn take_missing(&mut self, log: &Log) -> Self {
-        Self(self.0.extract_if(.., |_, write| !log.has(*write)).collect())
+        let (kept, missing) = self.0.iter().partition(|(_, write)| log.has(**write));
+        self.0 = kept;
+        Self(missing)
     }
 
     pub(crate) fn add(&mut self, other: Self) {
