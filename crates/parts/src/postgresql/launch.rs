@@ -25,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// The time for a standby's clean shutdown, which writes all its changed buffers.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same once all buffers are written. The server may then still wait for a client that does not log in.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The recent starts of the server.
 #[derive(Default)]
@@ -86,7 +88,12 @@ impl Launcher {
     pub(super) fn stop(&mut self, instance: &Instance) -> Result<bool, String> {
         self.attempts = 0;
         let since = *self.stopping_since.get_or_insert_with(now);
-        if let Some(postmaster) = Postmaster::find(instance).filter(|_| now() < since + SHUTDOWN_TIMEOUT) {
+        let limit = if control::Control::read(instance).is_some_and(control::Control::is_clean) {
+            EXIT_TIMEOUT
+        } else {
+            SHUTDOWN_TIMEOUT
+        };
+        if let Some(postmaster) = Postmaster::find(instance).filter(|_| now() < since + limit) {
             postmaster.shut_down();
             return Ok(false);
         }
