@@ -2,7 +2,7 @@
 //! only for reports; no action depends on it.
 
 use alloc::collections::BTreeSet;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::lease::two_node::{is_fenced_pair, is_pair, pins_votes};

@@ -49,6 +49,9 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
     let detail = db.detail()?;
     let is_primary = detail.runs_on.as_ref() == Some(&detail.node);
     let (task, edited) = match (wanted.task, &wanted.words[..]) {
+        (PostgresqlTask::Restore, _) if !is_primary && detail.runs_on.is_some() => {
+            return Err(Refused(format!("run this on the primary of {name}, or first: hastmonctl stop {name}")));
+        }
         (PostgresqlTask::Restore, [command]) if command.contains("PGDATA") => (Task::Restore(command.clone()), None),
         (PostgresqlTask::Restore, _) => {
             return Err(Refused(
@@ -266,7 +269,9 @@ impl Database<'_> {
             detail.runs_on.is_some()
                 && !detail.is_forced
                 && copies(detail).any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Writable))
-        })?;
+        }).map_err(|error| Refused(format!(
+            "{error}. The other nodes have the old data and stay drained. To return to it: hastmonctl role init {name} here, then undrain them"
+        )))?;
         self.undrain(drained)?;
         done(match task {
             Task::Upgrade { .. } => {
