@@ -102,9 +102,9 @@ impl Address {
     }
 
     /// The file in which one kind of fact about this address is cached.
-    fn cache_file(&self, kind: &str) -> PathBuf {
+    fn cache_file(&self, prefix: &str) -> PathBuf {
         let zone = self.zone().map_or(String::new(), |name| format!("%{}", file_name(name)));
-        run_directory().join("hastmon").join(format!("{kind}-{}{zone}", self.subnet.ip))
+        run_directory().join("hastmon").join(format!("{prefix}{}{zone}", self.subnet.ip))
     }
 
     /// The current interfaces and their addresses.
@@ -357,7 +357,7 @@ impl Address {
     /// Whether the interface's hardware address changed within the announcement period, as that of a bond can. The
     /// neighbours would go on sending to the old one.
     fn has_new_hardware(&self, link: &Link) -> bool {
-        let file = self.cache_file("announced");
+        let file = self.cache_file("announced-");
         let hardware = link.hardware_address();
         if std::fs::read_to_string(&file).is_ok_and(|known| known == hardware) {
             return cached_probe(&file).is_some();
@@ -402,7 +402,7 @@ impl Address {
             // If this announcement is lost, the next check repeats it.
             let _ = system::announce(link, self.subnet.ip);
         }
-        let cache_file = self.cache_file("asked");
+        let cache_file = self.cache_file("asked-");
         let other = match cached_probe(&cache_file).filter(|_| !recently_added) {
             Some(answer) => Some(answer).filter(|other| !other.is_empty()),
             None => {

@@ -24,9 +24,15 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// The pages that need systemd and a real power loss. tests/tutorial and tests/migration run their commands.
-const TUTORIAL_PAGES: [&str; 4] =
-    ["docs/tutorial.md", "docs/migrating.md", "docs/shared-witness.md", "docs/postgresql.md"];
+/// The pages that need systemd, a real power loss or Patroni. The long tier runs their commands.
+const TUTORIAL_PAGES: [&str; 6] = [
+    "docs/tutorial.md",
+    "docs/migrating.md",
+    "docs/shared-witness.md",
+    "docs/postgresql.md",
+    "docs/application.md",
+    "docs/patroni.md",
+];
 
 /// The prefixes of commands that are not run here, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 1] =
