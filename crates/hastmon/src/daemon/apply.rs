@@ -59,14 +59,16 @@ impl ApplyState {
         let (config, files, trial) = Trial::load(source, statedir)?;
         let mut state = Self::new(files, Rc::new(trial));
         state.revision.open(statedir, &config);
-        state.advance_revision(&config);
+        // The last daemon may have ended before it recorded a change. That change is as old as the file.
+        let age = source.current_path().metadata().ok().and_then(|file| file.modified().ok()?.elapsed().ok());
+        state.advance_revision(&config, age.unwrap_or_default());
         Ok((config, state))
     }
 
     /// A change counts once it is confirmed. A node that undoes one late must not seem to have the newest.
-    fn advance_revision(&mut self, config: &Config) {
+    fn advance_revision(&mut self, config: &Config, age: Duration) {
         if !self.trial.guard.borrow().record().phase.is_unproven() {
-            self.revision.advance(config);
+            self.revision.advance(config, age);
         }
     }
 
@@ -161,7 +163,7 @@ impl Shell {
 
     /// Does the periodic work on the records of earlier configurations.
     pub(super) fn maintain_revisions(&mut self, daemon: &Daemon) {
-        self.apply.advance_revision(daemon.config());
+        self.apply.advance_revision(daemon.config(), Duration::ZERO);
         self.apply.revision.save();
         if self.apply.lock.is_held(clock::now()) {
             return;
@@ -180,7 +182,7 @@ impl Shell {
     /// Records the files of a reload that has succeeded.
     pub(super) fn keep_loaded_files(&mut self, daemon: &Daemon) {
         self.apply.loaded.iter().for_each(|files| self.apply.trial.on_reloaded(files));
-        self.apply.advance_revision(daemon.config());
+        self.apply.advance_revision(daemon.config(), Duration::ZERO);
         self.apply.generation = self.apply.generation.wrapping_add(1);
         let Some(loaded) = self.apply.loaded.take().filter(|loaded| *loaded != self.apply.in_effect) else { return };
         // A rollback must not skip a plain reload. An `apply` has already saved the previous files.

@@ -53,11 +53,12 @@ impl Revision {
         self.saved.replace(self.lineage.clone());
     }
 
-    /// Records the configuration that is now in effect.
-    pub(super) fn advance(&mut self, config: &Config) {
+    /// Records the configuration that has been in effect for `age`.
+    pub(super) fn advance(&mut self, config: &Config, age: Duration) {
+        let since = time_of_day().saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX));
         let known = self.lineage.take();
         self.lineage = config.identity.map(|hash| known.unwrap_or_else(|| Lineage::new(hash, time_of_day())));
-        if self.lineage.as_mut().zip(config.identity).is_none_or(|(own, hash)| own.advance(hash, time_of_day())) {
+        if self.lineage.as_mut().zip(config.identity).is_none_or(|(own, hash)| own.advance(hash, since)) {
             // A comparison in progress keeps the old cell.
             self.outdated = Rc::default();
         }

@@ -133,7 +133,7 @@ impl Shell {
             (_, Err(error)) => return super::answer(reply, Err(error.to_string())),
         };
         self.apply.trial.guard.borrow_mut().on_order(clock::now(), from, &order);
-        self.apply.advance_revision(daemon.config());
+        self.apply.advance_revision(daemon.config(), Duration::ZERO);
         let others = match order {
             Order::Ping | Order::Renew => return super::answer(reply, Ok(List::new())),
             Order::Reach(nodes) => nodes,
