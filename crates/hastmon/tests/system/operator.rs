@@ -153,7 +153,8 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
     wait_for("it is seen", || on_terminal(&lab, "a", "env NO_COLOR=1 TERM=xterm").contains("1 of 3 votes"));
     let coloured = wait_some("it has stopped", || {
         Some(on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm")).filter(|text| {
-            text.contains("res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
+            text.contains("role: secondary")
+                && text.contains("res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
         })
     });
     let unknown = "res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere";

@@ -171,8 +171,11 @@ fn nothing_is_left_after_a_daemon_shuts_down() {
     lab.run_standard();
     wait_for("all run", || lab.running("a") == 3);
     for node in ["w", "b", "a"] {
-        assert_eq!(lab.stop(node), 0);
-        assert!(lab.all_processes(node).is_empty(), "{node}: {:?}", lab.all_processes(node));
+        let workers: Vec<i32> = lab.workers(node).iter().filter_map(|title| lab.worker(node, title)).collect();
+        assert_eq!((lab.stop(node), lab.running(node)), (0, 0));
+        assert!(!workers.into_iter().any(process::alive), "{node}");
+        // Helpers end when the daemon's exit closes their input.
+        wait_for("its helpers have gone", || lab.all_processes(node).is_empty());
     }
 }
 
