@@ -1,6 +1,8 @@
 //! Tests for the redundancy report on node a, which is primary and runs the resource. Node b is secondary and c is a
 //! witness.
 
+use alloc::string::ToString as _;
+
 use alloc::format;
 
 use super::*;
