@@ -134,7 +134,7 @@ fn no_fault_leaves_clients_held() {
     });
 
     let primary = interrupt(&|primary| db.hosts.cut_one_way(primary, "x"));
-    let warns = || db.ctl(primary, &["status", "db"]).stdout.contains("may still hold its clients");
+    let warns = || db.ctl(primary, &["status", "--probe", "db"]).stdout.contains("may still hold its clients");
     wait_for("status warns", warns);
     db.hosts.heal();
     wait_for("the warning ends", || !warns());
