@@ -69,6 +69,9 @@ fn delayed_replica_is_not_waited_for_and_is_promoted_only_by_force() {
     assert_ne!(db.ctl("a", &["switchover", "db", "c"]).code, 0);
     ["a", "b"].into_iter().for_each(|node| db.power_off(node));
     await_status(&db, "c", "promoted only with --force");
+    // `--force` does nothing while the old primary still counts as running.
+    await_status(&db, "c", "a is not in reach");
+    await_status(&db, "c", "lease: none");
     assert_eq!(db.ctl("c", &["role", "--force", "--yes", "primary", "db"]).code, 0);
     db.await_write(|server| server == "c");
     let since = db.clients.count();
