@@ -185,7 +185,10 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
     });
     let replicated = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("replication async"));
     replicated.start("a");
-    let text = scrape(&lab, "a") + &scrape(&replicated, "a");
+    // A node has no verdicts between two roles.
+    let text = crate::support::time::wait_some("the standbys have verdicts", || {
+        Some(scrape(&lab, "a") + &scrape(&replicated, "a")).filter(|text| text.contains("\nhastmon_standby_problem{"))
+    });
     let samples: BTreeSet<&str> =
         text.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(['{', ' ']).next().unwrap()).collect();
     for file in ["hastmon-rules.yml", "grafana-dashboard.json"] {
