@@ -185,8 +185,9 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
     });
     let replicated = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("replication async"));
     replicated.start("a");
-    // A node has no verdicts between two roles.
-    let text = crate::support::time::wait_some("the standbys have verdicts", || {
+    // One metric has samples only while a standby has a problem. In this cluster, b does not run.
+    replicated.role("a", "secondary");
+    let text = crate::support::time::wait_some("b is not ready", || {
         Some(scrape(&lab, "a") + &scrape(&replicated, "a")).filter(|text| text.contains("\nhastmon_standby_problem{"))
     });
     let samples: BTreeSet<&str> =
