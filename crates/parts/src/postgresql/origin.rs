@@ -125,8 +125,12 @@ pub(super) fn was_written_by_hand(instance: &Instance, control: Control) -> Resu
 
 /// The server does not sync postmaster.opts, so a power loss can leave it without a line.
 fn is_foreign(instance: &Instance, options: &[u8]) -> bool {
-    options.ends_with(b"\n")
-        && !String::from_utf8_lossy(options).contains(&format!("--config_file={}/", instance.side.display()))
+    options.ends_with(b"\n") && !has_own_config(instance, &String::from_utf8_lossy(options))
+}
+
+/// Whether the text of postmaster.opts names hastmon's configuration file.
+pub(super) fn has_own_config(instance: &Instance, options: &str) -> bool {
+    options.contains(&format!("--config_file={}/", instance.side.display()))
 }
 
 const fn judge(traces: Traces) -> LastRole {

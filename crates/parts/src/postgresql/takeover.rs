@@ -12,7 +12,7 @@ use super::password::split_conninfo;
 use super::processes::{self, Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
 use super::task::Task;
-use super::{check, files, unlogged};
+use super::{check, files, origin, unlogged};
 use crate::program::now;
 
 /// The time between two examinations. Each runs several programs and lists all data files.
@@ -21,10 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Whether the hooks must leave the running server alone. This is never the case once hastmon has run a server here.
 pub(super) fn is_pending(instance: &Instance) -> bool {
     // The options still identify hastmon's own server if somebody has deleted the directory of hastmon's files.
-    let has_own_options = || {
-        files::text(&instance.data.join("postmaster.opts"))
-            .contains(&format!("--config_file={}/", instance.side.display()))
-    };
+    let has_own_options = || origin::has_own_config(instance, &files::text(&instance.data.join("postmaster.opts")));
     instance.is_new() && Postmaster::find(instance).is_some_and(|found| found.is_foreign) && !has_own_options()
 }
 
