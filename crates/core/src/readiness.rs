@@ -154,11 +154,11 @@ impl Readiness {
 pub enum Cause {
     /// Its daemon does not answer.
     Unreachable,
-    /// It would not take over.
+    /// The standby would not take over.
     Takeover,
     /// A connection to its server, or from it to the primary's, fails.
     Port,
-    /// It lacks disk space or memory, or its disk has failed.
+    /// The standby lacks disk space or memory, or its disk has failed.
     Space,
     /// Its replay is paused, delayed or behind.
     Replay,

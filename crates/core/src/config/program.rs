@@ -256,7 +256,7 @@ impl Part {
         matches!(self, Self::Address { .. })
     }
 
-    /// What identifies an address on a host: its IP address and, if that is link-local, its interface.
+    /// The identity of an address on a host: its IP address and, if that is link-local, its interface.
     pub(super) fn scoped_address(&self) -> Option<(IpAddr, Option<&str>)> {
         let Self::Address { address, interface, .. } = self else { return None };
         let is_link_local = matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local());

@@ -11,7 +11,7 @@ use super::message::Report;
 /// How one node's configuration relates to that of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// It is the same, or has replaced the other.
+    /// The configuration is the same, or has replaced the other.
     Current,
     Older,
     /// Each has a change that the other never had.

@@ -171,7 +171,8 @@ that of the primary. If two copies conflict at a first start, run it on the
 node with the unwanted one. confirm asks, and then accepts the loss of unsaved
 or unreplicated data. Follow the progress with: hastmonctl status
 
-Both are refused on the primary. First run: hastmonctl switchover RESOURCE";
+restart and rebuild are refused on the primary.
+First run: hastmonctl switchover RESOURCE";
 
 pub(super) const IN_SYNC_USAGE: &str = "hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...";
 
@@ -238,7 +239,7 @@ zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
 fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 
 pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [--overwrite]
-           [--wait time] [--restart name] [--at-once]
+                        [--wait time] [--restart name] [--at-once]
                         [-dy] [-c config] [-n node]
        hastmonctl apply --make-key [-c config]";
 

@@ -24,7 +24,7 @@ pub(super) struct Comparison {
     pub(super) need: Option<Need>,
     pub(super) relation: Relation,
     /// The primary has finished a checkpoint on its timeline. Before that, `pg_rewind` succeeds and does nothing.
-    /// It also needs an ordinary connection.
+    /// `pg_rewind` also needs an ordinary connection.
     pub(super) can_rewind: bool,
     pub(super) torn_record: Option<TornRecord>,
     pub(super) database: String,

@@ -38,7 +38,7 @@ pub(super) struct Sample {
     pub(super) interrupted_for: Option<Duration>,
 }
 
-/// What files and processes show of a standby that accepts no connections.
+/// The state of a standby that accepts no connections, read from its files and processes.
 #[derive(Clone, Copy)]
 pub(super) struct Outside {
     pub(super) end: Position,

@@ -12,7 +12,7 @@ const SYNC_TIME: Duration = Duration::from_secs(2);
 const SHORT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(40);
 
-/// What the new configuration does.
+/// The effect of the new configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 enum Change {
     #[default]

@@ -35,7 +35,7 @@ pub(super) struct InUse {
 struct ResourceInUse {
     settings: Resource,
     role: Role,
-    /// It runs here, is not paused, and no probe fails.
+    /// The resource runs here, is not paused, and no probe fails.
     is_healthy: bool,
 }
 

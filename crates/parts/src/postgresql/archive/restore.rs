@@ -58,7 +58,7 @@ fn wrapper(instance: &Instance) -> String {
 
 /// Renames the history files of later timelines of which this copy has no WAL. They come from the archive, an abandoned
 /// primary or an interrupted promotion. The server would leave its own WAL for such a timeline, or refuse to start.
-/// It fetches the present primary's files again.
+/// The server fetches the present primary's files again.
 fn hide_unused_timelines(instance: &Instance) -> Result<(), String> {
     let paths = files::list(&instance.data.join("pg_wal"))?;
     let segments = paths.iter().map(|path| files::name(path)).filter(|name| segment_start(name, 1).is_some());
