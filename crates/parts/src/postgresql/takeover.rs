@@ -37,13 +37,37 @@ enum Finding {
 /// The examinations of such a server.
 #[derive(Default)]
 pub(super) struct Takeover {
-    task: Option<Task<Finding>>,
-    found: Option<Result<Finding, String>>,
+    running: Examination<Finding>,
+    stopped: Examination<()>,
+}
+
+/// A check that is repeated in the background, and its latest result.
+struct Examination<T> {
+    task: Option<Task<T>>,
+    found: Option<Result<T, String>>,
     due: Duration,
-    /// The same three for a stopped server.
-    start_task: Option<Task<()>>,
-    start_found: Option<Result<(), String>>,
-    start_due: Duration,
+}
+
+impl<T> Default for Examination<T> {
+    fn default() -> Self {
+        Self { task: None, found: None, due: Duration::ZERO }
+    }
+}
+
+impl<T: Send + 'static> Examination<T> {
+    fn collect(&mut self) {
+        if let Some(found) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
+            *self = Self { task: None, found: Some(found), due: now() + INTERVAL };
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.task.is_none() && now() >= self.due
+    }
+
+    fn forget(&mut self) {
+        (self.task, self.found) = (None, None);
+    }
 }
 
 impl Takeover {
@@ -59,7 +83,7 @@ impl Takeover {
         let report =
             if *goal == Goal::Standby { self.why_wait((instance, postmaster), cluster, evidence) } else { None };
         // If the server stops now, the administrator may be restarting it.
-        (self.start_task, self.start_found, self.start_due) = (None, None, now() + INTERVAL);
+        self.stopped = Examination { due: now() + INTERVAL, ..Examination::default() };
         if report.is_none() {
             files::create(&instance.server_input())?;
             check::end_automatic_start(instance)?;
@@ -69,36 +93,32 @@ impl Takeover {
 
     /// Whether a stopped server can start as a standby. A failed attempt would also prevent a start by hand.
     pub(super) fn may_start(&mut self, instance: &Instance) -> Result<bool, String> {
-        (self.task, self.found) = (None, None);
-        if let Some(found) = self.start_task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            (self.start_task, self.start_found, self.start_due) = (None, Some(found), now() + INTERVAL);
-        }
-        if self.start_task.is_none() && now() >= self.start_due {
+        self.running.forget();
+        self.stopped.collect();
+        if self.stopped.is_due() {
             let instance = instance.clone();
-            self.start_task = Some(Task::start(move || check::replicable(&instance)));
+            self.stopped.task = Some(Task::start(move || check::replicable(&instance)));
         }
-        self.start_found.clone().transpose().map(|found| found.is_some())
+        self.stopped.found.clone().transpose().map(|found| found.is_some())
     }
 
     fn why_wait(&mut self, server: (&Instance, &Postmaster), cluster: &Cluster, evidence: &Evidence) -> Option<Report> {
         let report = |state, detail: &str| Some(Report { state, detail: Some(detail.to_owned()), ..Report::default() });
         if server.1.phase != Phase::Ready {
-            (self.task, self.found) = (None, None);
+            self.running.forget();
             return report(CopyState::Preparing, "waiting for the server to accept connections, or to stop");
         }
-        if let Some(found) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            (self.task, self.found, self.due) = (None, Some(found), now() + INTERVAL);
-        }
-        if let Some(Ok(Finding::Streams(receiver))) = self.found {
+        self.running.collect();
+        if let Some(Ok(Finding::Streams(receiver))) = self.running.found {
             // Writes have probably stopped when the receiver ends, so there is no second examination.
             let waiting = report(CopyState::Preparing, "the standby is left running until its own primary stops");
             return waiting.filter(|_| !processes::among(server.0, &[receiver]).is_empty());
         }
-        if self.task.is_none() && now() >= self.due {
+        if self.running.is_due() {
             let (instance, postmaster) = (server.0.clone(), server.1.clone());
-            self.task = Some(Task::start(move || examine(&instance, &postmaster)));
+            self.running.task = Some(Task::start(move || examine(&instance, &postmaster)));
         }
-        match &self.found {
+        match &self.running.found {
             Some(Ok(Finding::Ready { loses_rows })) => {
                 let refusal = unlogged::authorize_start(*loses_rows, evidence).err();
                 refusal.map(|refusal| unlogged::refused(refusal, cluster, true))
