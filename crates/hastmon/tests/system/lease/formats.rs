@@ -104,6 +104,12 @@ fn a_cluster_shows_the_names_of_the_last_release() {
     let (lab, mut found) = (recording_cluster(), BTreeSet::new());
     lab.run_standard();
     observe(&lab, &mut found);
+    // A change of role may interrupt `disconnect`, so cause one while the role stays. Hooks run one at a time.
+    lab.stop("b");
+    let disconnected = lab.wait_after(0, "a", "disconnect res");
+    lab.start("b");
+    lab.role("b", "secondary");
+    lab.wait_after(disconnected, "a", "connect res");
     assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
     observe(&lab, &mut found);
     assert_eq!(lab.ctl("a", &["resume", "res"]).code, 0);
