@@ -642,6 +642,9 @@ impl Lab {
         if let LabNetwork::Hosts(hosts) = &self.network {
             hosts.isolate(node);
         }
+        // The power loss counts from here. Busy daemons have priority over this thread, and can keep it from finding
+        // all processes until after the failover. The second entry covers a `start` that runs in between.
+        self.log(&format!("{node} died"));
         // Suspend the daemon first, or it would replace the killed processes. Kill it last, or its workers would notice
         // its death and release their leases. No process acts once all have received the signal, although hundreds of
         // them take longer to exit.
@@ -673,6 +676,8 @@ impl Lab {
 
     /// Suspends all processes of a node with SIGSTOP, including the resource.
     pub(crate) fn freeze(&self, node: &str) {
+        // Logged twice, as in `power_off`.
+        self.log(&format!("{node} frozen"));
         process::signal_all(|| self.all_processes(node), Signal::STOP);
         self.log(&format!("{node} frozen"));
     }
