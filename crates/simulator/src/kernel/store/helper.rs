@@ -83,6 +83,8 @@ impl Kernel {
         self.store(host).refused = None;
         match (&order.goal, &self.store(host).server) {
             (Goal::Lead { wait_for: Some(members), .. }, _) => self.wait_for(host, members),
+            // The rebuild has lost its source, and fails.
+            (Goal::Standby, Server::Rebuilding { .. }) => self.store(host).server = Server::Down,
             (Goal::Observe | Goal::Lead { .. }, _) | (_, Server::Writable(_)) => {}
             (Goal::Stop, _) => self.end_server(host, &order.evidence),
             (Goal::Standby, _) => self.start_standby(host),
