@@ -23,15 +23,23 @@ pub(crate) enum Peer {
     Keepalived,
     Sentinel,
     Patroni,
+    PatroniDefaults,
 }
 
 impl Peer {
     pub(crate) fn named(name: &str) -> Option<Peer> {
-        [Peer::Keepalived, Peer::Sentinel, Peer::Patroni].into_iter().find(|peer| peer.name() == name)
+        [Peer::Keepalived, Peer::Sentinel, Peer::Patroni, Peer::PatroniDefaults]
+            .into_iter()
+            .find(|peer| peer.name() == name)
     }
 
     pub(crate) fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        format!("{self:?}").to_lowercase().replace("defaults", "-defaults")
+    }
+
+    /// The peer whose measurements apply to this one.
+    pub(crate) fn product(self) -> Peer {
+        if self == Peer::PatroniDefaults { Peer::Patroni } else { self }
     }
 }
 

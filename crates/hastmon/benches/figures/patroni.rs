@@ -1,5 +1,5 @@
-//! Runs a test database under Patroni in synchronous mode, with the shortest timing that Patroni supports. Each of the
-//! three hosts is a member of etcd.
+//! Runs a test database under Patroni in synchronous mode, with its shortest or its default timing. Each of the three
+//! hosts is a member of etcd.
 
 use std::fs::{self, File};
 use std::process::Stdio;
@@ -9,6 +9,13 @@ use serde_json::json;
 use crate::database::{Database, address, bin};
 use crate::support::command::run;
 use crate::support::time::wait_for;
+
+/// If this variable is set, Patroni and its servers keep their default timing.
+pub(crate) const DEFAULTS_VAR: &str = "HASTMON_PATRONI_DEFAULTS";
+
+pub(crate) fn is_tuned() -> bool {
+    std::env::var_os(DEFAULTS_VAR).is_none()
+}
 
 pub(crate) fn start(db: Database) -> Database {
     let nodes = &db.nodes;
@@ -40,6 +47,21 @@ fn patronictl(db: &Database, node: &str, arguments: &[&str]) -> String {
     run(db.hosts.command(node, "patronictl").arg("-c").arg(db.path(node, "patroni.yml")).args(arguments)).stdout
 }
 
+fn cluster_settings() -> serde_json::Value {
+    let mut settings = json!({
+        "synchronous_mode": true,
+        "postgresql": { "use_pg_rewind": true, "parameters": { "wal_keep_size": "16MB" } },
+    });
+    if is_tuned() {
+        for (name, seconds) in [("ttl", 20), ("loop_wait", 1), ("retry_timeout", 3)] {
+            settings[name] = json!(seconds);
+        }
+        // Otherwise commits wait for a lost standby until its key in etcd expires.
+        settings["postgresql"]["parameters"]["wal_sender_timeout"] = json!("3s");
+    }
+    settings
+}
+
 fn configure(db: &Database, node: &str) {
     let (ip, user) = (address(node), json!({ "username": "postgres" }));
     let config = json!({
@@ -48,13 +70,7 @@ fn configure(db: &Database, node: &str) {
         "restapi": { "listen": format!("{ip}:8008"), "connect_address": format!("{ip}:8008") },
         "etcd3": { "hosts": [format!("{ip}:2379")], "use_proxies": true },
         "watchdog": { "mode": "off" },
-        "bootstrap": { "dcs": {
-            "ttl": 20,
-            "loop_wait": 1,
-            "retry_timeout": 3,
-            "synchronous_mode": true,
-            "postgresql": { "use_pg_rewind": true, "parameters": { "wal_keep_size": "16MB" } },
-        } },
+        "bootstrap": { "dcs": cluster_settings() },
         "postgresql": {
             "listen": format!("{ip}:5432"),
             "connect_address": format!("{ip}:5432"),

@@ -30,6 +30,8 @@ const PATRONI: Manager = Manager { start: patroni::start, boot: patroni::boot, s
 
 /// Patroni's shortest loop. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Patroni's default `loop_wait`.
+const DEFAULT_LOOP: Duration = Duration::from_secs(10);
 /// Writes are observed for this long after they resume, in case they stop again.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
@@ -165,7 +167,7 @@ fn start(manager: &Manager, disk: Disk) -> (Database, &'static str) {
 fn gap(db: &Database, fault: impl FnOnce()) -> f64 {
     db.await_write(|_| true);
     pause(INTERVAL * 2);
-    await_moment(INTERVAL);
+    await_moment(if patroni::is_tuned() { INTERVAL } else { DEFAULT_LOOP });
     let began = now_ns();
     fault();
     db.await_write(|_| true);

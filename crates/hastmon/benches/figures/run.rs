@@ -28,7 +28,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
     .flatten()
 }
 
-const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni]... [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
+const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni|patroni-defaults]... [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
 #[derive(Clone, Debug)]
@@ -119,6 +119,7 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
         }
         Measured::Peer(peer) => {
             command.args(["--peer", &peer.name()]);
+            command.envs((*peer == Peer::PatroniDefaults).then_some((crate::patroni::DEFAULTS_VAR, "1")));
             peer.name()
         }
     };
@@ -128,7 +129,7 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
         let text = String::from_utf8_lossy(&output.stdout);
         return Some(text.lines().map(|line| line.parse().unwrap()).collect());
     }
-    let peer = if matches!(what, Measured::Peer(_)) { "-peer" } else { "" };
+    let peer = if matches!(what, Measured::Peer(_)) { format!("-{name}") } else { String::new() };
     let file = std::env::temp_dir().join(format!("hastmon-figures-{}-{at}{peer}.log", std::process::id()));
     std::fs::write(&file, output.stderr).unwrap();
     eprintln!("  a run with {name} has failed: see {}", file.display());
@@ -152,7 +153,8 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
         for offset in 0..options.columns.len() {
             let which = (run + offset) % options.columns.len();
             let what = &options.columns[which].1;
-            if matches!(what, Measured::Peer(peer) if measurement.peer.is_none_or(|(known, _)| known != *peer)) {
+            if matches!(what, Measured::Peer(peer) if measurement.peer.is_none_or(|(known, _)| known != peer.product()))
+            {
                 continue;
             }
             let values = measure_in_child(options, at, what, moment);
