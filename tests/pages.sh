@@ -13,7 +13,7 @@ hosts=tests/hosts
 nodes='a b w'
 backups=/var/lib/pgbackrest
 declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3)
-looks='^(curl|pg_lsclusters|journalctl|hastmonctl (status|explain|check|history)) '
+looks='^(curl|pg_lsclusters|journalctl|hastmonctl (cluster|status|explain|check|history)) '
 reading_time=1.2 # seconds: longer than a heartbeat, so that all nodes know of the last change
 
 say() { printf '\n-- %s\n' "$*"; }
