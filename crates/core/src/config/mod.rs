@@ -44,6 +44,8 @@ mod lexer;
 mod limits;
 mod line;
 mod locations;
+#[cfg(test)]
+mod manual_tests;
 mod mask;
 mod masked_text;
 #[cfg(test)]

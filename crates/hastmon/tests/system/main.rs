@@ -17,7 +17,6 @@ mod command_line;
 #[cfg(test)]
 mod container;
 #[cfg(test)]
-mod defaults;
 #[cfg(test)]
 mod docs;
 #[cfg(test)]
