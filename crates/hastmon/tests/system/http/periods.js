@@ -24,6 +24,11 @@ import("/periods.js").then(({ periodsOf }) => {
     "the daemon restarts": [[started(9, "b"), state(20, "b", "unknown", "run")], [], "unknown 0, b 9"],
     "all hosts lose power": [[started(9, "b"), state(40, "b", "unknown", "stopped"), started(45, "b")], [], "unknown 0, b 9, unknown 9, gap 40 found stopped after a restart, b 45"],
     "a failure follows a switchover": [[...handover, ...takeover], [], "unknown 0, b 9, gap 45 switchover, a 46, gap 47, b 51"],
+    "another command precedes a switchover": [
+      [handover[0], event("commanded", 44, "w", { text: "role" }), command(44.9, "b"), ...handover.slice(1, 3), ...takeover],
+      [],
+      "unknown 0, b 9, gap 45 switchover, a 46, gap 47, b 51",
+    ],
     "a command is given during a failure": [[started(9, "a"), command(48, "b"), ...takeover], [], "unknown 0, a 9, gap 47, b 51"],
     "the old primary thaws late": [[started(9, "a"), ...takeover, state(60, "a", "run", "stopping")], [], "unknown 0, a 9, gap 47, b 51"],
   };

@@ -39,6 +39,8 @@ class Periods {
     const [before, gap] = [this.list.at(-3), this.list.at(-2)];
     // A node records a handover when its worker has exited, which can be after the start on the other node.
     const isLate = gap?.kind === "gap" && event.node === before.node && event.node !== this.last.node && event.unix_ms < gap.to + REASON_LEAD_MS;
+    // Of the commands before a gap, only the last counts as its cause.
+    if (event.kind === "commanded") this.recent = this.recent.filter(({ kind }) => kind !== "commanded");
     if (isLate) gap.reasons.push(event);
     else (this.last.kind === "gap" ? this.last.reasons : this.recent).push(event);
   }
