@@ -26,7 +26,8 @@ alive() {
 case $event in
 start)
     alive && exit 0
-    # One that is cut short from here on is on record as up, and may have started nothing.
+    # From here on the resource is on record as up. Until `status` has seen it, an interrupted start may have left nothing,
+    # so this file tells `stop` to record it as down anyway.
     echo 2>/dev/null >"$lab/begun.$node.$name"
     log up "$name"
     if [ "$kind" = file ]; then
@@ -37,11 +38,10 @@ start)
         (read -r self _ </proc/self/stat && echo "$self" 1<>"$run" && exec setsid sleep 100000) </dev/null >/dev/null 2>&1 &
         echo $! 1<>"$run"
     fi
-    true 2>/dev/null >"$lab/begun.$node.$name"
     ;;
 status)
-    alive && exit 0
-    exit 1
+    alive || exit 1
+    [ ! -s "$lab/begun.$node.$name" ] || true 2>/dev/null >"$lab/begun.$node.$name"
     ;;
 stop | kill)
     alive || [ -s "$lab/begun.$node.$name" ] || exit 0

@@ -52,6 +52,16 @@ fn mock_resource_starts_stops_and_dies() {
 }
 
 #[test]
+fn service_that_dies_with_its_start_is_recorded_as_down_by_stop() {
+    let lab = Plan::new(&["a", "b"]).loopback();
+    assert_eq!(call(&lab, "a", &["start", "res"]), 0);
+    process::kill_all(|| lab.all_processes("a"));
+    assert_eq!(call(&lab, "a", &["stop", "res"]), 0);
+    assert_eq!(call(&lab, "b", &["start", "res"]), 0);
+    lab.assert_no_overlap();
+}
+
+#[test]
 fn shell_text_before_a_hook_runs_and_can_be_removed() {
     let lab = Plan::new(&["a"]).loopback();
     lab.before_hook("a", "status", "echo $event $name; exit 7");
