@@ -143,7 +143,10 @@ fn check_role(role: Role, names: &[String], force: bool) -> Result<(), EarlyExit
 }
 
 fn wrong_usage(what: &str) -> EarlyExit {
-    EarlyExit { text: format!("error: {what}\n\nUsage: {CTL_USAGE}\n"), code: sysexits::USAGE }
+    EarlyExit {
+        text: format!("error: {what}\n\nUsage: {CTL_USAGE}\n\nFor more information, try '--help'.\n"),
+        code: sysexits::USAGE,
+    }
 }
 
 /// Rejects `all` together with names, so that nobody changes all resources by mistake.
@@ -274,7 +277,7 @@ mod tests {
             assert!(exit.text.contains(part), "{line}: {}", exit.text);
         }
         for (line, part) in [
-            ("hastmonctl", "Usage: hastmonctl role"),
+            ("hastmonctl", "Usage: hastmonctl ["),
             ("hastmonctl promote web", "'promote'"),
             ("hastmonctl statu", "'status'"),
             ("hastmonctl role", "<ROLE>"),
@@ -476,7 +479,6 @@ mod tests {
             assert!(daemon.text.contains(part), "{part} is missing: {}", daemon.text);
         }
         let ctl_lines = [
-            "hastmonctl -h",
             "hastmonctl role --help",
             "hastmonctl status -h",
             "hastmonctl dump -h",

@@ -19,7 +19,7 @@ use crate::ctl::man;
 
 /// The command line of `hastmonctl`.
 #[derive(Debug, PartialEq, Eq, Parser)]
-#[command(name = "hastmonctl", version, about = help::CTL_ABOUT, after_help = help::CTL_HELP, override_usage = help::CTL_USAGE)]
+#[command(name = "hastmonctl", version, help_template = help::CTL_HELP, override_usage = help::CTL_USAGE)]
 #[command(args_override_self = true)]
 pub struct CtlArgs {
     /// Options that apply to every command.

@@ -41,41 +41,7 @@ Exit codes:
 
 The manual: man hastmon, or: hastmonctl man hastmon";
 
-pub(super) const CTL_USAGE: &str = "\
-hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
-       hastmonctl role --force [--yes] [-d] [-c conf] [-n node] primary name...
-       hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]
-       hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]
-       hastmonctl cluster [--json] [-d] [-c config] [-n node]
-       hastmonctl drain [-d] [-c config] [-n node] NODE
-       hastmonctl undrain [-d] [-c config] [-n node] NODE
-       hastmonctl stop [-d] [-c config] [-n node] all|name...
-       hastmonctl start [-d] [-c config] [-n node] all|name...
-       hastmonctl restart [-d] [-c config] [-n node] RESOURCE
-       hastmonctl pause [--for DURATION] [-d] [-c config] [-n node] all|name...
-       hastmonctl resume [-d] [-c config] [-n node] all|name...
-       hastmonctl status [--json] [-d] [-c config] [-n node] [all|name...]
-       hastmonctl watch [-d] [-c config] [-n node] [-s statedir] [all|name...]
-       hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
-               [--resource R] [--json] [-f | --cluster]
-       hastmonctl explain [-d] [-c config] [-n node] RESOURCE
-       hastmonctl check [--run] [--json] [-d] [-c config] [-n node]
-       hastmonctl replica [--yes] [-c config] [-n node] ACTION RESOURCE
-       hastmonctl postgresql [--yes] [--link] TASK RESOURCE [ARGUMENT...]
-       hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...
-       hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE
-       hastmonctl apply [--dry-run] [--rollback] [-dy] [-c config] [-n node]
-       hastmonctl reload [--dry-run] [-d] [-c config] [-n node]
-       hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]
-       hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
-               [--process COMMAND] [--exec PATH] [--witness NAME=ADDR]
-               [--fence PATH] [NAME=ADDR...]
-       hastmonctl import keepalived [--host NAME=ADDR] [-o FILE] FILE...
-       hastmonctl upgrade [--no-pause] [-d] [-c config] [-n node]
-       hastmonctl leave [-d] [-c config] [-n node]
-       hastmonctl man [PAGE]
-       hastmonctl help [COMMAND]
-       hastmonctl completion bash|zsh|fish";
+pub(super) const CTL_USAGE: &str = "hastmonctl [-dhV] [-c config] [-n node] [--control socket] COMMAND ...";
 
 pub(super) const ROLE_USAGE: &str = "\
 hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
@@ -297,40 +263,29 @@ hosts, the command asks questions. An existing file is never overwritten.
 
 Exit code 1 if the file exists, 78 if the configuration would be invalid.";
 
-pub(super) const CTL_ABOUT: &str = "hastmonctl shows and changes what the hastmon daemon of this node does.";
-
+/// The template of `hastmonctl --help`. With the next prompt, it fits a terminal of 24 lines.
 pub(super) const CTL_HELP: &str = "\
-Examples:
-  hastmonctl setup               write the first configuration
-  hastmonctl cluster             all nodes and resources on one screen
-  hastmonctl status              all resources of this node
-  hastmonctl status web db       only these two resources
-  hastmonctl watch               live, interactive status
-  hastmonctl explain web         why web runs where it does, or nowhere
-  hastmonctl check               find problems and show failover times
-  hastmonctl switchover web      move the resource web to another node
-  hastmonctl drill web           move web away and back, and time it
-  hastmonctl role primary web    run the resource web on this node
-  hastmonctl pause all           suspend all starts, stops and takeovers
-  hastmonctl drain a             move everything off node a, until undrain
-  hastmonctl stop web            keep web down on all nodes, until start
-  hastmonctl dump                check the configuration and print all values
-  hastmonctl history -n 50       the last 50 events
-  hastmonctl reload              apply a changed configuration
-  hastmonctl upgrade             switch to a newly installed version
-  hastmonctl man hastmon.conf    read the manual
+Usage: {usage}
 
-The daemon's socket is `control` in the configuration (default
-/var/run/hastmonctl), or --control PATH, which works even if the configuration
-is invalid.
+Inspect                                 Operate
+  cluster    all nodes and resources      switchover      move a resource
+  status     this node in detail          drain, undrain  keep a node empty
+  explain    why it runs there, or not    pause, resume   suspend failover
+  watch      live status                  stop, start     keep a resource down
+  history    past events                  restart         restart it in place
+                                          drill           time a move and back
 
-Exit codes:
-  0 done             1 failed for a resource, such as an unknown name
-  64 wrong usage     66 the configuration cannot be read
-  71 the daemon cannot be reached: is it running? (as root: hastmon)
-  78 invalid configuration
+Configure                               Maintain
+  apply      put edits on all nodes       upgrade     use the installed version
+  check      find problems                replica     restart or rebuild a copy
+  reload     load edits on this node      postgresql  restore, upgrade, detach
+  dump       print all settings           role        set this node's role
+  setup      set up a cluster             leave       end only the daemon
+  import     convert from keepalived      in-sync     record copies (scripts)
+  test-exec  test a resource's script     completion  for bash, zsh or fish
 
-The manual: man hastmonctl, or: hastmonctl man";
+A command's options and details: hastmonctl help COMMAND
+The manual, with the exit codes: hastmonctl man";
 
 pub(super) const ROLE_HELP: &str = "\
 Roles:

@@ -603,13 +603,21 @@ fn bash_completes_commands_options_resources_and_nodes() {
 }
 
 #[test]
-fn completion_for_every_shell_lists_every_command() {
+fn one_screen_of_help_and_every_completion_list_every_command() {
     let help = run(Command::new(lab::hastmonctl()).arg("-h")).stdout;
-    let commands = help.split("Commands:\n").nth(1).unwrap().lines().take_while(|line| !line.is_empty());
-    let commands: Vec<&str> = commands
-        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
-        .filter(|word| !word.is_empty())
-        .collect();
+    assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
+    let mut parser = <hastmon::cli::CtlArgs as clap::CommandFactory>::command();
+    parser.build();
+    let commands: Vec<&str> = parser.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
+    for command in &commands {
+        let forms = [
+            format!("  {command}  "),
+            format!("  {command},"),
+            format!(", {command}  "),
+            format!(": hastmonctl {command}"),
+        ];
+        assert!(forms.iter().any(|form| help.contains(form)), "{command}: {help}");
+    }
     assert!(commands.contains(&"explain") && !commands.contains(&"complete-names"), "{commands:?}");
     for shell in ["bash", "zsh", "fish"] {
         let text = run(Command::new(lab::hastmonctl()).args(["completion", shell])).stdout;
