@@ -1,7 +1,7 @@
 //! Compares hastmon.conf(5) with the parameter table and with the defaults of loaded files.
 //!
 //! An entry of the manual begins with `.It Ic KEYWORD`, a `Scope:` line and, if there is a default, a `Default:` line.
-//! That line has clauses separated by semicolons. Each begins with a value, and all but the first end with a condition.
+//! The usual default comes first, and each exception follows a semicolon, as in `Default: 5 s; 5 minutes with redis.`
 
 extern crate std;
 
