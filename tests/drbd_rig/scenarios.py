@@ -1,0 +1,492 @@
+"""The scenarios of tests/drbd. Most begin with pair(), which reuses the running cluster, and end with settle(), which checks the writes."""
+
+import re
+import statistics
+import time
+
+import guide
+from checks import (
+    IN_SYNC,
+    drbd,
+    lost_writes,
+    other,
+    require_all_writes,
+    require_no_start,
+    settle,
+    status,
+    wait_for_status,
+    wait_for_writes,
+    wait_until_in_sync,
+)
+from rig import (
+    FLOATING,
+    a,
+    acks,
+    b,
+    boot,
+    cut_drbd_link,
+    end_throttle,
+    fresh,
+    heal_drbd_link,
+    require,
+    say,
+    shared,
+    start_hastmon,
+    throttle_drbd_link,
+    w,
+    wait_for,
+)
+
+DISK = "/dev/mapper/data"
+INIT = "hastmonctl replica init --yes files"
+KILL_DAEMON = "kill -9 $(cat /run/hastmon.pid)"
+WITH_DRBD = f"drbd {DISK}\n    filesystem /dev/drbd0 /srv/files ext4"
+EXISTING_RESOURCE = f"""resource r0 {{
+    device /dev/drbd0;
+    disk {DISK};
+    meta-disk internal;
+    net {{ protocol C; }}
+    on a {{ address 192.0.2.1:7788; }}
+    on b {{ address 192.0.2.2:7788; }}
+}}"""
+FENCING = "fencing resource-and-stonith;"
+HANDLER = 'fence-peer "test -e /run/hastmon-drbd/$DRBD_RESOURCE.promoting && exit 4";'
+
+ALL = {}
+
+
+def scenario(function):
+    ALL[function.__name__] = function
+    return function
+
+
+def configuration(storage=WITH_DRBD):
+    return f"""secret "Zk3mXq8Tn2vYw5Rb7Jc1Lf9H"
+node a 192.0.2.1
+node b 192.0.2.2
+witness w 192.0.2.3
+resource files {{
+    {storage}
+    process /usr/local/bin/writer
+    address {FLOATING}/24
+}}"""
+
+
+def start(storage=WITH_DRBD):
+    for node in a, b:
+        node.do("mkdir -p /srv/files && sync")
+    start_hastmon(configuration(storage))
+
+
+def wait_until_init_is_offered():
+    for node in a, b:
+        wait_for_status(node, "replica init")
+
+
+def pair():
+    """Returns the primary and the standby of a healthy cluster, which it first creates from blank disks if there is none."""
+    if not shared.get("has_pair"):
+        fresh()
+        start()
+        wait_until_init_is_offered()
+        say(a.do(INIT))
+        shared["has_pair"] = True
+    return settle()
+
+
+def wait_until_alone(primary):
+    """Waits until the primary acknowledges writes that its peer does not get."""
+    wait_for(f"{primary} has no current peer", lambda: "UpToDate/UpToDate" not in drbd(primary), 0.5)
+    wait_for_writes(primary)
+
+
+def switch_over():
+    """The checks read the primary only, so this also proves the content of the other copy."""
+    primary, standby = settle()
+    say(primary.do("hastmonctl switchover files"))
+    require(settle()[0] is standby, "the resource has not moved")
+
+
+def require_refusal(case):
+    before = a.checksum(), b.checksum()
+    code, output = a.run(INIT)
+    say(f"{case}:\n{output}")
+    require(code != 0, f"{case}: init has not refused")
+    require((a.checksum(), b.checksum()) == before, f"{case}: init has changed a device")
+
+
+@scenario
+def first_start():
+    fresh()
+    for node in a, b:
+        node.do(f"mkfs.ext4 -qF {DISK} 80M")
+    b.do(f"mount {DISK} /mnt && echo precious >/mnt/old && umount /mnt")
+    before = a.checksum(), b.checksum()
+    start()
+    wait_until_init_is_offered()
+    require_no_start(a, b)
+    require((a.checksum(), b.checksum()) == before, "a device has changed before init")
+    require_refusal("both devices have a file system")
+
+    a.do(f"dd if=/dev/zero of={DISK} bs=1M count=96 oflag=direct")
+    a.disk("resize 64")
+    require_refusal("the source is larger than the other device")
+    a.disk("heal")
+    b.disk("resize 80")
+    require_refusal("the file system fills its device")
+    b.disk("heal")
+
+    say(a.do(INIT))
+    require(settle()[0].do("cat /srv/files/old") == "precious", "the existing file is damaged")
+    switch_over()
+
+
+@scenario
+def existing_pair():
+    fresh()
+    for node in a, b:
+        node.write("/etc/drbd.d/r0.res", EXISTING_RESOURCE)
+        node.do("modprobe drbd && drbdadm create-md --force r0 && drbdadm up r0")
+    wait_for("DRBD connects", lambda: "cs:Connected" in drbd(a))
+    a.do("drbdadm new-current-uuid --clear-bitmap r0/0")
+    wait_for("DRBD is in sync", lambda: re.search(IN_SYNC, drbd(a)))
+    a.do("drbdadm primary r0 && mkfs.ext4 -q /dev/drbd0 && mount /dev/drbd0 /mnt && { writer /mnt & echo $! >/run/writer; }")
+    wait_for_writes(a)
+    # Pacemaker's agent demotes, and then takes DRBD down.
+    a.do("kill $(cat /run/writer)")
+    wait_for("the file system is unmounted", lambda: a.run("umount /mnt")[0] == 0)
+    a.do("drbdadm secondary r0")
+    for node in b, a:
+        node.do("drbdadm down r0 && dmesg --clear")
+
+    storage = WITH_DRBD.replace(DISK, "r0")
+    a.write("/root/hastmon.conf", configuration(storage))
+    code, output = a.run("hastmonctl check -c /root/hastmon.conf")
+    require(code != 0 and FENCING in output and HANDLER in output, f"check does not demand the missing lines:\n{output}")
+    for node in a, b:
+        node.write("/etc/drbd.d/r0.res", EXISTING_RESOURCE.replace("net {", f"disk {{ {FENCING} }}\n    handlers {{ {HANDLER} }}\n    net {{"))
+    start(storage)
+    primary, standby = settle()
+    # The counter starts anew if DRBD is restarted, so the kernel's log is read too.
+    received_kb = int(re.search(r"nr:(\d+)", drbd(standby))[1])
+    synced_kb = sum(map(int, re.findall(r"will sync (\d+) KB", standby.do("dmesg"))))
+    say(f"{standby} has received {received_kb} KB, of which {synced_kb} KB by resynchronization")
+    require(max(received_kb, synced_kb) < 48 << 10, "more than half of the disk was copied")
+    primary.power_off()
+    wait_for_writes(standby)
+    primary.power_on()
+    settle()
+
+
+@scenario
+def switchover():
+    pair()
+    switch_over()
+
+
+@scenario
+def drain():
+    primary, standby = pair()
+    primary.do(f"hastmonctl drain {primary}")
+    wait_for_writes(standby)
+    primary.do(f"hastmonctl undrain {primary}")
+    settle()
+
+
+@scenario
+def primary_power_loss():
+    primary, standby = pair()
+    primary.power_off()
+    wait_for_writes(standby)
+    require_all_writes(standby)
+    primary.power_on()
+    settle()
+
+
+@scenario
+def standby_power_loss():
+    primary, standby = pair()
+    standby.power_off()
+    wait_until_alone(primary)
+    standby.power_on()
+    switch_over()
+
+
+@scenario
+def total_power_loss():
+    primary, standby = pair()
+    # One right after the other, so that no node can record a loss.
+    for node in primary, standby, w:
+        node.process.kill()
+    for node in primary, standby, w:
+        node.power_off()
+    w.power_on()
+    standby.power_on()
+    require_no_start(standby)
+    primary.power_on()
+    settle()
+
+
+def isolate_primary(primary, standby):
+    primary.isolate()
+    wait_for_writes(standby)
+    # A killed process may remain in frozen I/O for a while, but it must end without the network.
+    wait_for(f"{primary} has no address and no writer", lambda: FLOATING not in primary.do("ip address") and primary.run("pgrep -x writer")[0] == 1)
+    wait_for(f"{primary} has unmounted the disk", lambda: "/dev/drbd0" not in primary.do("cat /proc/mounts"))
+    require_all_writes(standby)
+    primary.rejoin()
+    switch_over()
+
+
+@scenario
+def primary_isolated():
+    isolate_primary(*pair())
+
+
+@scenario
+def primary_isolated_with_foreign_writers():
+    primary, standby = pair()
+    known = {ack.record[:8] for ack in acks[:]}
+    primary.do("writer & writer /srv/files /dev/drbd0 &")
+    wait_for("both writers run", lambda: len({ack.record[:8] for ack in acks[:]} - known) == 2)
+    isolate_primary(primary, standby)
+
+
+@scenario
+def standby_isolated():
+    primary, standby = pair()
+    standby.isolate()
+    wait_until_alone(primary)
+    require_no_start(standby)
+    standby.rejoin()
+    switch_over()
+
+
+@scenario
+def link_cut_with_power_loss():
+    primary, standby = pair()
+    cut_drbd_link()
+    primary.power_off()
+    wait_for_writes(standby)
+    heal_drbd_link()
+    primary.power_on()
+    settle()
+
+
+def lose_only_copy():
+    """Returns the old primary, which is off, and the standby, which lacks acknowledged writes."""
+    primary, standby = pair()
+    cut_drbd_link()
+    wait_until_alone(primary)
+    primary.power_off()
+    heal_drbd_link()
+    require_no_start(standby)
+    return primary, standby
+
+
+@scenario
+def link_cut_before_power_loss():
+    primary, _ = lose_only_copy()
+    primary.power_on()
+    wait_for_writes(primary)
+    switch_over()
+
+
+def break_disk(node, fault, survivor):
+    node.disk(fault)
+    wait_until_alone(survivor)
+    require_all_writes(survivor)
+    node.disk("heal")
+    switch_over()
+
+
+@scenario
+def primary_disk_fails():
+    primary, standby = pair()
+    break_disk(primary, "fail", standby)
+
+
+@scenario
+def standby_disk_fails():
+    primary, standby = pair()
+    break_disk(standby, "fail", primary)
+
+
+@scenario
+def primary_disk_hangs():
+    primary, standby = pair()
+    break_disk(primary, "hang", standby)
+
+
+@scenario
+def standby_disk_hangs():
+    primary, standby = pair()
+    break_disk(standby, "hang", primary)
+
+
+@scenario
+def standby_disk_fails_before_power_loss():
+    primary, standby = pair()
+    standby.disk("fail")
+    # The first acknowledgement may be that of a write from before the fault.
+    wait_for_writes(primary, count=3)
+    primary.power_off()
+    standby.disk("heal")
+    require_no_start(standby)
+    primary.power_on()
+    switch_over()
+
+
+def begin_slow_resync():
+    primary, standby = pair()
+    cut_drbd_link()
+    wait_until_alone(primary)
+    primary.do("dd if=/dev/urandom of=/srv/files/ballast bs=1M count=56 oflag=direct conv=fsync && md5sum /srv/files/ballast >/srv/files/sum && sync")
+    throttle_drbd_link(standby)
+    heal_drbd_link()
+    say(wait_for_status(primary, rf"{standby}: preparing, NOT in sync .*resynchronizing: \d+ %.*")[0])
+    require("cs:SyncTarget" in drbd(standby), "the resynchronization has ended too early")
+    return primary, standby
+
+
+def end_slow_resync(standby):
+    end_throttle(standby)
+    switch_over()
+    wait_until_in_sync()[0].do("md5sum -c /srv/files/sum && rm /srv/files/ballast")
+
+
+@scenario
+def resync_target_power_loss():
+    primary, standby = begin_slow_resync()
+    standby.power_off()
+    wait_for_writes(primary, count=30)
+    standby.power_on()
+    end_slow_resync(standby)
+
+
+@scenario
+def resync_source_power_loss():
+    primary, standby = begin_slow_resync()
+    primary.power_off()
+    require_no_start(standby)
+    primary.power_on()
+    end_slow_resync(standby)
+
+
+@scenario
+def daemons_killed():
+    _, standby = pair()
+    say("the standby's daemon is killed")
+    standby.do(f"{KILL_DAEMON}; sleep 5; start-hastmon")
+    primary, standby = settle()
+    say("the primary's daemon is killed, and stays down")
+    primary.do(KILL_DAEMON)
+    wait_for_writes(standby)
+    primary.do("start-hastmon")
+    settle()
+    say("all daemons are killed, and start again")
+    w.power_off()
+    for command in KILL_DAEMON, "start-hastmon":
+        for node in a, b:
+            node.do(command)
+    w.power_on()
+    settle()
+
+
+@scenario
+def replaced_disk():
+    primary, standby = pair()
+    standby.power_off()
+    standby.replace_disk()
+    blank = standby.checksum()
+    standby.power_on()
+    wait_for_status(standby, "replica init")
+    require_no_start(standby)
+    require(standby.checksum() == blank, "the new disk has changed before init")
+    say(standby.do(INIT))
+    switch_over()
+
+
+@scenario
+def forced_promotion_loses_writes():
+    """Shows that the check can fail."""
+    old, new = lose_only_copy()
+    new.do("hastmonctl role --force --yes primary files")
+    wait_for_writes(new)
+    lost = lost_writes(new)
+    say(f"the check reports {len(lost)} lost writes")
+    require(lost, "the check has not noticed the loss")
+
+    before = old.checksum(without_metadata=True)
+    old.power_on()
+    wait_for_status(old, "replica rebuild")
+    require_no_start(old)
+    require(old.checksum(without_metadata=True) == before, f"the data on {old} was changed without an order")
+    old.do("hastmonctl replica rebuild --yes files")
+    for ack in [ack for ack in acks[:] if ack.record in lost]:
+        acks.remove(ack)
+    switch_over()
+
+
+def time_failovers(title, wait_until_ready):
+    seconds = []
+    for _ in range(3):
+        primary = wait_until_ready()
+        began = time.monotonic()
+        primary.power_off()
+        seconds.append(wait_for_writes(other(primary)).time - began)
+        boot(primary)
+    say(f"FIGURE: power loss to first write {title}: median {statistics.median(seconds):.1f} s of", *(f"{each:.1f}" for each in seconds))
+
+
+@scenario
+def figure_failover_with_drbd():
+    time_failovers("with DRBD", lambda: pair()[0])
+    settle()
+
+
+@scenario
+def figure_failover_without_drbd():
+    def ready():
+        wait_for("hastmon is ready for a failover", lambda: all(node.run("hastmonctl status --probe")[0] == 0 for node in (a, b)))
+        return wait_for_writes().node
+
+    fresh()
+    for node in a, b:
+        node.do(f"mkfs.ext4 -q {DISK}")
+    start(f"filesystem {DISK} /srv/files ext4")
+    time_failovers("without DRBD", ready)
+
+
+@scenario
+def figure_throughput():
+    def measure(title, node):
+        for size, count in ("1M", 32), ("4k", 300):
+            command = f"dd if=/dev/zero of=/srv/files/ballast bs={size} count={count} oflag=direct,dsync"
+            say(f"FIGURE: synced writes of {size} {title}:", *(node.do(command).split(", ")[-1] for _ in range(3)))
+
+    primary, standby = pair()
+    shared.clear()
+    # The writer would compete in the first measurement only.
+    primary.do("pkill -STOP -x writer")
+    measure("under hastmon", primary)
+    primary.do("pkill -CONT -x writer")
+    require("ro:Primary" in drbd(primary) and "in sync" in status(primary), "the measurement has caused a failover")
+
+    for node in a, b:
+        node.do("mv /etc/hastmon/hastmon.conf /root && sync")
+    for node in w, a, b:
+        node.process.kill()
+    for node in w, a, b:
+        node.power_off()
+    boot(a, b)
+    for node in a, b:
+        node.do("modprobe drbd && drbdadm up hastmon0")
+    wait_for("DRBD is in sync", lambda: re.search(IN_SYNC, drbd(primary)))
+    primary.do("drbdadm primary hastmon0 && mount /dev/drbd0 /srv/files")
+    measure("with DRBD alone", primary)
+    require(re.search(IN_SYNC, drbd(standby)), "DRBD has lost its connection during the measurement")
+
+
+scenario(guide.guide_nfs)
+scenario(guide.guide_mariadb)
