@@ -53,10 +53,13 @@ def say(*words):
 def wait_for(what, condition, pause=1.0):
     log("rig", f"waiting until {what}")
     end = time.monotonic() + PATIENCE
-    while not (result := condition()):
+    while True:
+        began = time.monotonic()
+        if result := condition():
+            return result
         require(time.monotonic() < end, f"waited {PATIENCE} s in vain until {what}")
-        time.sleep(pause)
-    return result
+        # Polling must leave a slow guest at least half of its time.
+        time.sleep(max(pause, time.monotonic() - began))
 
 
 def host(command):
@@ -131,7 +134,8 @@ class Guest(Node):
         ours, theirs = zip(*(socket.socketpair() for _ in range(3)))
         kernel = "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests net.ifnames=0 ipv6.disable=1 audit=0 apparmor=0"
         kernel += " init_on_alloc=0 acpi=noirq rodata=off tsc=reliable systemd.show_status=0 systemd.journald.forward_to_console=1"
-        kernel += f" mode={self.mode} name={self} address=192.0.2.{self.number}"
+        # With random addresses, the emulator would translate each program anew whenever it starts.
+        kernel += f" norandmaps mode={self.mode} name={self} address=192.0.2.{self.number}"
         options = f"""-accel tcg -m 512 -nodefaults -display none -no-reboot
             -chardev socket,id=console,fd={theirs[0].fileno()} -serial chardev:console
             -chardev socket,id=events,fd={theirs[1].fileno()} -serial chardev:events
@@ -141,7 +145,9 @@ class Guest(Node):
             -netdev tap,id=link,ifname=tap-{self},script=no,downscript=no
             -device virtio-net-pci,netdev=link,romfile=,mac=52:54:00:00:00:0{self.number}""".split()
         options += ["-kernel", IMAGE / "vmlinux", "-initrd", IMAGE / "initrd", "-append", kernel]
-        self.process = subprocess.Popen(["qemu-system-x86_64", *options], cwd=WORK, stdin=subprocess.DEVNULL, pass_fds=[end.fileno() for end in theirs])
+        # Linux shares the processors fairly between process sessions, so each guest gets its own.
+        files = [end.fileno() for end in theirs]
+        self.process = subprocess.Popen(["qemu-system-x86_64", *options], cwd=WORK, stdin=subprocess.DEVNULL, pass_fds=files, start_new_session=True)
         for end in theirs:
             end.close()
         self.port = ours[2]

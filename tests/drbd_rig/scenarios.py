@@ -46,6 +46,7 @@ EXISTING_RESOURCE = f"""resource r0 {{
     disk {DISK};
     meta-disk internal;
     net {{ protocol C; }}
+    options {{ on-no-data-accessible suspend-io; }}
     on a {{ address 192.0.2.1:7788; }}
     on b {{ address 192.0.2.2:7788; }}
 }}"""
@@ -315,7 +316,13 @@ def standby_disk_fails():
 @scenario
 def primary_disk_hangs():
     primary, standby = pair()
-    break_disk(primary, "hang", standby)
+    primary.disk("hang")
+    wait_until_alone(standby)
+    require_all_writes(standby)
+    # DRBD can crash the kernel if a disk completes requests that it has given up on, so the repair is a reboot.
+    primary.power_off()
+    primary.power_on()
+    switch_over()
 
 
 @scenario
