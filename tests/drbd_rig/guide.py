@@ -17,6 +17,7 @@ from checks import (
 from rig import HERE, a, b, c, d, fresh, require, say, start_hastmon, wait_for
 
 PAGE = HERE / "../../docs/drbd.md"
+COMMAND_LIMIT = 600  # seconds: creating a database takes minutes under emulation
 READ_ONLY = r"hastmonctl (cluster|status|explain|check)|mariadb-admin .* ping|systemctl is-active"
 
 
@@ -30,7 +31,7 @@ def type_in(node, command, shown):
 
     def succeeds():
         nonlocal code, output
-        code, output = node.run(f"cd; {command}")
+        code, output = node.run(f"cd; {command}", COMMAND_LIMIT)
         return code == 0 and (not shown or fits(shown, output))
 
     try:

@@ -308,7 +308,7 @@ def fresh(mode="tiny", disk_mb=96):
 
 def start_hastmon(configuration):
     for node in a, b, w:
-        node.write("/etc/hastmon/hastmon.conf", configuration)
+        node.write("/etc/hastmon/hastmon.conf", os.environ.get("HASTMON_DRBD_SETTINGS", "") + "\n" + configuration)
     w.power_on()
     for guest in a, b:
         guest.do("systemctl enable --now hastmon && sync" if guest.mode == "systemd" else "start-hastmon")

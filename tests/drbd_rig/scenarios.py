@@ -402,7 +402,7 @@ def daemons_killed():
 
 @scenario
 def replaced_disk():
-    primary, standby = pair()
+    _, standby = pair()
     standby.power_off()
     standby.replace_disk()
     blank = standby.checksum()
