@@ -80,8 +80,7 @@ def start(storage=WITH_DRBD):
 
 
 def wait_until_init_is_offered():
-    for node in a, b:
-        wait_for_status(node, "replica init")
+    wait_for_status(a, r"copy: a: .*replica init.*\n *copy: b: .*replica init")
 
 
 def pair():
