@@ -10,7 +10,7 @@ use crate::{PartState, control_group};
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
     ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
-    Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,\
+    Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,ConditionResult,ConditionTimestampMonotonic,\
     WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
 
 /// The prefix of a saved line that holds a unit's restart count.
@@ -112,6 +112,11 @@ impl UnitProperties {
     /// Whether this is a oneshot service without `RemainAfterExit`, which is never seen running.
     pub(super) fn is_transient_oneshot(&self) -> bool {
         self.get("Type") == "oneshot" && self.get("RemainAfterExit") == "no"
+    }
+
+    /// Whether systemd left out its last start, because one of its conditions did not hold.
+    fn was_skipped(&self) -> bool {
+        self.get("ConditionResult") == "no" && !matches!(self.get("ConditionTimestampMonotonic"), "" | "0")
     }
 
     /// Whether systemd reports the unit as started before the program is ready.
@@ -249,7 +254,9 @@ impl UnitFamily {
 
     /// Whether a member must run when the unit does. Other members may be off.
     pub(super) fn is_wanted(&self, member: &UnitProperties) -> bool {
-        self.all().any(|unit| unit.wants(member) && !self.is_on_demand(unit))
+        // A service can have optional helpers, as the NFS server has for Kerberos. A unit that only groups others cannot.
+        let does_work = self.unit.commands("ExecStart").any(|line| !line.ends_with("/true"));
+        !(does_work && member.was_skipped()) && self.all().any(|unit| unit.wants(member) && !self.is_on_demand(unit))
     }
 
     /// Whether a unit runs only when a socket, timer or path of this family triggers it.
@@ -357,6 +364,23 @@ mod tests {
     fn why(state: PartState) -> String {
         let PartState::Unclear(why) = state else { panic!("{state:?}") };
         why
+    }
+
+    #[test]
+    fn member_whose_condition_does_not_hold_is_optional_for_a_service_that_does_work() {
+        for (program, checked_at, is_up) in
+            [("/sbin/rpc.nfsd", 7, true), ("/sbin/rpc.nfsd", 0, false), ("/bin/true", 7, false)]
+        {
+            let family = family(&format!(
+                "Id=a.service\nLoadState=loaded\nActiveState=active\nWants=b.service\nExecStart=argv[]={program} ; ignore_errors=no\n\n\
+                 Id=b.service\nLoadState=loaded\nActiveState=inactive\nConditionResult=no\nConditionTimestampMonotonic={checked_at}"
+            ));
+            assert_eq!(
+                (family.state().is_up(), family.not_running().is_empty()),
+                (is_up, is_up),
+                "{program} {checked_at}"
+            );
+        }
     }
 
     #[test]
