@@ -120,6 +120,7 @@ fn copy_effect(old: Option<&Part>, new: Option<&Part>) -> Option<CopyEffect> {
         (Part::Postgresql { directory: old, .. }, Part::Postgresql { directory: new, .. }) => {
             old.trim_end_matches('/') != new.trim_end_matches('/')
         }
+        (Part::Drbd { disk: old, .. }, Part::Drbd { disk: new, .. }) => old != new,
         _ => discriminant(old) != discriminant(new),
     };
     let restart = if old.properties().survives_restart { CopyEffect::Restarted } else { CopyEffect::Emptied };

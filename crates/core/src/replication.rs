@@ -4,7 +4,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-pub use hastmon_replica::{CopyId, CopyState, DiskFault, Evidence, Goal, Kept, Member, Position, Report};
+pub use hastmon_replica::{
+    CopyId, CopyState, DiskFault, Evidence, Goal, Initialization, Kept, Member, Position, Report,
+};
 
 use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
@@ -91,6 +93,8 @@ pub enum ReplicaCommand {
     Rebuild,
     /// Accepts the loss of data that the gate has refused.
     Confirm,
+    /// Prepares a block device that holds no copy yet.
+    Init(Initialization),
 }
 
 /// One data node's copy, as shown to the operator.
@@ -116,6 +120,8 @@ pub struct CopyDetail {
     pub kept: Vec<Kept>,
     /// The fault of the copy's disks.
     pub disk: Option<DiskFault>,
+    /// See [`Report::size`].
+    pub size: Option<u64>,
 }
 
 /// The replication of a resource, as shown to the operator.

@@ -30,6 +30,9 @@ mod listing;
 mod many;
 mod subnet;
 
+#[cfg(target_os = "linux")]
+pub(crate) use linux::sockets::close_sockets;
+
 #[cfg(not(target_os = "linux"))]
 use ifconfig as system;
 #[cfg(target_os = "linux")]

@@ -14,6 +14,8 @@ const STOP_SHARE: u32 = 80;
 const INSTANT_STOP_RESERVE: Duration = Duration::from_millis(500);
 /// After the time is used up, each remaining part still gets the whole time divided by this.
 const OVERTIME_DIVISOR: u32 = 30;
+/// The time between two calls of [`unblock`](crate::Part::unblock).
+const UNBLOCK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How the parts are ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,29 @@ type Call = Receiver<Result<(), String>>;
 /// # Errors
 /// One for each part that may still run.
 pub fn end(parts: &[Named], within: Duration, how: Ending) -> Result<(), Vec<String>> {
+    while_unblocking(parts, || end_in_order(parts, within, how))
+}
+
+/// Runs `end` beside the [`unblock`](crate::Part::unblock) calls of the parts that need them.
+pub(crate) fn while_unblocking<T>(parts: &[Named], end: impl FnOnce() -> T) -> T {
+    thread::scope(|scope| {
+        let mut senders = Vec::new();
+        for named in parts.iter().filter(|named| named.part.can_block()) {
+            let (ended, wait) = mpsc::channel::<()>();
+            let unblock = move || {
+                while named.tell(named.part.unblock()).inspect_err(|why| println!("{why}")).is_ok()
+                    && wait.recv_timeout(UNBLOCK_INTERVAL) == Err(RecvTimeoutError::Timeout)
+                {}
+            };
+            // Without the thread the stop hangs, and is repeated.
+            let _ = thread::Builder::new().spawn_scoped(scope, unblock);
+            senders.push(ended);
+        }
+        end()
+    })
+}
+
+fn end_in_order(parts: &[Named], within: Duration, how: Ending) -> Result<(), Vec<String>> {
     let deadline = now() + within;
     let left = || deadline.saturating_sub(now()).max(within / OVERTIME_DIVISOR);
     let limit = |at: usize| share(parts.get(..at).unwrap_or_default(), left());
@@ -135,6 +160,12 @@ mod tests {
         fn status(&self) -> PartState {
             PartState::Running
         }
+        fn can_block(&self) -> bool {
+            self.name == "frozen disk"
+        }
+        fn unblock(&self) -> Result<(), String> {
+            self.stop(LONG).and(Err("once is enough".to_owned()))
+        }
         fn stops_instantly(&self) -> bool {
             self.name == "address"
         }
@@ -181,6 +212,13 @@ mod tests {
         for how in [Ending::Planned, Ending::Urgent, Ending::Kill] {
             let names = ["address", "script", "hung disk", "hung script"];
             assert_eq!(calls(&names, 4, Duration::from_millis(30), how).len(), 4);
+        }
+    }
+
+    #[test]
+    fn part_that_blocks_later_ones_is_unblocked_while_they_stop() {
+        for how in [Ending::Planned, Ending::Urgent, Ending::Kill] {
+            assert_eq!(calls(&["frozen disk", "hung disk"], 2, LONG, how).len(), 3);
         }
     }
 

@@ -13,6 +13,8 @@ mod audit;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
+#[cfg(target_os = "linux")]
+pub mod drbd;
 pub mod ending;
 pub mod exec;
 pub mod files;
@@ -36,6 +38,7 @@ pub mod redis;
 pub mod replica;
 pub mod replicated_script;
 pub mod sequence;
+mod unchanged;
 pub mod unit;
 pub mod watch;
 
@@ -130,6 +133,19 @@ pub trait Part: Sync {
     /// If it may still answer, or write to anything that another node uses. The node then keeps the lease.
     fn kill(&self, within: Duration) -> Result<(), String> {
         self.stop(within)
+    }
+
+    /// Whether later parts can hang in their stop until [`unblock`](Self::unblock) is called.
+    fn can_block(&self) -> bool {
+        false
+    }
+
+    /// Called repeatedly, from its own thread, while the parts of the resource are being ended.
+    ///
+    /// # Errors
+    /// If later parts remain blocked.
+    fn unblock(&self) -> Result<(), String> {
+        Ok(())
     }
 
     /// Returns the current state quickly, without starting or stopping anything.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::PartState;
-use crate::ending::{Ending, end};
+use crate::ending::{Ending, end, while_unblocking};
 pub use crate::named::Named;
 use crate::named::Preparation;
 use crate::program::now;
@@ -51,7 +51,7 @@ pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
 /// One for each part that may still run.
 pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>> {
     let stop = |(named, limit): (&Named, &Duration)| named.end(|part| part.stop(*limit)).err();
-    let failed: Vec<String> = parts.iter().zip(limits).rev().filter_map(stop).collect();
+    let failed: Vec<String> = while_unblocking(parts, || parts.iter().zip(limits).rev().filter_map(stop).collect());
     if failed.is_empty() { Ok(()) } else { Err(failed) }
 }
 

@@ -55,6 +55,13 @@ pub struct Ancestry {
     pub origin: Origin,
     /// A checksum of the end of the log. It tells two copies apart that wrote the same amount on one branch.
     pub checksum: Option<u64>,
+    /// For a store without a log, such as DRBD: the random IDs of its data, newest first. A copy takes a new one when
+    /// it begins to write alone. Zero marks an unused place.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generations: Vec<u64>,
+    /// The copy was writable when it went down, so it may have writes that a copy of the same generation lacks.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub was_interrupted: bool,
 }
 
 /// How one copy relates to another. A position is the last one that both have, in the other copy's generations.
@@ -88,8 +95,28 @@ impl Ancestry {
         self.branches.iter().rev().scan(end, |end, branch| Some((branch, core::mem::replace(end, branch.begin))))
     }
 
+    /// Compares two copies that have no log. Such copies have no positions either, so a fork has the default one.
+    fn compare_generations(&self, other: &Self) -> Relation {
+        let (Some(own), Some(theirs)) = (self.generations.first(), other.generations.first()) else {
+            return Relation::Unknown;
+        };
+        let shares_one = self.generations.iter().any(|id| *id != 0 && other.generations.contains(id));
+        match (other.generations.contains(own), self.generations.contains(theirs)) {
+            _ if own == theirs && self.was_interrupted == other.was_interrupted => Relation::Same,
+            _ if own == theirs && other.was_interrupted => Relation::Behind,
+            _ if own == theirs => Relation::Ahead(Position::default()),
+            (true, false) => Relation::Behind,
+            (false, true) => Relation::Ahead(Position::default()),
+            _ if shares_one => Relation::Diverged(Position::default()),
+            _ => Relation::Unrelated,
+        }
+    }
+
     /// Compares this log, which ends at offset `end`, with another.
     pub fn compare(&self, end: u64, other: &Self, other_end: u64) -> Relation {
+        if !self.generations.is_empty() {
+            return self.compare_generations(other);
+        }
         let shared = self.spans(end).find_map(|(own, left)| {
             let (branch, other_left) = other.spans(other_end).find(|(theirs, _)| own.is_same(theirs))?;
             Some((branch, left, other_left))
@@ -136,6 +163,24 @@ mod tests {
         assert_eq!(promoted.compare(900, &first, 30), Ahead(at(1, 30)));
         assert_eq!(promoted.compare(50, &first, 70), Behind);
         assert_eq!(first.compare(1, &log(&[]), 900), Unknown);
+    }
+
+    #[test]
+    fn copies_without_a_log_are_compared_by_their_generations() {
+        let copy = |ids: &[u64], was_interrupted| Ancestry { generations: ids.into(), was_interrupted, ..log(&[]) };
+        let (old, crashed, promoted) = (copy(&[5, 0, 3], false), copy(&[5, 0, 3], true), copy(&[7, 5, 3], false));
+        for (own, other, expected) in [
+            (&old, &old, Same),
+            (&old, &crashed, Behind),
+            (&crashed, &old, Ahead(at(0, 0))),
+            (&crashed, &promoted, Behind),
+            (&promoted, &crashed, Ahead(at(0, 0))),
+            (&promoted, &copy(&[9, 5, 3], false), Diverged(at(0, 0))),
+            (&old, &copy(&[9, 0, 0], false), Relation::Unrelated),
+            (&old, &copy(&[], false), Unknown),
+        ] {
+            assert_eq!(own.compare(0, other, 0), expected, "{own:?} {other:?}");
+        }
     }
 
     #[test]

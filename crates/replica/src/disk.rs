@@ -1,8 +1,18 @@
-//! The condition of the disks that hold a copy.
+//! The condition and the size of the disks that hold a copy.
 
+use alloc::format;
+use alloc::string::String;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
+
+/// Formats a number of bytes for people, such as "1.5 MB".
+pub fn human_bytes(bytes: u64) -> String {
+    match [(1 << 30, "GB"), (1 << 20, "MB"), (1 << 10, "kB")].into_iter().find(|(size, _)| bytes >= *size) {
+        Some((size, unit)) => format!("{}.{} {unit}", bytes / size, bytes % size * 10 / size),
+        None => format!("{bytes} B"),
+    }
+}
 
 /// A fault of a copy's disks, from the mildest to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

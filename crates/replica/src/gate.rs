@@ -8,6 +8,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::CopyId;
 use crate::ancestry::{Ancestry, Origin, Relation};
 use crate::mutations::{GateRule, holds};
 use crate::position::Position;
@@ -28,6 +29,19 @@ pub enum Act {
     EndServer,
     /// Emptying data that is not replicated, such as unlogged tables.
     DropUnreplicated,
+    /// Writing the store's metadata to a block device, which also allows it to be overwritten later.
+    Initialize,
+}
+
+/// An operator's order for a block device that holds no copy yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Initialization {
+    /// The device becomes an empty copy, which the primary overwrites.
+    Replica,
+    /// The content of the device becomes the data of the resource.
+    Source,
+    /// Like `Source`, after a file system of this type has been created.
+    Format(String),
 }
 
 impl fmt::Display for Act {
@@ -39,6 +53,7 @@ impl fmt::Display for Act {
             Self::TrimLog => "erasing an incomplete record at the end of the log",
             Self::EndServer => "ending the server on this node",
             Self::DropUnreplicated => "emptying the data that is not replicated",
+            Self::Initialize => "initializing the device on this node",
         })
     }
 }
@@ -69,6 +84,15 @@ pub struct Evidence {
     /// A switchover waits until the writable copy reports that it needs no checkpoint.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub wants_checkpoint: bool,
+    /// For a primary: the copies whose nodes report that they are streaming. Not every store can name its followers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streaming: Vec<CopyId>,
+    /// The [`Report::size`](crate::Report::size) of the primary to be followed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary_size: Option<u64>,
+    /// Set while an operator's `replica init` waits for its result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initialization: Option<Initialization>,
 }
 
 /// The facts about the copy that an act would change. The default of each is the one that refuses.
@@ -153,6 +177,8 @@ pub enum Refusal {
     NoRoom,
     /// No other copy has the data that this act would destroy.
     OnlyCopy(Act),
+    /// The device holds no copy yet, and no order allows writing to it.
+    Uninitialized,
 }
 
 impl Refusal {
@@ -169,12 +195,13 @@ impl Refusal {
             Self::Member => "waiting until the copy has left the in-sync set".into(),
             Self::Unrelated => format!("it is another database than the primary's, and is left as it is. {rebuild}"),
             Self::OwnWrites(fork) => {
-                let after = fork.map_or(String::new(), |fork| format!(" after {fork}"));
+                let after = fork.map(Position::after).unwrap_or_default();
                 format!("it may have data of its own{after} that the primary lacks, and is left as it is. {rebuild}")
             }
             Self::NoRoom => format!(
                 "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"
             ),
+            Self::Uninitialized => format!("it is not initialized. Run: hastmonctl replica init {resource}"),
             Self::OnlyCopy(Act::EndServer) => {
                 format!("the server is left running, because it has unsaved data that no other node has. {confirm}")
             }
@@ -197,6 +224,11 @@ pub fn authorize(act: Act, facts: &Facts, evidence: &Evidence) -> Result<Approva
             Ground::Redundant
         }
         Act::EndServer | Act::DropUnreplicated => return Err(Refusal::OnlyCopy(act)),
+        Act::Initialize => match evidence.initialization {
+            Some(Initialization::Source) => Ground::Ordered,
+            Some(_) if facts.is_empty => Ground::Ordered,
+            _ => return Err(Refusal::Uninitialized),
+        },
         // These two take nothing from a copy that the primary contains, so it may stay in the set.
         Act::Follow | Act::TrimLog if facts.is_empty => Ground::Empty,
         Act::Follow | Act::TrimLog if facts.relation.is_contained() => Ground::Redundant,
@@ -255,7 +287,9 @@ mod tests {
 
     #[test]
     fn unknown_facts_refuse_every_act() {
-        for act in [Act::Rewind, Act::Clone, Act::Follow, Act::TrimLog, Act::EndServer, Act::DropUnreplicated] {
+        for act in
+            [Act::Rewind, Act::Clone, Act::Follow, Act::TrimLog, Act::EndServer, Act::DropUnreplicated, Act::Initialize]
+        {
             assert!(decide(act, Facts { has_left_set: true, has_room: true, ..Facts::default() }).is_err(), "{act:?}");
         }
         assert!(authorize(Act::Rewind, &former_primary(6), &Evidence::default()).is_err());
@@ -286,6 +320,18 @@ mod tests {
         assert_eq!(decide(Act::Follow, member), Ok(Ground::Redundant));
         assert_eq!(decide(Act::Clone, member), Err(Refusal::Member));
         assert_eq!(decide(Act::Follow, Facts { has_left_set: false, ..former_primary(6) }), Err(Refusal::Member));
+    }
+
+    #[test]
+    fn device_is_initialized_only_on_an_order_that_overwrites_no_known_data() {
+        use Initialization::{Format, Replica, Source};
+        let allowed = |initialization| {
+            let evidence = Evidence { initialization, ..Evidence::default() };
+            [true, false]
+                .map(|is_empty| authorize(Act::Initialize, &Facts { is_empty, ..Facts::default() }, &evidence).is_ok())
+        };
+        let found = [None, Some(Replica), Some(Format("ext4".into())), Some(Source)].map(allowed);
+        assert_eq!(found, [[false, false], [true, false], [true, false], [true, true]]);
     }
 
     #[test]

@@ -34,8 +34,8 @@ use serde::{Deserialize, Serialize};
 
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
 pub use audit::Audit;
-pub use disk::DiskFault;
-pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Refusal, authorize};
+pub use disk::{DiskFault, human_bytes};
+pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
 
 /// A data store that replicates.
@@ -205,7 +205,8 @@ pub struct Report {
     /// Identifies the data set that all copies descend from, like PostgreSQL's system identifier.
     pub database: Option<String>,
     /// The end of the data that the copy would have if it were promoted now. Required while it is promotable. After a
-    /// clean `stop`, a replica that has received everything must report at least this position.
+    /// clean `stop`, a replica that has received everything must report at least this position. A store without a log
+    /// reports the default.
     pub position: Option<Position>,
     /// The TCP port from which other copies replicate.
     pub port: Option<u16>,
@@ -235,6 +236,36 @@ pub struct Report {
     /// A writable copy would stop sooner after a checkpoint. See [`Evidence::wants_checkpoint`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub needs_checkpoint: bool,
+    /// The copy may have missed writes without this node noticing, because its disk may have failed before the node
+    /// went down. It is promoted only if it [contains](Self::contains) all other copies.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unverified: bool,
+    /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub size: Option<u64>,
+}
+
+impl Report {
+    /// How this copy relates to another.
+    pub fn relation_to(&self, other: &Self) -> Relation {
+        match self.position.zip(other.position) {
+            _ if self.database.as_ref().zip(other.database.as_ref()).is_some_and(|(a, b)| a != b) => {
+                Relation::Unrelated
+            }
+            Some((own, theirs)) => self.ancestry.compare(own.offset, &other.ancestry, theirs.offset),
+            None => Relation::Unknown,
+        }
+    }
+
+    /// Whether this copy is known to have all the data of another.
+    pub fn contains(&self, other: &Self) -> bool {
+        other.relation_to(self).is_contained()
+    }
+
+    /// Whether anything has ever been written to the copy.
+    pub fn has_history(&self) -> bool {
+        self.position > Some(Position::default()) || !self.ancestry.generations.is_empty()
+    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

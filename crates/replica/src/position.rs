@@ -1,5 +1,7 @@
 //! Positions in a replicated log.
 
+use alloc::format;
+use alloc::string::String;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,13 @@ pub struct Position {
     pub generation: u64,
     /// The length of the log, in bytes. It continues across generations.
     pub offset: u64,
+}
+
+impl Position {
+    /// The words " after POSITION" for a message about a fork. Empty for a store without a log.
+    pub fn after(self) -> String {
+        if self == Self::default() { String::new() } else { format!(" after {self}") }
+    }
 }
 
 impl fmt::Display for Position {

@@ -146,7 +146,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Postgresql | Name::Redis | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
             return None;
         }
-        Name::PgSetting | Name::PgHba => return None,
+        Name::PgSetting | Name::PgHba | Name::Drbd => return None,
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
         Name::ReplicaOnly => {
             let nodes = resource.replication.as_ref()?.replica_only.iter();

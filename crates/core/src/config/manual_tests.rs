@@ -22,11 +22,12 @@ const WITHOUT_NODE_LINES: &str = "without node lines";
 /// The parameters that these tests set, or whose default is a list of nodes.
 const NOT_COMPARED: [Name; 5] = [Name::Exec, Name::Key, Name::Nodes, Name::Remote, Name::Friends];
 /// The other conditions that a clause may have, each with a node and a resource that meet it.
-const CONDITIONS: [(&str, &str, &str); 11] = [
+const CONDITIONS: [(&str, &str, &str); 12] = [
     ("on a witness", "w", SCRIPT),
     ("with node lines and fencing", "a", "exec /web\nfence /fence"),
     ("with a kill_timeout", "a", "exec /web\nkill_timeout 1s"),
     ("with postgresql", "a", "postgresql /data"),
+    ("with drbd", "a", "drbd /dev/data"),
     ("with redis", "a", "redis /redis.conf"),
     ("with asynchronous replication", "a", "postgresql /data\nreplication async"),
     ("with a database", "a", "postgresql /data"),

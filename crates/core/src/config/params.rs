@@ -143,7 +143,10 @@ pub(super) struct Parameter {
 impl Parameter {
     /// Whether the keyword is a plausible host name in files of releases that did not know it.
     pub(super) const fn is_likely_host(&self) -> bool {
-        matches!(self.name, Name::Http | Name::Postgresql | Name::Redis | Name::Replication | Name::Pgbouncer)
+        matches!(
+            self.name,
+            Name::Http | Name::Postgresql | Name::Redis | Name::Drbd | Name::Replication | Name::Pgbouncer
+        )
     }
 
     pub(super) fn is_allowed(&self, scope: Scope) -> bool {
@@ -213,6 +216,7 @@ parameters![
     (PgSetting, "pg_setting", ValueKind::Part, &[Resource], "max_connections 200", CONTEXTUAL),
     (PgHba, "pg_hba", ValueKind::Part, &[Resource], "host app app 192.0.2.0/24 scram-sha-256", CONTEXTUAL),
     (Redis, "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
+    (Drbd, "drbd", ValueKind::Part, &[Resource, ResourceNode], "/dev/vg0/files", CONTEXTUAL),
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),

@@ -326,14 +326,27 @@ pub(super) enum Problem<'a> {
     #[strum(message = "give each database a resource of its own")]
     TwoReplicatingParts,
     #[error("no part of this resource can replicate")]
-    #[strum(message = "add `postgresql`, `redis` or an `exec` script that replicates, or remove this line")]
+    #[strum(message = "add `postgresql`, `redis`, `drbd` or an `exec` script that replicates, or remove this line")]
     NothingReplicates,
     #[error("Redis replicates only asynchronously")]
     #[strum(message = "remove this line; a failover of Redis can lose the last writes")]
     RedisIsAsync,
-    #[error("`postgresql` needs a secret, from which the replication password is derived")]
+    #[error("`{0}` needs a secret, from which the replication password is derived")]
     #[strum(message = "add `secret` with a long random text at the top of the file, the same on all nodes")]
-    PostgresqlNeedsSecret,
+    PartNeedsSecret(&'static str),
+    #[error("`{}` is neither a backing device nor the name of a DRBD resource", clip(.0))]
+    #[strum(
+        message = "write the device that holds the data on this node, such as /dev/vg0/files, or a name such as r0"
+    )]
+    NotADrbdDisk(&'a str),
+    #[error("{0}")]
+    InvalidDrbd(&'static str),
+    #[error("DRBD keeps exactly two copies, but this resource has {0} data nodes")]
+    #[strum(message = "use two `node` lines and a `witness`, or choose two nodes with `nodes` in this resource")]
+    DrbdNeedsTwoNodes(usize),
+    #[error("the replicated device of this resource is /dev/drbd{0}")]
+    #[strum(message = "mount that device; writes to any other are not replicated")]
+    NotTheDrbdDevice(u8),
     #[error("`postgresql` has no option `{}`", clip(.0))]
     #[strum(
         message = "the options are bin, config, user, superuser, passfile, slots, port, waldir, clone, sslmode and sslrootcert; server settings belong in `pg_setting` lines"

@@ -89,6 +89,13 @@ pub enum Part {
         /// Names and values, in the order of the file.
         options: Vec<(String, String)>,
     },
+    /// A block device that DRBD replicates.
+    Drbd {
+        /// The path of the backing device, or the name of an existing DRBD resource.
+        disk: String,
+        /// Names and values, in the order of the file.
+        options: Vec<(String, String)>,
+    },
     /// The script of a resource that has a `replication` line and no built-in database.
     ReplicatedExec(String),
 }
@@ -133,7 +140,7 @@ impl Program {
         if lines.is_empty() {
             return Some(Self::Parts(Vec::new()));
         }
-        let text = format!("secret unused\nnode a 192.0.2.1\nresource x {{\n{lines}\n}}");
+        let text = format!("secret unused\nnode a 192.0.2.1\nnode b 192.0.2.2\nresource x {{\n{lines}\n}}");
         let config = super::load(&text, &super::NodeName::new("a").ok()?).config?;
         config.resources.into_iter().next().map(|resource| resource.exec)
     }
@@ -149,7 +156,9 @@ impl Program {
         let Self::Parts(mut parts) = self.clone() else { return self.clone() };
         for part in &mut parts {
             match part {
-                Part::Postgresql { directory: path, options } | Part::Redis { config: path, options } => {
+                Part::Postgresql { directory: path, options }
+                | Part::Redis { config: path, options }
+                | Part::Drbd { disk: path, options } => {
                     "PATH".clone_into(path);
                     options.retain(|(_, value)| !value.starts_with('/'));
                 }
@@ -300,6 +309,7 @@ impl Part {
                 (format!("postgresql {}", word(directory)), written.map(pair).collect())
             }
             Self::Redis { config, options } => (format!("redis {}", word(config)), options.iter().map(pair).collect()),
+            Self::Drbd { disk, options } => (format!("drbd {}", word(disk)), options.iter().map(pair).collect()),
             Self::Exec(path) | Self::ReplicatedExec(path) => return format!("exec {}", word(path)),
             Self::Ocf { agent, parameters, interval } => (
                 format!("ocf {}", word(agent)),
@@ -346,7 +356,7 @@ impl Part {
                 }
             }
             Self::Process(words) => message = mask::remove_arguments(message, words),
-            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
+            Self::Address { .. } | Self::Unit(_) | Self::Drbd { .. } | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
         message
     }
@@ -360,6 +370,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
         Name::Postgresql | Name::Redis => return database(name, words),
+        Name::Drbd => return super::drbd::parse(words),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => return labelled_address(words),
@@ -373,6 +384,7 @@ pub(super) const fn usage(name: Name) -> &'static str {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
         Name::Postgresql => "postgresql DIRECTORY [NAME=VALUE ...]",
         Name::Redis => "redis CONFIG_FILE [NAME=VALUE ...]",
+        Name::Drbd => "drbd DEVICE [NAME=VALUE ...], or drbd NAME",
         Name::Unit => "unit NAME",
         Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...] [interval TIME]",
         Name::Process => "process [OPTION=VALUE ...] PROGRAM [ARGUMENT ...]",

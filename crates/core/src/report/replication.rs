@@ -4,6 +4,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+pub use hastmon_replica::human_bytes;
+
 use super::shell::shell_quote;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
@@ -13,14 +15,6 @@ use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::wire::detail::{StatusDetail, StatusProblem};
-
-/// Formats a number of bytes for people, such as "1.5 MB".
-pub fn human_bytes(bytes: u64) -> String {
-    match [(1 << 30, "GB"), (1 << 20, "MB"), (1 << 10, "kB")].into_iter().find(|(size, _)| bytes >= *size) {
-        Some((size, unit)) => format!("{}.{} {unit}", bytes / size, bytes % size * 10 / size),
-        None => format!("{bytes} B"),
-    }
-}
 
 impl CopyDetail {
     /// Describes each piece of kept data, with the command that removes it.
@@ -70,6 +64,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             disk: report.and_then(|report| report.disk),
+            size: report.and_then(|report| report.size),
             lag: status.and_then(|status| status.lag),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
@@ -154,7 +149,7 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         (Some(_), _) => {
             (!has_replica && copies.len() > 1).then(|| (false, "no replica is known to be streaming".into()))
         }
-        (None, _) if copies.iter().all(|copy| copy.state == Some(CopyState::Empty)) => {
+        (None, _) if copies.iter().all(|copy| copy.state == Some(CopyState::Empty) && !copy.needs_operator) => {
             Some((true, "no node has any data: create or restore the database on one node".to_string()))
         }
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,

@@ -202,6 +202,7 @@ impl Replicas {
             (Goal::Follow { rebuild, .. }, Some(ReplicaStatus { report: Some(report), set, .. })) => Evidence {
                 coverage: set.as_ref().filter(|_| *rebuild != Rebuild::Forbidden).map(|set| set.coverage),
                 primary: report.ancestry.clone(),
+                primary_size: report.size,
                 ..Evidence::default()
             },
             _ => earlier.unwrap_or_default(),
@@ -210,7 +211,10 @@ impl Replicas {
         let reports = self.peers.iter().filter_map(|(node, (_, status))| Some((node, status.report.as_ref()?)));
         let running = reports.filter(|(_, report)| report.state.is_promotable());
         let ports = running.filter_map(|(node, report)| Some((node.clone(), report.port?))).collect();
-        Evidence { ports, has_spare, confirmed, wants_checkpoint, ..of_primary }
+        let nodes = facts.settings.data_nodes().filter(|_| matches!(goal, Goal::Lead { .. }));
+        let streaming = nodes.filter_map(|node| Some(self.streaming_copy(facts, node, 0)?.copy)).collect();
+        let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
+        Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, initialization, ..of_primary }
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.

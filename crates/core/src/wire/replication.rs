@@ -74,6 +74,8 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.detail.as_ref(), |list, text| list.with_str("copy_detail", text))
         .with_some(report.disk, |list, fault| list.with_str("copy_disk", fault.as_str()))
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
+        .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
+        .with_flag("copy_unverified", report.is_unverified)
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
         .with_some(report.port, |list, port| list.with_u64("copy_port", port.into()))
@@ -95,6 +97,8 @@ fn report(list: &List) -> Option<Report> {
         audit: Box::new(audit(list)),
         disk: list.str("copy_disk").and_then(DiskFault::from_name),
         backlog: list.u64("copy_backlog"),
+        size: list.u64("copy_size"),
+        is_unverified: list.flag("copy_unverified"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })
@@ -108,6 +112,8 @@ fn with_ancestry(list: List, ancestry: &Ancestry) -> List {
     list.with_some(numbers.first(), |list, _| list.with_u64s("copy_branches", &numbers))
         .with_some(origin, |list, (_, name)| list.with_str("copy_origin", name))
         .with_some(ancestry.checksum, |list, sum| list.with_u64("copy_checksum", sum))
+        .with_some(ancestry.generations.first(), |list, _| list.with_u64s("copy_generations", &ancestry.generations))
+        .with_flag("copy_interrupted", ancestry.was_interrupted)
 }
 
 fn ancestry(list: &List) -> Ancestry {
@@ -118,6 +124,8 @@ fn ancestry(list: &List) -> Ancestry {
         branches: branches.iter().skip(branches.len().saturating_sub(MAX_BRANCHES)).map(branch).collect(),
         origin: origin.map_or(Origin::Unknown, |(origin, _)| *origin),
         checksum: list.u64("copy_checksum"),
+        generations: list.u64s("copy_generations").unwrap_or_default().iter().copied().take(MAX_BRANCHES).collect(),
+        was_interrupted: list.flag("copy_interrupted"),
     }
 }
 
@@ -200,6 +208,7 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
             .with_some(copy.detail.as_ref(), |list, text| list.with_str(&name("detail"), text))
             .with_some(copy.disk, |list, fault| list.with_str(&name("disk"), fault.as_str()))
+            .with_some(copy.size, |list, bytes| list.with_u64(&name("size"), bytes))
             .with_some(copy.lag, |list, lag| list.with_u64(&name("lag"), lag))
             .with_some(copy.missing_for, |list, span| list.with_u64(&name("missing_ms"), millis(span)))
     })
@@ -217,6 +226,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             needs_operator: fields.flag(&name("refused")),
             kept: kept(fields, &name("kept")),
             disk: fields.str(&name("disk")).and_then(DiskFault::from_name),
+            size: fields.u64(&name("size")),
             lag: fields.u64(&name("lag")),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::nv::{List, nth};
 use super::operation::Operation;
 use super::v0_signature::Signature;
-use crate::replication::ReplicaCommand;
+use crate::replication::{Initialization, ReplicaCommand};
 use crate::time::Duration;
 use crate::types::{ErrorCode, Role};
 
@@ -36,6 +36,8 @@ const CMD_IN_SYNC: u8 = 40;
 const CMD_RESTART_REPLICA: u8 = 41;
 const CMD_REBUILD_REPLICA: u8 = 42;
 const CMD_CONFIRM_LOSS: u8 = 43;
+const CMD_INIT_REPLICA: u8 = 44;
+const CMD_INIT_SOURCE: u8 = 45;
 const CMD_OPERATE: u8 = 50;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
@@ -211,8 +213,13 @@ impl Request {
                     ReplicaCommand::Restart => (CMD_RESTART_REPLICA, &[]),
                     ReplicaCommand::Rebuild => (CMD_REBUILD_REPLICA, &[]),
                     ReplicaCommand::Confirm => (CMD_CONFIRM_LOSS, &[]),
+                    ReplicaCommand::Init(Initialization::Replica) => (CMD_INIT_REPLICA, &[]),
+                    ReplicaCommand::Init(_) => (CMD_INIT_SOURCE, &[]),
                 };
-                let list = encode_control(via, cmd, None, core::slice::from_ref(resource));
+                let mut list = encode_control(via, cmd, None, core::slice::from_ref(resource));
+                if let ReplicaCommand::Init(Initialization::Format(kind)) = command {
+                    list = list.with_str("format", kind);
+                }
                 nodes.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("node", at), node))
             }
             Self::Explain { resource } => encode_control(via, CMD_EXPLAIN, None, core::slice::from_ref(resource)),
@@ -294,6 +301,11 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
         CMD_RESTART_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Restart },
         CMD_CONFIRM_LOSS => Request::Replica { resource: resource()?, command: ReplicaCommand::Confirm },
         CMD_REBUILD_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Rebuild },
+        cmd @ (CMD_INIT_REPLICA | CMD_INIT_SOURCE) => {
+            let source = list.str("format").map_or(Initialization::Source, |kind| Initialization::Format(kind.into()));
+            let order = if cmd == CMD_INIT_SOURCE { source } else { Initialization::Replica };
+            Request::Replica { resource: resource()?, command: ReplicaCommand::Init(order) }
+        }
         CMD_EXPLAIN => Request::Explain { resource: resource()? },
         CMD_ABOUT => Request::About,
         CMD_LEAVE => Request::Leave,

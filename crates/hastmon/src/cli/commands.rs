@@ -124,13 +124,13 @@ pub enum CtlCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Restart or rebuild the replica on this node
+    /// Restart, rebuild or initialize a replica
     #[command(after_help = help::REPLICA_HELP, override_usage = help::REPLICA_USAGE)]
     Replica {
         /// Do not ask
         #[arg(long)]
         yes: bool,
-        /// restart, rebuild or confirm
+        /// restart, rebuild, confirm or init
         #[arg(hide_possible_values = true)]
         action: ReplicaAction,
         /// The resource

@@ -135,7 +135,8 @@ restart stops the standby server on this node and starts it again, for example
 after a change of its settings. rebuild asks, and then replaces its data with
 that of the primary. If two copies conflict at a first start, run it on the
 node with the unwanted one. confirm asks, and then accepts the loss of unsaved
-or unreplicated data. Follow the progress with: hastmonctl status
+or unreplicated data. init shows what the new DRBD devices of all nodes hold,
+asks, and then prepares them. Follow the progress with: hastmonctl status
 
 restart and rebuild are refused on the primary.
 First run: hastmonctl switchover RESOURCE";

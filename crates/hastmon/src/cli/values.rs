@@ -221,6 +221,8 @@ pub enum ReplicaAction {
     Rebuild,
     /// Accept the loss of data that `status` names
     Confirm,
+    /// Prepare new devices for DRBD
+    Init,
 }
 
 /// A shell for which completion is available.

@@ -17,6 +17,7 @@ mod postgresql;
 mod probe;
 mod procedure;
 mod remote_status;
+mod replica_init;
 mod replication;
 mod replies;
 mod setup;

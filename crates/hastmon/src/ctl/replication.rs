@@ -16,6 +16,7 @@ pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Resul
 pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes: bool) -> Result<u8, ControlError> {
     let (command, warning, deed) = match action {
         ReplicaAction::Restart => return send(args, resource, ReplicaCommand::Restart),
+        ReplicaAction::Init => return super::replica_init::run(args, resource, yes),
         ReplicaAction::Rebuild => (
             ReplicaCommand::Rebuild,
             format!(

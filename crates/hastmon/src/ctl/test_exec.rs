@@ -38,7 +38,7 @@ pub(crate) fn test_exec(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Con
         ),
         Some(_) => objections
             .certain
-            .push(format!("A database is promoted only under the lease. Test it with: hastmonctl drill {name}")),
+            .push(format!("Replicated data is promoted only under the lease. Test it with: hastmonctl drill {name}")),
         None => {}
     }
     if let Some(why) = why_not(name, &objections, yes) {

@@ -2,6 +2,7 @@
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
 pub(crate) mod addresses;
+pub(super) mod drbd;
 mod options;
 mod order;
 pub(crate) mod restart;
@@ -175,8 +176,11 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let directory = PathBuf::from(directory);
                 let earlier = mount_points.clone();
                 mount_points.push(directory.clone());
-                Box::new(Filesystem::new(device, directory, kind, options).in_resource(node, earlier))
+                let is_provided = part.mounts_drbd() && parts.iter().any(|part| part.drbd().is_some());
+                let filesystem = Filesystem::new(device, directory, kind, options);
+                Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
+            Part::Drbd { .. } => drbd::part(part)?,
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;

@@ -212,6 +212,7 @@ fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String
             Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup).with_disk_watch(disk))
         }
         Part::Redis { config, options } => Box::new(RedisReplica::new(RedisLine::new(config, options)?, setup)),
+        Part::Drbd { .. } => parts::drbd::replica(&part, setup)?,
         Part::ReplicatedExec(path) => Box::new(ScriptReplica::new(path, setup)),
         other => return Err(format!("{other} does not replicate")),
     })

@@ -208,6 +208,60 @@ pub(super) fn hidden_users(device: &str, recorded: &RecordedMount) -> Vec<(Pid, 
     users::to_end(|file| file.disk == Some(recorded.disk))
 }
 
+/// A disk, the devices that are built on it, and their mounts in all mount namespaces.
+pub(crate) struct DiskUse {
+    disks: HashSet<(u32, u32)>,
+    ids: HashSet<u64>,
+    pub(crate) directories: Vec<PathBuf>,
+}
+
+impl DiskUse {
+    /// The processes that have one of the devices open, or a file on one.
+    pub(crate) fn processes(&self) -> Vec<(Pid, String)> {
+        users::to_end(|file| {
+            self.ids.contains(&file.mount) || file.disk.iter().chain(&file.device).any(|disk| self.disks.contains(disk))
+        })
+    }
+
+    pub(crate) fn of(first: (u32, u32)) -> Self {
+        let mounts: Vec<Mount> = all_mounts().collect();
+        let blocks: Vec<PathBuf> =
+            fs::read_dir("/sys/class/block").into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+        let numbers = |block: &Path| {
+            let text = fs::read_to_string(block.join("dev")).ok()?;
+            let (major, minor) = text.trim().split_once(':')?;
+            Some((major.parse().ok()?, minor.parse().ok()?))
+        };
+        let (mut disks, mut ids, mut waiting) = (HashSet::new(), HashSet::new(), vec![first]);
+        while let Some(next) = waiting.pop() {
+            if !disks.insert(next) {
+                continue;
+            }
+            // The source identifies the mounts of Btrfs, which have numbers of their own.
+            let is_on_it = |mount: &&Mount| {
+                mount.disk == next || mount.source.starts_with("/dev/") && disk(&mount.source) == Some(next)
+            };
+            let own: Vec<&Mount> = mounts.iter().filter(is_on_it).collect();
+            ids.extend(own.iter().map(|mount| mount.id));
+            let holders =
+                fs::read_dir(format!("/sys/dev/block/{}:{}/holders", next.0, next.1)).into_iter().flatten().flatten();
+            let is_loop_on_it = |block: &&PathBuf| {
+                let file = fs::read_to_string(block.join("loop/backing_file"));
+                file.is_ok_and(|file| own.iter().any(|mount| Path::new(&file).starts_with(&mount.directory)))
+            };
+            waiting.extend(
+                holders
+                    .map(|entry| entry.path())
+                    .chain(blocks.iter().filter(is_loop_on_it).cloned())
+                    .filter_map(|block| numbers(&block)),
+            );
+        }
+        let directories =
+            mounts.into_iter().filter(|mount| ids.contains(&mount.id)).map(|mount| mount.directory).collect();
+        Self { disks, ids, directories }
+    }
+}
+
 /// Keeps unmounts inside a tree from reaching the originals of its bind mounts: after `mount --rbind /dev`, they would
 /// unmount the host's /dev/pts.
 pub(super) fn isolate(tree: &[Mount], table: &[Mount]) -> Result<(), String> {

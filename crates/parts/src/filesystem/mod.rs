@@ -23,6 +23,8 @@ use crate::place::Place;
 use crate::program::{PATH, run};
 use note::{InUse, MountRecord};
 use stop::Stop;
+#[cfg(target_os = "linux")]
+pub(crate) use system::DiskUse;
 use table::{Mount, has_option, stack};
 
 #[cfg(target_os = "linux")]
@@ -71,6 +73,8 @@ pub struct Filesystem {
     node: String,
     /// The directories of the file systems that come before this one in its resource.
     earlier: Vec<PathBuf>,
+    /// An earlier part creates the device, so it need not exist for a check.
+    is_provided: bool,
 }
 
 impl Filesystem {
@@ -95,6 +99,7 @@ impl Filesystem {
                 .map(ToString::to_string),
             node: String::new(),
             earlier: Vec::new(),
+            is_provided: false,
         }
     }
 
@@ -102,6 +107,12 @@ impl Filesystem {
     #[must_use]
     pub fn in_resource(self, node: &str, earlier: Vec<PathBuf>) -> Self {
         Self { node: node.to_owned(), earlier, ..self }
+    }
+
+    /// Says whether an earlier part creates the device.
+    #[must_use]
+    pub fn with_provided_device(self, is_provided: bool) -> Self {
+        Self { is_provided, ..self }
     }
 
     fn has_option(&self, wanted: &[&str]) -> bool {
@@ -330,7 +341,9 @@ impl Part for Filesystem {
             self.check_directory()?;
             self.check_links()?;
         }
-        self.check_device()?;
+        if !self.is_provided {
+            self.check_device()?;
+        }
         self.take_control()
     }
 

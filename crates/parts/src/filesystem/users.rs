@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, open, statx};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags, open, statx};
 use rustix::process::{Pid, getpid};
 
 use crate::proc;
@@ -20,15 +20,19 @@ pub(super) struct HeldFile {
     pub(super) mount: u64,
     /// The numbers of its disk, unless the file system refuses to answer.
     pub(super) disk: Option<(u32, u32)>,
+    /// The numbers of the block device that the file stands for, if it is one.
+    pub(super) device: Option<(u32, u32)>,
 }
 
 impl HeldFile {
     /// Follows a link such as /proc/1234/cwd.
     fn behind(link: &Path) -> Option<Self> {
-        let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok();
+        let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID | StatxFlags::TYPE).ok();
         let disk = found.map(|found| (found.stx_dev_major, found.stx_dev_minor));
         let known = found.filter(|found| found.stx_mask & StatxFlags::MNT_ID.bits() != 0);
-        Some(Self { mount: known.map(|found| found.stx_mnt_id).or_else(|| mount_id(link))?, disk })
+        let device = found.filter(|found| FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice);
+        let device = device.map(|found| (found.stx_rdev_major, found.stx_rdev_minor));
+        Some(Self { mount: known.map(|found| found.stx_mnt_id).or_else(|| mount_id(link))?, disk, device })
     }
 }
 

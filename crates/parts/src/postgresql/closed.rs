@@ -12,9 +12,9 @@ use super::local_wal::LocalWal;
 use super::processes;
 use super::records::Records;
 use super::standby::Outside;
-use super::unchanged::Unchanged;
 use super::wal::{PAGE_BYTES, segment_start};
 use crate::program::now;
+use crate::unchanged::Unchanged;
 
 /// A start that is going to succeed by itself rarely takes longer than this, unless it has WAL to replay.
 const START_TIME: Duration = Duration::from_secs(1);

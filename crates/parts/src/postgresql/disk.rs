@@ -15,8 +15,8 @@ use rustix::fs::{Access, OFlags, access, major, minor, statvfs};
 use rustix::io::Errno;
 
 use super::files;
-use super::unchanged::Unchanged;
 use crate::program::{now, sleep};
+use crate::unchanged::Unchanged;
 
 /// The pause between two rounds, and the time after which a write is overdue. Together they are less than the time in
 /// which a primary removes a standby that appears silent.

@@ -24,9 +24,9 @@ use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
 use super::slots::{self, Slots};
 use super::takeover::Takeover;
-use super::unchanged::Unchanged;
 use super::{admin, check, control, debian, files, mounts, promotion, unlogged};
 use crate::kept::KeptData;
+use crate::unchanged::Unchanged;
 
 /// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
 const RECOVERY_STALL: Duration = Duration::from_secs(30);

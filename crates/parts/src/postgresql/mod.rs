@@ -75,7 +75,6 @@ mod subscriptions;
 mod takeover;
 mod task;
 mod torn_record;
-mod unchanged;
 mod unlogged;
 mod upkeep;
 mod wal;

@@ -32,10 +32,10 @@ use super::archive::shell::quote;
 use super::cluster::{conninfo, slot_name};
 use super::instance::Instance;
 use super::need::Method;
-use super::unchanged::Unchanged;
 use super::{control, files, processes};
 use crate::names::file_name;
 use crate::program::{last_lines, now};
+use crate::unchanged::Unchanged;
 
 /// A rebuild without progress for this long is begun again. The primary's checkpoint and the final sync print nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1800);

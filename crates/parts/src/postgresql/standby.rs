@@ -9,9 +9,9 @@ use super::disk::MIN_FREE_BYTES;
 use super::instance::Instance;
 use super::replay::ReplayRate;
 use super::settings::{BLOCKED, Source};
-use super::unchanged::Unchanged;
 use super::wal::parse_lsn;
 use crate::program::now;
+use crate::unchanged::Unchanged;
 
 /// With more received WAL than this still to replay, a promotion could exceed the default `start_timeout`.
 const MAX_REPLAY_BACKLOG: u64 = 1 << 30;

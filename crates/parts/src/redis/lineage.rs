@@ -46,7 +46,7 @@ impl Lineage {
     pub(super) fn ancestry(&self) -> Ancestry {
         let wrote_nothing = self.origin == Origin::OutsidePrimary && self.offset == self.tip().begin;
         let origin = if wrote_nothing { Origin::OutsideStandby } else { self.origin };
-        Ancestry { branches: self.branches.clone(), origin, checksum: None }
+        Ancestry { branches: self.branches.clone(), origin, ..Ancestry::default() }
     }
 
     /// Continues on a new branch, which begins at the server's offset `at`.

@@ -6,6 +6,7 @@ use alloc::string::{String, ToString as _};
 
 use super::super::address::Host;
 use super::super::diagnostic::Problems;
+use super::super::drbd::DrbdLine;
 use super::super::params::Scope;
 use super::super::problem::Problem;
 use super::super::program::Part;
@@ -48,6 +49,10 @@ impl Part {
             Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {
                 Some(("this database", path.clone()))
             }
+            Part::Drbd { disk, .. } => Some(match self.drbd() {
+                Some(DrbdLine::Device { minor, .. }) => ("this DRBD minor", minor.to_string()),
+                _ => ("this DRBD resource", disk.clone()),
+            }),
             Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,
         }
     }

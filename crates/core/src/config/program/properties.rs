@@ -61,6 +61,9 @@ impl Part {
             Self::Ocf { .. } | Self::Exec(_) => SCRIPT,
             Self::ReplicatedExec(_) => Properties { replication_modes: ALL_MODES, ..SCRIPT },
             Self::Postgresql { .. } => Properties { replication_modes: ALL_MODES, needs_secret: true, ..DATABASE },
+            Self::Drbd { .. } => {
+                Properties { replication_modes: &[Sync], needs_secret: true, needs_journal: false, ..SCRIPT }
+            }
             Self::Redis { .. } => {
                 Properties { replication_modes: &[Async], survives_restart: false, needs_journal: false, ..DATABASE }
             }

@@ -34,7 +34,9 @@ impl Program {
             _ => at + 1,
         };
         if parts.iter().take(end).skip(at).any(Part::is_replicated) {
-            return Err("its database restarts only with the whole resource: leave out the part".into());
+            return Err(
+                "its database or replicated disk restarts only with the whole resource: leave out the part".into()
+            );
         }
         Ok(at..end)
     }

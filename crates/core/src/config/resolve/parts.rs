@@ -12,7 +12,7 @@ use super::super::program::{Part, Program};
 use super::super::replication::{Replication, ReplicationMode};
 use super::super::syntax::{PartLine, Section};
 use super::super::value::Value;
-use super::super::{cluster, short_name};
+use super::super::{cluster, drbd, short_name};
 use super::{Layers, node_names};
 use crate::types::Role;
 
@@ -52,7 +52,7 @@ pub(super) fn has_only_requirements(section: &Section) -> bool {
         && section.setting(Name::Replication).is_none()
 }
 
-/// The `postgresql` and `redis` lines of a section, then those of its `on` sections.
+/// The lines of replicating parts in a section, then those of its `on` sections.
 fn databases(section: &Section) -> impl Iterator<Item = &PartLine> {
     section.with_nodes().flat_map(|section| &section.parts).filter(|line| line.part.is_replicated())
 }
@@ -137,13 +137,18 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
             problems.report(line.keyword.clone(), &Problem::TwoReplicatingParts);
         }
     }
+    let is_drbd = first.part.drbd().is_some();
     if let Some(setting) = written
         && matches!(setting.value, Some(Value::Replication(written)) if Some(written) != mode)
     {
-        problems.report(setting.span.clone(), &Problem::RedisIsAsync);
+        let only_sync = Problem::InvalidDrbd("DRBD supports only `replication sync`: remove this line");
+        problems.report(setting.span.clone(), if is_drbd { &only_sync } else { &Problem::RedisIsAsync });
+    }
+    if let Some(replication) = replication(file, section) {
+        drbd::check(section, first, &replication, problems);
     }
     if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
-        problems.report(first.keyword.clone(), &Problem::PostgresqlNeedsSecret);
+        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(if is_drbd { "drbd" } else { "postgresql" }));
     }
     let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());
     for node in data_nodes(file, section).iter().filter(|_| !has_database(section)) {

@@ -63,8 +63,11 @@ impl Daemon {
             }) if resources.iter().all(|name| self.may_change(from, name)) => {
                 return self.on_operation(step, conn, &auth, (&resources, operation), (&from.by, &from.node));
             }
-            Ok(Request::Replica { resource, command: ReplicaCommand::Restart }) if self.may_change(from, &resource) => {
-                return self.on_replica_command(step, conn, from, &resource, ReplicaCommand::Restart);
+            Ok(Request::Replica {
+                resource,
+                command: command @ (ReplicaCommand::Restart | ReplicaCommand::Init(_)),
+            }) if self.may_change(from, &resource) => {
+                return self.on_replica_command(step, conn, from, &resource, command);
             }
             Ok(Request::Reload) if self.may_change(from, &from.resource) => {
                 step.log_command(None, "reload", from);

@@ -5,13 +5,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-use hastmon_replica::{Rebuild, Refusal};
+use hastmon_replica::{Act, Initialization, Rebuild, Refusal};
 
 use super::{Facts, Replicas};
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyId, CopyState, Goal, Member, Position, ReplicaCommand};
+use crate::replication::{CopyId, CopyState, Goal, Member, ReplicaCommand, Report};
 use crate::resource::Context;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
@@ -25,6 +25,9 @@ const REPORT_BEATS: u32 = 4;
 /// A confirmation that has not been used after this time lapses, so that it cannot apply to later data. It covers the
 /// clean shutdown of a large database.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(300);
+
+/// The time that a helper may need for the step that is in progress.
+const HELPER_TIME: Duration = Duration::from_secs(5);
 
 type Outcome = Result<String, String>;
 
@@ -41,6 +44,10 @@ pub(super) struct PendingCommand {
 impl PendingCommand {
     pub(super) fn is_restart(&self) -> bool {
         self.command == ReplicaCommand::Restart
+    }
+
+    pub(super) fn initialization(&self) -> Option<Initialization> {
+        if let ReplicaCommand::Init(order) = &self.command { Some(order.clone()) } else { None }
     }
 
     fn reply(self, cx: &mut Context<'_>, outcome: Outcome) {
@@ -85,7 +92,7 @@ impl Replicas {
                 _ if *command == ReplicaCommand::Confirm => Ok(()),
                 Role::Secondary => Ok(()),
                 // A node with the role primary may be waiting for the choice between two copies.
-                Role::Primary if *command == ReplicaCommand::Rebuild && !facts.holds_lease => Ok(()),
+                Role::Primary if *command != ReplicaCommand::Restart && !facts.holds_lease => Ok(()),
                 Role::Primary => Err(format!("this node is the primary; first run: hastmonctl switchover {name}")),
                 role => Err(format!("this node has the role {role}, and runs no replica")),
             };
@@ -121,6 +128,7 @@ impl Replicas {
             },
             (_, ReplicaCommand::Rebuild) => self.check_rebuild(facts)?,
             (_, ReplicaCommand::Confirm) => self.confirm_loss(facts),
+            (_, ReplicaCommand::Init(_)) => self.check_init(facts, waited)?,
             (_, ReplicaCommand::Restart) => {
                 let report = self.current_report().filter(|_| self.goal() == Some(&Goal::Stop))?;
                 match (report.state, report.refused) {
@@ -136,6 +144,19 @@ impl Replicas {
         };
         self.command.take()?.reply(cx, outcome);
         None
+    }
+
+    /// The helper reports its approval for as long as it has the order.
+    fn check_init(&self, facts: &Facts<'_>, waited: Duration) -> Option<Outcome> {
+        let report = self.report()?;
+        let why =
+            || Err(report.detail.clone().unwrap_or_else(|| "this node has no device that is not initialized".into()));
+        match (report.approved, report.state) {
+            (Some((Act::Initialize, _)), CopyState::Preparing) => None,
+            (Some((Act::Initialize, _)), CopyState::Failed) => Some(why()),
+            (Some((Act::Initialize, _)), _) => Some(Ok(format!("the device on {} is initialized", facts.me))),
+            _ => (waited >= facts.settings.heartbeat_interval * REPORT_BEATS + HELPER_TIME).then(why),
+        }
     }
 
     fn confirm_loss(&mut self, facts: &Facts<'_>) -> Outcome {
@@ -173,7 +194,7 @@ impl Replicas {
         let rival = || {
             let mut others = self.recent_copies(facts).filter(|_| self.is_chosen_by_comparison(facts));
             others.find(|(_, other)| {
-                !other.wants_rebuild && other.copy().is_some() && other.position() > Some(Position::default())
+                !other.wants_rebuild && other.copy().is_some() && other.report.as_ref().is_some_and(Report::has_history)
             })
         };
         let (primary, _) =

@@ -4,21 +4,12 @@
 use alloc::format;
 use alloc::string::String;
 
-use hastmon_replica::{Origin, Position, Relation, Report};
+use hastmon_replica::{Origin, Relation, Report};
 
 use crate::lease::rules::{Rule, is_disabled};
 
 /// A node's name and its copy.
 pub(super) type NodeCopy<'a> = (&'a str, &'a Report);
-
-/// How `other` relates to `own`.
-pub(super) fn relation(other: &Report, own: &Report) -> Relation {
-    match other.position.zip(own.position) {
-        _ if other.database.as_ref().zip(own.database.as_ref()).is_some_and(|(a, b)| a != b) => Relation::Unrelated,
-        Some((theirs, ours)) => other.ancestry.compare(theirs.offset, &own.ancestry, ours.offset),
-        None => Relation::Unknown,
-    }
-}
 
 /// Checks that promoting the first copy gives up nothing of the second. With `accepts_loss`, it may give up writes that
 /// an earlier asynchronous failover has already left behind.
@@ -41,14 +32,17 @@ pub(super) fn check_contains(
     let shorter = if theirs > ours { own } else { other };
     // Without ancestry, offsets are comparable only within one generation, and only if it had one writer.
     let is_one_log = theirs.generation == ours.generation && shorter.ancestry.origin != Origin::OutsidePrimary;
-    let has_more = match relation(other, own) {
-        _ if theirs.min(ours) == Position::default() || is_disabled(Rule::Ancestry) => theirs > ours,
+    let has_more = match other.relation_to(own) {
+        _ if !own.has_history() || !other.has_history() || is_disabled(Rule::Ancestry) => theirs > ours,
         Relation::Same | Relation::Behind => false,
         Relation::Ahead(_) => true,
         _ if is_accounted_for => theirs > ours,
         Relation::Unknown if is_one_log => theirs > ours,
         Relation::Diverged(fork) => {
-            return Err(format!("the data on {me} and on {node} has been changed separately after {fork}; {choose}"));
+            return Err(format!(
+                "the data on {me} and on {node} has been changed separately{}; {choose}",
+                fork.after()
+            ));
         }
         Relation::Unknown | Relation::Unrelated => {
             return Err(format!("the data on {me} and on {node} has no known common history; {choose}"));
@@ -59,14 +53,14 @@ pub(super) fn check_contains(
 
 #[cfg(test)]
 mod tests {
-    use hastmon_replica::{Ancestry, Branch, CopyState};
+    use hastmon_replica::{Ancestry, Branch, CopyState, Position};
 
     use super::*;
 
     /// A copy whose generations 1, 2, ... began at these offsets.
     fn copy(begins: &[u64], offset: u64, origin: Origin) -> Report {
         let branches = begins.iter().zip(1..).map(|(&begin, generation)| Branch { generation, begin, id: None });
-        let ancestry = Ancestry { branches: branches.collect(), origin, checksum: None };
+        let ancestry = Ancestry { branches: branches.collect(), origin, ..Ancestry::default() };
         let position = Some(Position { generation: begins.len() as u64, offset });
         Report { state: CopyState::Standby, position, ancestry, ..Report::default() }
     }
@@ -88,6 +82,19 @@ mod tests {
     fn later_asynchronous_promotion_wins_only_under_its_set() {
         let (old, new) = (copy(&[0], 70, Origin::Cluster), copy(&[0, 50], 60, Origin::Cluster));
         assert_eq!([false, true].map(|accepts| winners(&old, &new, accepts)), [[false, false], [false, true]]);
+    }
+
+    #[test]
+    fn generations_decide_between_copies_without_a_log() {
+        let disk = |ids: &[u64]| {
+            let ancestry = Ancestry { generations: ids.into(), ..Ancestry::default() };
+            Report { state: CopyState::Standby, position: Some(Position::default()), ancestry, ..Report::default() }
+        };
+        for (other, expected) in
+            [([7, 5], [true; 2]), ([5, 0], [true, false]), ([9, 5], [false; 2]), ([9, 0], [false; 2])]
+        {
+            assert_eq!(winners(&disk(&[7, 5]), &disk(&other), false), expected, "{other:?}");
+        }
     }
 
     #[test]

@@ -114,7 +114,11 @@ impl Replicas {
     }
 
     fn lag(&self, facts: &Facts<'_>) -> Option<u64> {
-        let own = self.report()?.position?;
+        // A store without a log knows its lag only while it has none.
+        let own = self
+            .report()
+            .filter(|own| own.ancestry.generations.is_empty() || own.state == CopyState::Streaming)?
+            .position?;
         Some(self.leader(facts)?.1.position()?.offset.saturating_sub(own.offset))
     }
 

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use hastmon_replica::{Origin, Relation};
 
-use super::comparison::{check_contains, relation};
+use super::comparison::check_contains;
 use super::{Facts, Replicas};
 use crate::eligibility::CopyFacts;
 use crate::event::RoleReason;
@@ -87,7 +87,7 @@ impl Replicas {
         }
         match set.admits(facts.me, copy, position.offset) {
             Ok(()) if is_running => Ok(()),
-            Ok(()) if set.is_synchronous => self.check_absent_peer(facts),
+            Ok(()) if set.is_synchronous => self.check_verified(facts, report).and(self.check_absent_peer(facts)),
             Ok(()) => self.check_final_position(facts, set),
             Err(Veto::OtherCopy) if self.has_survived_restart(facts, set, report) => Ok(()),
             Err(veto) if self.has_no_asynchronous_member(facts, set) => self
@@ -104,7 +104,7 @@ impl Replicas {
         before.is_some_and(|before| {
             before.state == CopyState::Writable
                 && own.ancestry.origin == Origin::Cluster
-                && relation(before, own).is_contained()
+                && own.contains(before)
                 && is_admitted(set, facts.me, &Report { copy: before.copy, ..own.clone() })
                 && self.has_no_asynchronous_member(facts, set)
                 && self.recent_copies(facts).all(|(_, status)| status.position() <= own.position)
@@ -117,13 +117,28 @@ impl Replicas {
             status.report.as_ref().is_some_and(|report| {
                 report.ancestry.origin == Origin::OutsidePrimary
                     && is_admitted(set, node, report)
-                    && matches!(relation(report, own), Relation::Ahead(_))
+                    && matches!(report.relation_to(own), Relation::Ahead(_))
             })
         });
         let writer = writer.filter(|_| self.leader(facts).is_none());
         writer.map_or(Ok(()), |(node, _)| {
             Err(Obstacle::Unfit(format!("{node} took writes while it ran without hastmon")))
         })
+    }
+
+    /// A member whose disk failed just before its node went down is still in the set, but lacks the last writes.
+    fn check_verified(&self, facts: &Facts<'_>, own: &Report) -> Result<(), Obstacle> {
+        for node in facts.settings.data_nodes().filter(|node| own.is_unverified && *node != facts.me) {
+            let why = match self.recent_status(facts, node).and_then(|status| status.report.as_ref()) {
+                Some(other) if own.contains(other) => continue,
+                Some(other) if other.has_history() => format!("{node} may have newer data"),
+                _ => format!(
+                    "its copy has been down, and must first be compared with that on {node}; bring {node} and its disk back"
+                ),
+            };
+            return Err(Obstacle::Unfit(why));
+        }
+        Ok(())
     }
 
     /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.

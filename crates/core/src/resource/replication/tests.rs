@@ -314,6 +314,45 @@ fn replica_takes_over_at_once_when_the_server_dies() {
 }
 
 #[test]
+fn unverified_member_takes_over_only_if_it_contains_the_other_copy() {
+    for (of_a, primary) in [(None, None), (Some([7, 5]), None), (Some([5, 0]), Some(B))] {
+        let mut cluster = Cluster::running("witness", "drbd /dev/data");
+        (cluster.stores[B].more.ancestry.generations, cluster.stores[B].more.is_unverified) = ([5, 0].into(), true);
+        match of_a {
+            Some(ids) => cluster.stores[A].more.ancestry.generations = ids.into(),
+            None => cluster.net.kill(A),
+        }
+        cluster.run(50);
+        cluster.crash_server(A);
+        cluster.run(20_000);
+        assert_eq!(cluster.primary(), primary, "{of_a:?}");
+        if of_a.is_none() {
+            cluster.assert_shows(B, "must first be compared with that on a");
+        }
+    }
+}
+
+#[test]
+fn initialization_ends_with_the_result_of_the_helper() {
+    use hastmon_replica::{Act, Ground, Initialization};
+    for (approved, reply) in
+        [(Some((Act::Initialize, Ground::Ordered)), "on b is initialized"), (None, "has no device")]
+    {
+        let mut cluster = Cluster::starting("witness", "drbd /dev/data", C);
+        cluster.run(3000);
+        cluster.command(B, ReplicaCommand::Init(Initialization::Replica));
+        cluster.stores[B].more.approved = approved;
+        cluster.run(10_000);
+        cluster.assert_shows(B, reply);
+        let orders = cluster.net.nodes[B].log.iter().filter_map(|action| match action {
+            Action::SetCopyGoal(order) => Some(order.evidence.initialization.is_some()),
+            _ => None,
+        });
+        assert!(orders.collect::<Vec<_>>().ends_with(&[true, false]), "the order must end with its command");
+    }
+}
+
+#[test]
 fn only_copy_is_restarted_in_place() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.power_off(B);

@@ -139,7 +139,8 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
             | Part::Filesystem { .. }
             | Part::Unit(_)
             | Part::Postgresql { .. }
-            | Part::Redis { .. } => {}
+            | Part::Redis { .. }
+            | Part::Drbd { .. } => {}
         }
     }
 }

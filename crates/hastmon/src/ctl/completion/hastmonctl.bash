@@ -59,7 +59,7 @@ _hastmonctl() {
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
             postgresql:0) choice='restore upgrade detach' ;;
-            replica:0) choice='restart rebuild confirm' ;;
+            replica:0) choice='restart rebuild confirm init' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;
             completion:0) choice='bash zsh fish' ;;

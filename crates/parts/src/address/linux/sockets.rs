@@ -1,20 +1,25 @@
 //! Lists the TCP connections of this host: its sockets, as ss(8) does, and those that it forwards to containers.
+//! Also closes sockets.
 
 use std::io;
 use std::net::SocketAddr;
 
-use netlink_packet_core::NLM_F_DUMP;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use rustix::net::netlink::{NETFILTER, SOCK_DIAG};
 
 use super::super::ip_from;
 use super::netlink::exchange;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const TCP: u8 = 6;
 /// The states in which a client may still be waiting: `ESTABLISHED`, `FIN_WAIT1`, `CLOSE_WAIT` and `LAST_ACK`.
 const OPEN_STATES: u32 = 1 << 1 | 1 << 4 | 1 << 8 | 1 << 9;
+/// `LISTEN`, and the states in which a socket can still send: those above, and `SYN_RECV`.
+const LISTENING: u32 = 1 << 10;
+const UNCLOSED_STATES: u32 = OPEN_STATES | 1 << 3;
 /// The size of `inet_diag_sockid`.
 const SOCKET_ID_LEN: usize = 48;
 
@@ -48,6 +53,34 @@ pub(in crate::address) fn visit(found: &mut dyn FnMut(SocketAddr, SocketAddr)) -
         let _ = dump(NETFILTER, LIST_TRACKED, &request, forwarded);
     }
     Ok(())
+}
+
+/// Closes all TCP sockets with this local port, whoever owns them, and returns their number. Listeners go first.
+pub(crate) fn close_sockets(port: u16) -> io::Result<usize> {
+    let mut count = 0;
+    for (states, family) in
+        [LISTENING, UNCLOSED_STATES].into_iter().flat_map(|states| [(states, AF_INET), (states, AF_INET6)])
+    {
+        let request = |id: &[u8]| [&[family, TCP, 0, 0][..], &states.to_ne_bytes(), id].concat();
+        let mut ids = Vec::new();
+        exchange(
+            Some(SOCK_DIAG),
+            SOCK_DIAG_BY_FAMILY,
+            NLM_F_DUMP,
+            &request(&[0; SOCKET_ID_LEN]),
+            &mut |_, message| {
+                let is_wanted = socket(message).is_some_and(|(local, _)| local.port() == port);
+                ids.extend(message.get(4..4 + SOCKET_ID_LEN).filter(|_| is_wanted).map(<[u8]>::to_vec));
+            },
+        )?;
+        for id in ids {
+            match exchange(Some(SOCK_DIAG), SOCK_DESTROY, NLM_F_ACK, &request(&id), &mut |_, _| {}) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => count += 1,
+            }
+        }
+    }
+    Ok(count)
 }
 
 fn end(ip: &[u8], port: &[u8]) -> Option<SocketAddr> {

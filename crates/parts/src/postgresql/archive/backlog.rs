@@ -21,9 +21,9 @@ use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::task::Task;
-use crate::postgresql::unchanged::Unchanged;
 use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::{now, sleep};
+use crate::unchanged::Unchanged;
 
 const STATUS: &str = "archive_status";
 /// A link to the backlog, so that `%p` needs no quotes. `pg_rewind` ignores names with this prefix.

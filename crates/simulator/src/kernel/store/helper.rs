@@ -28,7 +28,7 @@ const FLOOR_LAG: u64 = 20;
 const GOAL_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
 fn ancestry(data: &Data) -> Ancestry {
-    Ancestry { branches: data.log.branches(), origin: data.origin, checksum: None }
+    Ancestry { branches: data.log.branches(), origin: data.origin, ..Ancestry::default() }
 }
 
 fn rebuild_facts(store: &Store, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) -> Facts {

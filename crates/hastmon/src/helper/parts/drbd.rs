@@ -1,0 +1,38 @@
+//! Builds the `drbd` part and its replica, which exist only on Linux.
+
+use hastmon_core::config::Part;
+#[cfg(target_os = "linux")]
+use hastmon_parts::drbd::{Drbd, DrbdLine, DrbdReplica};
+use hastmon_parts::replica::ReplicaSetup;
+use hastmon_replica::Replica;
+
+#[cfg(target_os = "linux")]
+fn line(part: &Part) -> Result<DrbdLine, String> {
+    use hastmon_core::config::DrbdLine::{Device, Existing};
+    Ok(match part.drbd().ok_or("this is no `drbd` line")? {
+        Existing(name) => DrbdLine::Existing(name.to_owned()),
+        Device { disk, minor, port, meta } => {
+            DrbdLine::Device { disk: disk.to_owned(), minor, port, meta: meta.map(str::to_owned) }
+        }
+    })
+}
+
+#[cfg(target_os = "linux")]
+pub(super) fn part(part: &Part) -> Result<Box<dyn hastmon_parts::Part>, String> {
+    Ok(Box::new(Drbd::new(line(part)?)))
+}
+
+#[cfg(target_os = "linux")]
+pub(in crate::helper) fn replica(part: &Part, setup: ReplicaSetup) -> Result<Box<dyn Replica>, String> {
+    Ok(Box::new(DrbdReplica::new(line(part)?, setup)))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn part(part: &Part) -> Result<Box<dyn hastmon_parts::Part>, String> {
+    Err(format!("{part}: DRBD needs Linux"))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(in crate::helper) fn replica(part: &Part, _: ReplicaSetup) -> Result<Box<dyn Replica>, String> {
+    Err(format!("{part}: DRBD needs Linux"))
+}
