@@ -1,4 +1,4 @@
-//! Measures the figures in docs/status-page.md. Needs wrk.
+//! Measures the memory, delay and request rate of the status page. CONTRIBUTING.md has the command.
 
 use std::process::Command;
 use std::time::Duration;
