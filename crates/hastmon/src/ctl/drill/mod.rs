@@ -38,6 +38,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 const STAY_BEATS: u32 = 3;
 /// The lower and upper bound of the stay on the other node.
 const STAY: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
+/// The longest wait for a standby to be ready again after the last switchover. A database must restart and catch up.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of recent events searched for earlier durations of `start` and `stop`.
 const LAST_EVENTS: u64 = 2000;
 
@@ -56,6 +58,10 @@ struct DrillView {
     heartbeat: Duration,
     /// If the resource is paused, the message that explains why a switchover is refused.
     paused: Option<String>,
+    /// The standbys to which a failover would not work, each with the verdict. A node that still reports being primary
+    /// is among them.
+    unready: Vec<(String, String)>,
+    replicates: bool,
 }
 
 /// Whether a leg can begin.
@@ -89,7 +95,13 @@ impl DrillView {
         let starts = |node: &&NodeDetail| {
             node.role == Some(Role::Primary) && matches!(node.state, Some(State::Starting | State::Unknown))
         };
+        let verdicts = detail.standbys.iter().filter(|verdict| !verdict.causes.is_empty());
+        let primaries = detail.nodes.iter().filter(|node| node.role == Some(Role::Primary) && node.node != detail.node);
+        let unready = verdicts.map(|verdict| (verdict.node.clone(), verdict.describe().to_string()));
+        let unready = unready.chain(primaries.map(|it| (it.node.clone(), format!("{} is not a standby yet", it.node))));
         Some(Self {
+            unready: unready.collect(),
+            replicates: detail.replication.is_some(),
             node: detail.node.clone(),
             role: status.role,
             state: status.worker.as_ref().map(|worker| worker.state),
@@ -184,7 +196,7 @@ struct DrillRun<'a, C> {
 }
 
 impl<C: DrillCluster> DrillRun<'_, C> {
-    fn run_all(mut self) -> DrillReport {
+    fn run_all(mut self, before: &DrillView) -> DrillReport {
         while let Some((round, direction)) = next_leg(&self.report.legs, self.report.rounds, self.is_cancelled()) {
             let leg = match self.leg(round, direction) {
                 LegResult::Finished(leg) => leg,
@@ -215,8 +227,33 @@ impl<C: DrillCluster> DrillRun<'_, C> {
         if self.report.end == DrillOutcome::Done && is_short {
             self.report.end = DrillOutcome::Interrupted;
         }
+        self.await_standby(before);
         self.locate_resource();
         self.report
+    }
+
+    /// Waits until a failover to the other node would work again. If it would not have worked before the drill either,
+    /// the drill does not fail, and waits only briefly for a replica.
+    fn await_standby(&mut self, before: &DrillView) {
+        let Some(to) = self.report.to.clone() else { return };
+        let verdict = |view: &DrillView| view.unready.iter().find(|(node, _)| *node == to).map(|(_, why)| why.clone());
+        let timeout = match verdict(before) {
+            None => READY_TIMEOUT,
+            Some(_) if before.replicates => before.settle_timeout(),
+            Some(_) => Duration::ZERO,
+        };
+        let mut waited = Duration::ZERO;
+        while !self.is_cancelled() {
+            let Some(why) = self.cluster.observe().map_or_else(Some, |view| verdict(&view)) else { return };
+            if waited >= timeout {
+                match verdict(before) {
+                    None => self.report.end = DrillOutcome::NoFailover(why),
+                    Some(_) => log::warn!("A failover would not work, as before the drill: {why}"),
+                }
+                return;
+            }
+            waited += self.cluster.pause();
+        }
     }
 
     fn is_cancelled(&self) -> bool {
@@ -388,23 +425,23 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
         ..DrillReport::default()
     };
     // Check the preconditions first, to avoid asking for confirmation of a drill that would be refused.
-    match daemon.observe().map(|view| (view.ready_to_leave(), view)) {
+    let before = match daemon.observe().map(|view| (view.ready_to_leave(), view)) {
         Ok((LegReadiness::Not(why), view)) => {
             (report.from, report.runs_on, report.end) = (Some(view.node), view.runs_on, DrillOutcome::Refused(why));
             return show(&report, options);
         }
-        Ok((LegReadiness::Yes | LegReadiness::Already, _)) => {}
+        Ok((LegReadiness::Yes | LegReadiness::Already, view)) => view,
         Err(why) => {
             report.end = DrillOutcome::Refused(why);
             return show(&report, options);
         }
-    }
+    };
     let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
     if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
     }
     watch_signals(Arc::clone(&daemon.is_interrupted))?;
-    show(&DrillRun { cluster: &mut daemon, report }.run_all(), options)
+    show(&DrillRun { cluster: &mut daemon, report }.run_all(&before), options)
 }
 
 fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {
@@ -421,6 +458,7 @@ fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {
             format!("Interrupted after {done} of {} rounds. {}", report.rounds, report.state())
         }
         DrillOutcome::DoesNotStay(why) => format!("The drill has failed: {why}. {}", report.state()),
+        DrillOutcome::NoFailover(why) => format!("A failover would no longer work: {why}. {}", report.state()),
         DrillOutcome::Failed(why) => {
             let (round, direction) = report.legs.last().map_or((1, Direction::There), |leg| (leg.round, leg.direction));
             format!(

@@ -115,6 +115,8 @@ pub(crate) enum DrillOutcome {
     Failed(String),
     /// The resource started on the other node but did not stay up. Holds the message.
     DoesNotStay(String),
+    /// All rounds were completed, but the other node has not become ready again, for this reason.
+    NoFailover(String),
 }
 
 /// The complete result of a drill.
@@ -193,7 +195,9 @@ impl DrillReport {
             DrillOutcome::Done => ("done", None),
             DrillOutcome::Refused(why) => ("refused", Some(why)),
             DrillOutcome::Interrupted => ("interrupted", None),
-            DrillOutcome::Failed(why) | DrillOutcome::DoesNotStay(why) => ("failed", Some(why)),
+            DrillOutcome::Failed(why) | DrillOutcome::DoesNotStay(why) | DrillOutcome::NoFailover(why) => {
+                ("failed", Some(why))
+            }
         };
         let of = |direction| {
             let values = self.interruptions(direction);

@@ -16,6 +16,10 @@ struct FakeCluster {
     paused: Option<String>,
     /// The resource does not stay up on b.
     crashes_on_b: bool,
+    /// For how many pauses b is not ready after each switchover.
+    catches_up_in: u32,
+    /// For how many more pauses b is not ready.
+    behind: u32,
 }
 
 fn fake() -> FakeCluster {
@@ -30,6 +34,8 @@ fn fake() -> FakeCluster {
         state: State::Stopped,
         paused: None,
         crashes_on_b: false,
+        catches_up_in: 0,
+        behind: 0,
     }
 }
 
@@ -62,6 +68,8 @@ impl DrillCluster for FakeCluster {
             voters: 3,
             heartbeat: Duration::from_secs(1),
             paused: self.paused.clone(),
+            unready: Vec::from_iter((self.behind > 0).then(|| ("b".to_string(), "b is not ready".to_string()))),
+            replicates: true,
         })
     }
 
@@ -70,11 +78,13 @@ impl DrillCluster for FakeCluster {
         if let Some(reply) = self.scripted.pop_front() {
             return Ok(reply);
         }
+        self.behind = self.catches_up_in;
         self.on = if self.on == "a" { "b" } else { "a" };
         Ok(SwitchoverReply { outcome: Ok(()), steps: steps() })
     }
 
     fn pause(&mut self) -> Duration {
+        self.behind = self.behind.saturating_sub(1);
         Duration::from_secs(1)
     }
 
@@ -92,7 +102,18 @@ fn run(fake: &mut FakeCluster, rounds: u32, to: Option<&str>) -> DrillReport {
     let resource = "web".to_string();
     let report =
         DrillReport { resource, rounds, from: None, to, legs: Vec::new(), end: DrillOutcome::Done, runs_on: None };
-    DrillRun { cluster: fake, report }.run_all()
+    let before = fake.observe().unwrap();
+    DrillRun { cluster: fake, report }.run_all(&before)
+}
+
+#[test]
+fn drill_ends_only_when_a_failover_would_work_again() {
+    let mut slow = FakeCluster { catches_up_in: 30, ..fake() };
+    assert_eq!((run(&mut slow, 1, None).end, slow.behind), (DrillOutcome::Done, 0));
+    let mut stuck = FakeCluster { catches_up_in: u32::MAX, ..fake() };
+    assert_eq!(run(&mut stuck, 1, None).end, DrillOutcome::NoFailover("b is not ready".to_string()));
+    let mut never_ready = FakeCluster { catches_up_in: u32::MAX, behind: u32::MAX, ..fake() };
+    assert_eq!(run(&mut never_ready, 1, None).end, DrillOutcome::Done);
 }
 
 #[test]
