@@ -26,7 +26,9 @@ pub use commands::{CtlArgs, CtlCommand};
 pub use import::ImportArgs;
 pub use postgresql::{PostgresqlArgs, PostgresqlTask};
 use values::parse_hosts;
-pub use values::{ApplyArgs, CommonArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell};
+pub use values::{
+    ApplyArgs, CommonArgs, DeployArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, SetupArgs, Shell,
+};
 
 /// The daemon's PID file when `-P` is not given.
 pub const DEFAULT_PIDFILE: &str = "/var/run/hastmon.pid";

@@ -33,6 +33,8 @@ pub(crate) struct ConfigSource {
     /// The path is a default. If the file is moved to another default path, it is read from there.
     is_default: bool,
     node: NodeName,
+    /// Files that are read in place of those on disk.
+    staged: Option<Snapshot>,
 }
 
 /// Why the configuration could not be loaded.
@@ -91,7 +93,12 @@ impl ConfigSource {
         let node = NodeName::new(&name).map_err(|_| LoadError::InvalidNodeName(name))?;
         let path = args.config.clone().unwrap_or_else(|| default_path(DEFAULT_PATHS));
         let path = std::path::absolute(&path).map_err(|source| LoadError::Unreadable { path, source })?;
-        Ok(Self { path, is_default: args.config.is_none(), node })
+        Ok(Self { path, is_default: args.config.is_none(), node, staged: None })
+    }
+
+    /// This source as it would be after these files were installed.
+    pub(crate) fn as_if(&self, files: &Snapshot) -> Self {
+        Self { staged: Some(files.clone()), ..self.clone() }
     }
 
     /// Loads and validates the configuration. Warnings are logged.
@@ -171,6 +178,10 @@ impl ConfigSource {
     /// If the file cannot be read.
     pub(crate) fn files(&self) -> Result<ConfigFiles, LoadError> {
         let path = self.current_path().to_path_buf();
+        if let Some(staged) = &self.staged {
+            let files = install::Installation::new(&path, staged).map(|(_, files)| files);
+            return files.map_err(|why| LoadError::Unreadable { path, source: io::Error::other(why) });
+        }
         includes::read(&path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => LoadError::Missing { path: path.clone() },
             _ => LoadError::Unreadable { path: path.clone(), source },

@@ -96,6 +96,16 @@ impl Address {
         self.choose(&self.links().ok()?).ok()?.problem()
     }
 
+    /// Why the address is not free: this host has it, or another one answers for it. `check` reports other faults.
+    pub fn why_taken(&self) -> Option<String> {
+        let (links, ip) = (self.links().ok()?, self.subnet.ip);
+        if let Some((link, _)) = self.all_entries(&links).next() {
+            return Some(format!("{ip} is already on {}", link.name));
+        }
+        let other = system::other_holder(&links, self.choose(&links).ok()?, ip).ok()??;
+        Some(format!("the host {other} already answers for {ip}"))
+    }
+
     /// The interface of an IPv6 link-local address.
     fn zone(&self) -> Option<&str> {
         self.interface.as_deref().filter(|_| self.subnet.ip.is_ipv6() && self.subnet.is_link_local())

@@ -252,9 +252,12 @@ pub enum CtlCommand {
         #[arg(short, long, value_name = "FILE", requires = "short")]
         output: Option<PathBuf>,
     },
-    /// Write the first configuration
+    /// Set up a cluster, or write its first configuration
     #[command(after_help = help::SETUP_HELP, override_usage = help::SETUP_USAGE)]
-    Setup(SetupArgs),
+    Setup(Box<SetupArgs>),
+    #[command(hide = true)]
+    #[expect(missing_docs, reason = "only setup --deploy calls this hidden command")]
+    DeployStep,
     /// Convert the configuration of keepalived
     #[command(after_help = import::HELP, override_usage = import::USAGE)]
     Import(ImportArgs),

@@ -251,17 +251,19 @@ pub(super) const SETUP_USAGE: &str = "\
 hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
                [--resource NAME] [--witness NAME=ADDR] [--fence PATH]
-               [NAME=ADDR...]";
+               [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
-Writes one configuration for all hosts, with a new secret, checks it, and shows
-the commands to run on each host. List the hosts in order of preference; without
-hosts, the command asks questions. An existing file is never overwritten.
+With --deploy, checks all hosts through ssh, shows a plan, sets them up, and
+waits until a failover would work. Repeat it after a failure, or to add or
+replace a host. Without --deploy, only writes a new configuration on this host.
+List the hosts in order of preference, or none to be asked.
 
-  hastmonctl setup a=192.0.2.1 b=192.0.2.2 --witness w=192.0.2.3 \\
-      --address 192.0.2.10/24 --unit nginx
+  hastmonctl setup --deploy --package hastmon_*.deb a=192.0.2.1 b=192.0.2.2 \\
+      --witness w=192.0.2.3 --address 192.0.2.10/24 --unit nginx
 
-Exit code 1 if the file exists, 78 if the configuration would be invalid.";
+Exit code 1 if the file exists or a step fails, 75 if a failover would not work
+yet, 78 if the configuration is invalid or a host is not suitable.";
 
 /// The template of `hastmonctl --help`. With the next prompt, it fits a terminal of 24 lines.
 pub(super) const CTL_HELP: &str = "\

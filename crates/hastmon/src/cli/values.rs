@@ -105,6 +105,38 @@ pub struct SetupArgs {
     /// The hosts parsed from `words`.
     #[arg(skip)]
     pub nodes: Vec<HostSpec>,
+    /// The options of `--deploy`.
+    #[command(flatten)]
+    pub deploy: DeployArgs,
+}
+
+/// The options of `hastmonctl setup --deploy`.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeployArgs {
+    /// Set up and start all hosts through ssh
+    #[arg(id = "deploy", long = "deploy")]
+    pub is_wanted: bool,
+    /// The .deb, .rpm or .tar.gz to install
+    #[arg(long, value_name = "FILE", requires = "deploy")]
+    pub package: Option<PathBuf>,
+    /// Reach this host at another ssh destination
+    #[arg(long, value_name = "NAME=DEST", requires = "deploy")]
+    pub ssh: Vec<HostSpec>,
+    /// Log in as this user, and use sudo
+    #[arg(long, value_name = "USER", requires = "deploy")]
+    pub ssh_user: Option<String>,
+    /// Only check the hosts and show the plan
+    #[arg(long, requires = "deploy")]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(short, long, requires = "deploy")]
+    pub yes: bool,
+    /// Allow renaming Debian's unused database
+    #[arg(long, requires = "deploy")]
+    pub set_aside: bool,
+    /// Wait this long for a ready standby (2m)
+    #[arg(long, value_name = "TIME", value_parser = pause_duration, requires = "deploy")]
+    pub wait: Option<Duration>,
 }
 
 /// The arguments of `hastmonctl history`.

@@ -26,6 +26,7 @@ use crate::ctl::replication;
 use crate::ctl::replies::{
     exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text,
 };
+use crate::ctl::setup::deploy;
 use crate::ctl::shorten;
 use crate::ctl::view;
 use crate::ctl::watch::WatchOptions;
@@ -75,8 +76,10 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
     match &args.command {
         CtlCommand::Dump { short: true, output } => shorten_file(args, output.as_deref()),
         CtlCommand::Dump { .. } => done(&ConfigSource::new(&args.common)?.load()?.dump()),
+        CtlCommand::Setup(wanted) if wanted.deploy.is_wanted => deploy::deploy(&args.common, *wanted.clone()),
+        CtlCommand::DeployStep => deploy::step::deploy_step(),
         CtlCommand::Setup(wanted) => {
-            let (text, has_errors) = crate::ctl::setup::setup(&args.common, wanted.clone())?;
+            let (text, has_errors) = crate::ctl::setup::setup(&args.common, *wanted.clone())?;
             print(&text)?;
             Ok(if has_errors { sysexits::CONFIG } else { sysexits::OK })
         }

@@ -11,7 +11,7 @@
 //! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
-//! - `admin`, `debian`: restore, upgrade and detach; the commands of Debian's units
+//! - `admin`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server is ready for the primary's clients
 //! - `connection`, `password`, `session`: queries
 
@@ -25,6 +25,7 @@ use self::cluster::Cluster;
 pub use self::disk::DiskWatch;
 use self::driver::Driver;
 use self::instance::Instance;
+pub use self::unused::Contents;
 use self::writer::Writer;
 use crate::audit::Auditor;
 use crate::replica::ReplicaSetup;
@@ -77,6 +78,7 @@ mod task;
 mod torn_record;
 mod unchanged;
 mod unlogged;
+mod unused;
 mod upkeep;
 mod wal;
 mod writer;

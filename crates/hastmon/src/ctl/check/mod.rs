@@ -321,6 +321,13 @@ impl CheckReport {
         }
     }
 
+    /// The errors, and the notes and warnings with their labels.
+    pub(crate) fn errors_and_remarks(self) -> (Vec<String>, Vec<String>) {
+        let Findings { errors, warnings, notes, .. } = self.found;
+        let notes = notes.iter().map(|line| format!("note: {line}"));
+        (errors, notes.chain(warnings.iter().map(|line| format!("warning: {line}"))).collect())
+    }
+
     /// Only the notes, warnings and errors, one per line.
     pub(crate) fn problem_lines(&self) -> String {
         let lines =

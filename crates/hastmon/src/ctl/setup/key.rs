@@ -11,6 +11,11 @@ use crate::ctl::client::ControlError;
 /// Every witness has the public key, and could search for a shorter secret.
 const MIN_LENGTH: usize = 16;
 
+/// The line for the configuration that belongs to this private key.
+pub(super) fn line_of(secret: &str) -> String {
+    format!("apply_key {}\n", ApplyKey::new(secret).public())
+}
+
 /// The key beside a configuration, or a new one if there is none.
 pub(in crate::ctl) struct KeyFile {
     path: PathBuf,
@@ -33,7 +38,7 @@ impl KeyFile {
 
     /// The line for the configuration.
     pub(in crate::ctl) fn line(&self) -> String {
-        format!("apply_key {}\n", ApplyKey::new(&self.secret).public())
+        line_of(&self.secret)
     }
 
     pub(in crate::ctl) fn write(&self) -> Result<(), ControlError> {

@@ -1,6 +1,8 @@
 //! `hastmonctl setup`: writes a first configuration with a new secret and prints the commands to run on each host.
-//! Prompts if no hosts are given. Creates that file, which must not exist yet, and the key of `apply`.
+//! Prompts if no hosts are given. Creates that file, which must not exist yet, and the key of `apply`. `deploy` sets the
+//! hosts up instead.
 
+pub(super) mod deploy;
 pub(super) mod key;
 mod questions;
 
@@ -39,32 +41,47 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
         return Err(ControlError::Exists { path });
     }
     let here = common.node.clone().unwrap_or_else(host::host_name);
-    if wanted.nodes.is_empty() {
-        if !io::stdin().is_terminal() {
-            return Err(ControlError::NoHosts);
-        }
-        questions::ask(&here, &mut wanted, &mut io::stdin().lock(), &mut io::stdout())?;
-    }
+    complete(&here, &mut wanted)?;
     let key = key::KeyFile::beside(&path)?;
     let text = text_of(&wanted, &secret()?, &key.line());
-    // Validate as this host or, if it is not listed, as the first host.
-    let is_here = |member: &&HostSpec| member.name == here || here.split('.').next() == Some(&member.name);
-    let members = || wanted.nodes.iter().chain(&wanted.witnesses);
-    let node = members().find(is_here).or_else(|| members().next()).map_or("", |member| &member.name);
-    let node = NodeName::new(node).map_err(|_| LoadError::InvalidNodeName(node.to_string()))?;
-    let outcome = config::load(&text, &node);
-    if outcome.config.is_none() {
-        let messages = outcome.diagnostics.iter().map(|found| found.render("what would be written", &text) + "\n");
-        let report = messages.collect::<String>() + "Nothing was written.\n";
-        return Err(LoadError::Invalid { summary: report.clone(), report }.into());
-    }
+    let node = validate(&text, &wanted, &here)?;
     key.write()?;
     write(&path, &text)?;
     let common = CommonArgs { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
     let (_, checked) = crate::ctl::check::check(&ConfigSource::new(&common)?, None, false)?;
     let has_systemd = Path::new(SYSTEMD).exists();
-    let text = next_steps(&path, &wanted, members().find(is_here), has_systemd) + &checked.problem_lines();
+    let text = next_steps(&path, &wanted, own_host(&wanted, &here), has_systemd) + &checked.problem_lines();
     Ok((text, checked.has_errors()))
+}
+
+/// Asks the questions if no hosts are given.
+fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
+    if wanted.nodes.is_empty() {
+        if !io::stdin().is_terminal() {
+            return Err(ControlError::NoHosts);
+        }
+        questions::ask(here, wanted, &mut io::stdin().lock(), &mut io::stdout())?;
+    }
+    Ok(())
+}
+
+fn own_host<'a>(wanted: &'a SetupArgs, here: &str) -> Option<&'a HostSpec> {
+    let is_here = |member: &&HostSpec| member.name == here || here.split('.').next() == Some(&member.name);
+    wanted.nodes.iter().chain(&wanted.witnesses).find(is_here)
+}
+
+/// Validates a new file as this host or, if it is not listed, as the first host. Returns that host's name.
+fn validate(text: &str, wanted: &SetupArgs, here: &str) -> Result<NodeName, LoadError> {
+    let member = own_host(wanted, here).or(wanted.nodes.first()).or(wanted.witnesses.first());
+    let node = member.map_or("", |member| &member.name);
+    let node = NodeName::new(node).map_err(|_| LoadError::InvalidNodeName(node.to_string()))?;
+    let outcome = config::load(text, &node);
+    if outcome.config.is_none() {
+        let messages = outcome.diagnostics.iter().map(|found| found.render("what would be written", text) + "\n");
+        let report = messages.collect::<String>() + "Nothing was written.\n";
+        return Err(LoadError::Invalid { summary: report.clone(), report });
+    }
+    Ok(node)
 }
 
 /// The configuration, the same for all nodes.
@@ -77,12 +94,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
     );
     text.push_str(&cluster_lines(&wanted.nodes, &wanted.witnesses));
     text.push_str(key_line);
-    for (witness, instance) in wanted.witnesses.iter().zip(wanted.instance.iter().cycle()) {
-        let _ = writeln!(text, "on {} {{ witness_instance {} }}", config::word(&witness.name), config::word(instance));
-    }
-    if let Some(fence) = &wanted.fence {
-        let _ = writeln!(text, "fence   {}", config::word(fence));
-    }
+    text.extend(option_lines(wanted).map(|line| line + "\n"));
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
     if wanted.postgresql.is_none() {
         let _ =
@@ -105,14 +117,22 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
 
 /// The lines that define the cluster in a new file.
 pub(super) fn cluster_lines(nodes: &[HostSpec], witnesses: &[HostSpec]) -> String {
-    let mut text = String::new();
-    for (word, members) in [("node   ", nodes), ("witness", witnesses)] {
-        for HostSpec { name, address } in members {
-            let addresses: Vec<_> = address.split('+').map(config::word).collect();
-            let _ = writeln!(text, "{word} {} {}", config::word(name), addresses.join(" "));
-        }
-    }
+    let nodes = nodes.iter().map(|host| member_line(host, false));
+    let text: String = nodes.chain(witnesses.iter().map(|host| member_line(host, true))).collect();
     text + "remote_apply on      # hastmonctl apply on another node may replace this file\n"
+}
+
+fn member_line(HostSpec { name, address }: &HostSpec, is_witness: bool) -> String {
+    let addresses: Vec<_> = address.split('+').map(config::word).collect();
+    format!("{} {} {}\n", if is_witness { "witness" } else { "node   " }, config::word(name), addresses.join(" "))
+}
+
+/// The lines of `--instance` and `--fence`.
+fn option_lines(wanted: &SetupArgs) -> impl Iterator<Item = String> {
+    let instances = wanted.witnesses.iter().zip(wanted.instance.iter().cycle()).map(|(witness, instance)| {
+        format!("on {} {{ witness_instance {} }}", config::word(&witness.name), config::word(instance))
+    });
+    instances.chain(wanted.fence.iter().map(|fence| format!("fence   {}", config::word(fence))))
 }
 
 /// The part lines of the resource, in start order.
@@ -219,6 +239,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
         _ => format!("1. Define the service in `resource {}` at the end of the file.", wanted.resource),
     });
+    add("hastmonctl setup --deploy does the rest through ssh. To do it by hand instead:".to_string());
     add("2. Copy the file to the other hosts, as root:".to_string());
     let is_other = |member: &&HostSpec| here.is_none_or(|here| here.name != member.name);
     members.iter().copied().filter(is_other).for_each(|member| add(copy_command(&path.to_string(), member)));

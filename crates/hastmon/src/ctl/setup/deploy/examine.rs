@@ -1,0 +1,161 @@
+//! Collects the facts about this host for `setup --deploy`. Changes nothing.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use hastmon_core::config::{Address, Config, Host, Part, Program, Resource};
+use hastmon_core::types::Role;
+use hastmon_parts::Part as _;
+use hastmon_parts::postgresql::Postgresql;
+
+use super::protocol::{Daemon, Database, Facts};
+use super::ssh::INSTALLED;
+use crate::config_file::snapshot::Snapshot;
+use crate::config_file::{ConfigSource, LoadError};
+use crate::ctl::upgrade::service::SYSTEMD;
+use crate::ctl::{check, client, cluster};
+use crate::os::host::host_name;
+
+/// Leaves time for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `source` has this host's files, and `config` is loaded from `files`, which would replace them.
+pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) -> Result<Facts, String> {
+    let (node, here) = (source.node(), host_name());
+    if here != node && here.split('.').next() != Some(node) {
+        return Err(format!(
+            "that host is called {here}: use this name, or run there: hostnamectl set-hostname {node}"
+        ));
+    }
+    if !Path::new(SYSTEMD).exists() {
+        return Err("that host does not run systemd: set it up by hand, with setup but without --deploy".to_string());
+    }
+    if config.resources.is_empty() {
+        return Err("there is no service to run: add --unit, --postgresql, --process, --exec or --address".to_string());
+    }
+    let mut facts = Facts { is_installed: is_installed(), ..Facts::default() };
+    let control = compare(source, config, files, &mut facts)?;
+    let (_, checked) =
+        check::check(&source.as_if(files), Some(Path::new(&control)), false).map_err(|error| error.to_string())?;
+    (facts.errors, facts.remarks) = checked.errors_and_remarks();
+    for resource in &config.resources {
+        facts.replicates |= resource.replication.is_some();
+        if resource.role_on_start != Role::Witness {
+            parts(resource).iter().try_for_each(|part| examine_part(resource, part, &mut facts))?;
+        }
+    }
+    if facts.daemon.is_none() {
+        let port = config.listen.port;
+        if TcpListener::bind(("0.0.0.0", port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+            facts.errors.push(format!("another program has port {port}: stop it, or write {node}=ADDRESS:PORT"));
+        }
+        let peers = config.resources.first().into_iter().flat_map(|resource| &resource.peer_names);
+        facts.errors.extend(peers.filter_map(|(address, name)| why_blocked(name, address, None)));
+    }
+    Ok(facts)
+}
+
+pub(super) fn is_installed() -> bool {
+    let own = std::env::current_exe().and_then(std::fs::read);
+    own.is_ok_and(|own| std::fs::read(INSTALLED).is_ok_and(|installed| own == installed))
+}
+
+/// Notes the host's present files and daemon. Returns the control socket.
+fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Facts) -> Result<String, String> {
+    let path = source.path().display();
+    let old = match source.files().and_then(|found| Ok((source.parse(&found)?.0, Snapshot::of(&found)))) {
+        Ok((old, old_files)) => {
+            facts.diff = Some(old_files.diff(files));
+            Some(old)
+        }
+        Err(LoadError::Missing { .. }) => None,
+        Err(error) => return Err(format!("{path} is not a file for this node: correct it, or move it away: {error}")),
+    };
+    let secrets = |config: &Config| config.resources.iter().find_map(|resource| resource.key.clone());
+    if old.as_ref().is_some_and(|old| !old.resources.is_empty() && secrets(old) != secrets(new)) {
+        return Err(format!("{path} has another secret. If its cluster no longer exists, move the file away"));
+    }
+    let config = old.as_ref().unwrap_or(new);
+    let control = Path::new(&config.control);
+    if let Some(about) = client::about(control) {
+        let old = old.as_ref().ok_or_else(|| format!("hastmon runs without {path}: restore the file, or stop it"))?;
+        let view =
+            cluster::fetch(control).map_err(|error| format!("hastmon runs, but may need an upgrade: {error}"))?;
+        let own = view.nodes.iter().find(|node| node.name == view.node);
+        facts.voters = Some(view.nodes.iter().map(|node| node.name.clone()).collect());
+        facts.daemon = Some(Daemon {
+            version: own.and_then(|node| node.version.clone()).unwrap_or_default(),
+            is_edited: about
+                .identity
+                .is_some_and(|(_, digest)| digest != Config { node: host_name(), ..old.clone() }.digest()),
+            up: view.nodes.iter().filter(|node| node.up).map(|node| node.name.clone()).collect(),
+            paused: view.resources.iter().filter(|it| it.paused.is_some()).map(|it| it.name.clone()).collect(),
+        });
+    } else if Path::new(&config.statedir).exists() {
+        facts.voters = old.as_ref().and_then(|old| Some(old.resources.first()?.nodes.clone()));
+    }
+    Ok(config.control.clone())
+}
+
+pub(super) fn parts(resource: &Resource) -> &[Part] {
+    if let Program::Parts(parts) = &resource.exec { parts } else { &[] }
+}
+
+fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(), String> {
+    match part {
+        Part::Postgresql { directory, options } => {
+            let found = Postgresql::new(directory, options).contents()?;
+            facts.errors.extend(found.port.into_iter().flat_map(|port| blocked_data_nodes(resource, port)));
+            facts.databases.push(Database {
+                resource: resource.name.clone(),
+                directory: directory.clone(),
+                id: found.database,
+                use_sign: found.use_sign,
+                major: found.major,
+            });
+        }
+        _ if facts.daemon.is_some() => {}
+        Part::Address { address, prefix, interface, .. } => {
+            facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
+        }
+        Part::Unit(name) => {
+            let state = |verb| Command::new("systemctl").args([verb, "--", name]).output().map(|ran| ran.stdout);
+            if state("is-active").is_ok_and(|state| state == b"active\n") {
+                facts.active.push(name.clone());
+            }
+            if state("is-enabled").is_ok_and(|state| state == b"enabled\n") {
+                facts.enabled.push(name.clone());
+                // The plan disables the unit, and `check` runs again after that.
+                let fault = hastmon_parts::unit::new(name.clone(), resource.name.clone(), vec![name.clone()]).check();
+                facts.errors.retain(|error| !fault.as_ref().is_err_and(|why| error.ends_with(why)));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The other data nodes to which a firewall blocks this port of a part.
+fn blocked_data_nodes(resource: &Resource, port: u16) -> impl Iterator<Item = String> {
+    let peers = resource.peer_names.iter().filter(|(address, _)| resource.remotes.contains(address));
+    peers.filter_map(move |(address, name)| why_blocked(name, address, Some(port)))
+}
+
+/// Why no path leads to a port of a peer. A refused connection counts as a path, because nothing listens there yet.
+fn why_blocked(name: &str, address: &Address, port: Option<u16>) -> Option<String> {
+    let connect = |path: &Address| {
+        let port = port.unwrap_or(path.port);
+        let target = match &path.host {
+            Host::Ip(ip) => SocketAddr::new(*ip, port),
+            Host::Name(host) => (host.as_str(), port).to_socket_addrs()?.next().ok_or(ErrorKind::NotFound)?,
+        };
+        TcpStream::connect_timeout(&target, CONNECT_TIMEOUT)
+    };
+    let errors = address.paths().map(|path| connect(path).err().filter(|it| it.kind() != ErrorKind::ConnectionRefused));
+    let error = errors.collect::<Option<Vec<_>>>()?.into_iter().next()?;
+    let port = port.unwrap_or(address.port);
+    Some(format!("cannot reach TCP port {port} of {name} ({error}): check its address {address} and the firewall"))
+}

@@ -1,0 +1,187 @@
+//! Decides from the facts of all hosts what `setup --deploy` does, and in which order. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::members::Member;
+use super::protocol::{Database, Facts, VERSION};
+
+/// A member with its facts. The data nodes come first, in order of preference.
+pub(super) struct Host {
+    pub(super) member: Member,
+    pub(super) facts: Facts,
+}
+
+impl Host {
+    pub(super) fn name(&self) -> &str {
+        &self.member.host.name
+    }
+
+    const fn runs(&self) -> bool {
+        self.facts.daemon.is_some()
+    }
+
+    /// Whether its daemon uses another configuration than the new one.
+    fn is_outdated(&self) -> bool {
+        self.facts.daemon.as_ref().is_some_and(|daemon| daemon.is_edited || self.facts.diff.as_deref() != Some(""))
+    }
+}
+
+/// The changes, each by the name of its host.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// The hosts without a daemon, in the order in which they start.
+    pub(super) start: Vec<String>,
+    /// The directories of unused databases.
+    pub(super) set_aside: BTreeMap<String, Vec<String>>,
+    /// The databases that the other nodes copy: the host and the directory.
+    pub(super) keep: Vec<(String, String)>,
+    /// The host that runs `apply`, after the new nodes have started.
+    pub(super) apply_on: Option<String>,
+    pub(super) removed: BTreeSet<String>,
+}
+
+/// The plan, or all reasons against one.
+pub(super) fn plan(hosts: &[Host]) -> Result<Plan, Vec<String>> {
+    let is_serving = hosts.iter().any(|host| host.runs() && !host.member.is_witness);
+    let mut faults: Vec<String> = hosts.iter().flat_map(|host| faults_of(host, hosts, is_serving)).collect();
+    let mut plan = Plan::default();
+    match removed(hosts) {
+        Ok(removed) => plan.removed = removed,
+        Err(why) => faults.push(why),
+    }
+    let resources: BTreeSet<&str> = databases(hosts).map(|(_, database)| database.resource.as_str()).collect();
+    faults.extend(resources.into_iter().filter_map(|name| choose_database(hosts, name, &mut plan).err()));
+    plan.start = start_order(hosts, &plan);
+    if hosts.iter().any(Host::is_outdated) {
+        // A new node that an earlier run has started is not yet accepted by the others, and is not outdated.
+        let data_nodes = hosts.iter().filter(|host| !host.member.is_witness && (host.runs() || !is_serving));
+        plan.apply_on = data_nodes.min_by_key(|host| !host.is_outdated()).map(|host| host.name().to_string());
+    }
+    if faults.is_empty() { Ok(plan) } else { Err(faults) }
+}
+
+fn faults_of(host: &Host, hosts: &[Host], is_serving: bool) -> Vec<String> {
+    let (name, facts) = (host.name(), &host.facts);
+    let daemons = || hosts.iter().filter_map(|other| other.facts.daemon.as_ref());
+    let mut faults = facts.errors.clone();
+    // A running cluster has its own addresses.
+    faults.extend(facts.taken.iter().filter(|_| !is_serving).map(|why| format!("{why}: choose an unused address")));
+    match &facts.daemon {
+        Some(daemon) if daemon.version != VERSION => {
+            faults.push(format!("hastmon {} runs there: upgrade it to {VERSION} first", daemon.version));
+        }
+        None if daemons().any(|daemon| daemon.up.iter().any(|node| node == name)) => {
+            faults.push(format!("the cluster is in contact with another host called {name}: switch that one off"));
+        }
+        // A new host does not know to which node its predecessor had pinned its vote.
+        None if facts.voters.is_none() => {
+            let paused = daemons().flat_map(|daemon| &daemon.paused).next();
+            faults.extend(paused.map(|of| format!("no host can join during a pause. Next: hastmonctl resume {of}")));
+        }
+        _ => {}
+    }
+    faults.into_iter().map(|fault| format!("{name}: {fault}")).collect()
+}
+
+/// The nodes that leave. Fails if more than one node changes, because two new nodes can form a second quorum.
+fn removed(hosts: &[Host]) -> Result<BTreeSet<String>, String> {
+    let wanted: BTreeSet<&str> = hosts.iter().map(Host::name).collect();
+    let mut removed = BTreeSet::new();
+    for voters in hosts.iter().filter_map(|host| host.facts.voters.as_ref()) {
+        let voters: BTreeSet<&str> = voters.iter().map(String::as_str).collect();
+        let changed: Vec<&str> = voters.symmetric_difference(&wanted).copied().collect();
+        if changed.len() > 1 {
+            return Err(format!(
+                "{} would join or leave together: list all hosts of the cluster, and add or remove one in each run",
+                changed.join(" and ")
+            ));
+        }
+        removed.extend(voters.difference(&wanted).map(ToString::to_string));
+    }
+    Ok(removed)
+}
+
+fn databases(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Database)> {
+    hosts.iter().flat_map(|host| host.facts.databases.iter().map(move |database| (host, database)))
+}
+
+/// Keeps the one database that may be in use, or else the first. Every other one must be a copy of it, or unused.
+fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<(), String> {
+    let all = || databases(hosts).filter(|(_, database)| database.resource == resource);
+    let is_used = |(host, database): &(&Host, &Database)| host.runs() || database.use_sign.is_some();
+    let (keeper, kept) = all().filter(|(_, it)| it.id.is_some()).min_by_key(|it| !is_used(it)).ok_or_else(|| {
+        format!("{resource}: no node has a database in its data directory: correct the path, or create one")
+    })?;
+    let sign = |database: &Database| database.use_sign.clone().unwrap_or_else(|| "hastmon runs there".to_string());
+    for (host, database) in all() {
+        let (name, directory) = (host.name(), &database.directory);
+        if let Some((major, needed)) = database.major.zip(kept.major).filter(|(major, needed)| major < needed) {
+            return Err(format!("{name} has PostgreSQL {major}, but {} has {needed}: install that", keeper.name()));
+        }
+        if database.id.is_none() || database.id == kept.id {
+            continue;
+        }
+        if is_used(&(host, database)) {
+            return Err(format!(
+                "{0} and {name} have different databases in {directory}, and both may be in use ({0}: {1}; {name}: \
+                 {2}). Stop the unwanted server, and move its directory away",
+                keeper.name(),
+                sign(kept),
+                sign(database)
+            ));
+        }
+        plan.set_aside.entry(name.to_string()).or_default().push(directory.clone());
+    }
+    plan.keep.push((keeper.name().to_string(), kept.directory.clone()));
+    Ok(())
+}
+
+/// The first start of replicated data waits for all nodes, so the node with the data starts last, which keeps its
+/// outage short. Otherwise the preferred node starts first and gets its quorum from the witnesses, so that it wins.
+fn start_order(hosts: &[Host], plan: &Plan) -> Vec<String> {
+    let replicates = hosts.iter().any(|host| host.facts.replicates);
+    let first = plan.keep.first().map(|(name, _)| name.as_str()).or_else(|| hosts.first().map(Host::name));
+    let mut order: Vec<&Host> = hosts.iter().filter(|host| !host.runs()).collect();
+    order.sort_by_key(|host| (Some(host.name()) == first) == replicates);
+    order.sort_by_key(|host| !host.member.is_witness && (replicates || Some(host.name()) != first));
+    order.into_iter().map(|host| host.name().to_string()).collect()
+}
+
+impl Plan {
+    /// The plan for the user, with one line for each change.
+    pub(super) fn text(&self, hosts: &[Host]) -> String {
+        let mut lines = Vec::new();
+        for host in hosts.iter().filter(|host| !host.runs()) {
+            let (name, facts, mut steps) = (host.name(), &host.facts, Vec::new());
+            let aside = self.set_aside.get(name);
+            steps.extend((!facts.is_installed).then(|| format!("install hastmon {VERSION}")));
+            steps.extend(match facts.diff.as_deref() {
+                None => Some("write the configuration".to_string()),
+                Some("") => None,
+                Some(diff) => Some(format!("change the configuration:\n{}", diff.trim_end())),
+            });
+            steps.extend(facts.enabled.iter().map(|unit| format!("disable {unit} in systemd")));
+            steps.extend(facts.active.iter().map(|unit| format!("STOP {unit}, which hastmon then runs on one node")));
+            let kept = self.keep.iter().filter(|(keeper, _)| keeper == name);
+            steps.extend(kept.map(|(_, directory)| format!("keep the database in {directory}")));
+            steps.extend(aside.into_iter().flatten().map(|directory| {
+                format!("SET ASIDE the unused database in {directory}: stop it, and add .unused to its name")
+            }));
+            // The remarks would describe the database that is set aside.
+            steps.extend(facts.remarks.iter().filter(|_| aside.is_none()).cloned());
+            lines.extend(steps.into_iter().map(|step| format!("{name}: {step}")));
+        }
+        lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
+        if let Some(name) = &self.apply_on {
+            let diff =
+                hosts.iter().filter(|host| host.runs()).flat_map(|host| &host.facts.diff).max_by_key(|it| it.len());
+            let diff = diff.map_or("", String::as_str);
+            lines.push(format!("{name}: apply the configuration to all nodes\n{diff}").trim_end().to_string());
+        }
+        lines.extend(self.removed.iter().map(|name| format!("REMOVE {name}: stop hastmon there afterwards")));
+        lines.into_iter().map(|line| format!("  {}\n", line.replace('\n', "\n      "))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;
