@@ -12,7 +12,7 @@ export HASTMON_HOSTS=${HASTMON_HOSTS:-/tmp/hastmon-hosts}
 hosts=tests/hosts
 nodes='a b w'
 backups=/var/lib/pgbackrest
-declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3)
+declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3 [c]=192.0.2.4)
 looks='^(curl|pg_lsclusters|journalctl|hastmonctl (cluster|status|explain|check|history)) '
 reading_time=1.2 # seconds: longer than a heartbeat, so that all nodes know of the last change
 
@@ -49,7 +49,7 @@ download() {
     touch "$debs/made"
 }
 
-# Sets up the page's prerequisites: the service on a and b, the package in /root, and root's SSH access from a to the other hosts.
+# Sets up the page's prerequisites: the service on a and b, and the package in /root.
 prepare() { # NODE
     local root=$HASTMON_HOSTS/$1/root
     plug_in "$1"
@@ -65,12 +65,14 @@ share_backups() {
     mount --bind "$HASTMON_HOSTS"/{a,b}/root$backups
     $hosts boot b
 }
-let_a_copy() {
-    on a ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
-    for node in b w; do
-        on "$node" sh -c 'mkdir -p -m 700 /root/.ssh && cat >/root/.ssh/authorized_keys' <"$HASTMON_HOSTS/a/root/root/.ssh/id_ed25519.pub"
+# Gives root on one host SSH access to root on all of them.
+let_in() { # NODE
+    local node key=$HASTMON_HOSTS/$1/root/root/.ssh/id_ed25519
+    [ -e "$key" ] || on "$1" ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+    for node in $nodes; do
+        on "$node" sh -c 'mkdir -p -m 700 /root/.ssh && cat >>/root/.ssh/authorized_keys' <"$key.pub"
         echo "${address[$node]} $(cat "$HASTMON_HOSTS/$node/root/etc/ssh/ssh_host_ed25519_key.pub")"
-    done >"$HASTMON_HOSTS/a/root/etc/ssh/ssh_known_hosts"
+    done >"$HASTMON_HOSTS/$1/root/etc/ssh/ssh_known_hosts"
 }
 
 # Runs a command on a terminal, and prints the text that remains visible.
@@ -165,5 +167,5 @@ set_up_hosts() {
         preparing[$node]=$!
     done
     for node in $nodes; do wait "${preparing[$node]}" || { tail "$HASTMON_HOSTS/$node/log" && exit 1; }; done
-    let_a_copy
+    let_in a
 }

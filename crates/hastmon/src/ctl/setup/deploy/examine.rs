@@ -123,7 +123,8 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
         }
         Part::Unit(name) => {
             let state = |verb| Command::new("systemctl").args([verb, "--", name]).output().map(|ran| ran.stdout);
-            if state("is-active").is_ok_and(|state| state == b"active\n") {
+            // Where hastmon has run before, the unit may belong to a paused resource.
+            if facts.voters.is_none() && state("is-active").is_ok_and(|state| state == b"active\n") {
                 facts.active.push(name.clone());
             }
             if state("is-enabled").is_ok_and(|state| state == b"enabled\n") {

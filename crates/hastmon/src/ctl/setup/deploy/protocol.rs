@@ -67,7 +67,7 @@ pub(super) struct Facts {
     pub(super) taken: Vec<String>,
     /// The resources' units that systemd starts at boot.
     pub(super) enabled: Vec<String>,
-    /// The resources' units that run.
+    /// The resources' units that run outside hastmon.
     pub(super) active: Vec<String>,
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,

@@ -16,7 +16,7 @@ use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
 use super::ssh::INSTALLED;
 use crate::cli::CommonArgs;
 use crate::cluster::apply_key::ApplyKey;
-use crate::cluster::view::{ClusterView, Health, ResourceView};
+use crate::cluster::view::{ClusterView, Health, ResourceView, Severity};
 use crate::config_file::install::{self, Installation};
 use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, LoadError, secret_file};
@@ -25,6 +25,9 @@ use crate::ctl::{check, cluster, forward};
 use crate::os::{clock, sysexits};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The nodes learn of a change within a few heartbeats, and disagree until then. A warning that outlasts this time
+/// beside ready standbys concerns something else.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// The time between two progress lines, which an ordinary start does not reach.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -172,9 +175,12 @@ fn is_ready(view: &ClusterView) -> bool {
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
     let control = PathBuf::from(source.read().map_err(describe)?.0.control);
     let (began, mut progress) = (clock::now(), PROGRESS_INTERVAL);
+    let mut ready_since = None;
     let view = loop {
         let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
-        if view.as_ref().is_ok_and(is_ready) || waited >= limit {
+        ready_since = view.as_ref().is_ok_and(is_ready).then(|| ready_since.unwrap_or(waited));
+        let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
+        if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME) || waited >= limit {
             break view.map_err(|error| error.to_string())?;
         }
         if waited >= progress {
