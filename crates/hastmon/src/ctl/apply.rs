@@ -91,7 +91,8 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let _lock = lock(&control)?;
     let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
     let apply = if options.at_once { apply } else { apply.with_trial(trial) };
-    if let Err(why) = commit::run(apply, &nodes, &plan.order, &files) {
+    let changes_nodes = reports.values().any(|report| report.preview.nodes.len() != nodes.names().len());
+    if let Err(why) = commit::run(apply, &nodes, &plan.order, &files, changes_nodes) {
         log_sink::report(&format!("{why}{}", saved_edits(&control, &files).unwrap_or_default()));
         return Ok(sysexits::REFUSED);
     }

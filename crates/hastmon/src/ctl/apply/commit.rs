@@ -27,8 +27,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Applies only if the node is lost. Its daemon enforces the time limits of `stop`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// A node refuses a new node list while the nodes before it reconnect, because it cannot see their lists. That takes a
+/// heartbeat or two, so its reload is repeated this often, after this pause.
+const NODE_LIST_RETRIES: u32 = 5;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Puts `files` into effect on the nodes `reached`.
-pub(super) fn run(apply: Apply, nodes: &Nodes<'_>, reached: &[&str], files: &Snapshot) -> Result<(), Failure> {
+pub(super) fn run(
+    apply: Apply,
+    nodes: &Nodes<'_>,
+    reached: &[&str],
+    files: &Snapshot,
+    changes_nodes: bool,
+) -> Result<(), Failure> {
+    let retries = if changes_nodes { NODE_LIST_RETRIES } else { 0 };
     std::thread::scope(|scope| {
         // Each has a thread, so that a silent node delays no other. The threads end with their senders.
         let mut running = Vec::new();
@@ -44,7 +56,7 @@ pub(super) fn run(apply: Apply, nodes: &Nodes<'_>, reached: &[&str], files: &Sna
             std::thread::Builder::new().spawn_scoped(scope, renew).map_err(failure)?;
         }
         procedure::run(apply, |round| {
-            let replies = at_once(round, |(node, ask)| send(nodes, node, ask, files));
+            let replies = at_once(round, |(node, ask)| send(nodes, node, ask, files, retries));
             replies.into_iter().map(|reply| reply.map_err(failure)).collect()
         })
     })
@@ -81,13 +93,25 @@ fn order(nodes: &Nodes<'_>, node: &str, order: &Order, files: &Snapshot) -> Resu
     }
 }
 
-fn send(nodes: &Nodes<'_>, node: &str, ask: &Ask, files: &Snapshot) -> Result<Answer, CallError> {
+/// Repeats a reload that the state of the cluster prevents. Faulty files stay faulty.
+fn retry(retries: u32, mut reload: impl FnMut() -> Result<ReloadReply, CallError>) -> Result<ReloadReply, CallError> {
+    for _ in 0..retries {
+        match reload()? {
+            ReloadReply::Refused(_) => crate::ctl::sleep(RETRY_INTERVAL),
+            reply => return Ok(reply),
+        }
+    }
+    reload()
+}
+
+fn send(nodes: &Nodes<'_>, node: &str, ask: &Ask, files: &Snapshot, retries: u32) -> Result<Answer, CallError> {
     let request = |request: Request, timeout| nodes.send(node, &request.encode(Via::ControlSocket), timeout);
     let unreadable = |error| CallError::Lost(format!("node {node}: {error}"));
     let operate = |operation| {
         let entries = PauseReply::decode(&checked(request(operation, STOP_TIMEOUT)?)?).map_err(unreadable)?.entries;
         entries.into_iter().find_map(Result::err).map_or(Ok(Answer::Done), |why| Err(refusal(node, &why)))
     };
+    let reload = || ReloadReply::decode(&request(Request::Reload, TIMEOUT)?).map_err(unreadable);
     match ask {
         Ask::Step(step) => nodes.step(node, *step, (*step == Step::Write).then_some(files)).map(|_| Answer::Done),
         Ask::Stop(names) => {
@@ -114,9 +138,24 @@ fn send(nodes: &Nodes<'_>, node: &str, ask: &Ask, files: &Snapshot) -> Result<An
                 SwitchoverReply { outcome: Err(why), .. } => Err(refusal(node, &format!("{name}: {why}"))),
             }
         }
-        Ask::Reload => match ReloadReply::decode(&request(Request::Reload, TIMEOUT)?).map_err(unreadable)? {
+        Ask::Reload => match retry(retries, reload)? {
             ReloadReply::Done(changes) => Ok(Answer::Reloaded(printable::line(&changes))),
             ReloadReply::Refused(why) | ReloadReply::Faulty(why) => Err(refusal(node, &why)),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_reload_is_repeated_within_the_limit() {
+        let (refused, done) = (ReloadReply::Refused("wait".into()), ReloadReply::Done("1 changed".into()));
+        let faulty = ReloadReply::Faulty("line 1".into());
+        for (retries, first, last) in [(1, &refused, &done), (0, &refused, &refused), (1, &faulty, &faulty)] {
+            let mut replies = [first, &done].into_iter().cloned();
+            assert_eq!(retry(retries, || Ok(replies.next().unwrap())).ok().as_ref(), Some(last));
+        }
     }
 }

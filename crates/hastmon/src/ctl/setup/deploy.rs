@@ -66,8 +66,13 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         return Ok(code);
     }
     let wait = wanted.deploy.wait.unwrap_or(DEFAULT_WAIT);
-    let outcome = carry_out(&plan, &hosts, &mut logins, &shared, wait)
-        .map_err(|why| ControlError::Refused(format!("{why}\nCorrect this, and run the same command again.")))?;
+    let outcome = match carry_out(&plan, &hosts, &mut logins, &shared, wait) {
+        Ok(outcome) => outcome,
+        Err(why) => {
+            log_sink::report(&format!("{why}\nCorrect this, and run the same command again."));
+            return Ok(sysexits::REFUSED);
+        }
+    };
     print(&format!("\n{}", printable::text(&outcome.text)))?;
     if outcome.is_ready {
         return done("\nA failover would work now. To test it: hastmonctl drill RESOURCE\n");
