@@ -117,7 +117,10 @@ pub(crate) fn check(
     // Prefer the state directory that a running daemon reports: it may have been started with a different one.
     let about = client::about(control.unwrap_or(Path::new(&config.control)));
     let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
-    files::check_statedir(Path::new(statedir), &mut checked.found);
+    // A witness instance keeps its state beside its file, which `setup --deploy` checks before it writes it.
+    if config.witness_instance.is_none() || source.path().exists() {
+        files::check_statedir(Path::new(statedir), &mut checked.found);
+    }
     checked.check_in_effect(&config, about.and_then(|about| about.identity));
     let mut names = ResolvedNames::default();
     let nodes = checked.nodes(source, &config, &mut names);
