@@ -84,6 +84,12 @@ pub struct SetupArgs {
     /// PostgreSQL data directory to replicate
     #[arg(long, value_name = "DIR")]
     pub postgresql: Option<String>,
+    /// Block device or DRBD resource to replicate
+    #[arg(long, value_name = "DEVICE", conflicts_with = "postgresql")]
+    pub drbd: Option<String>,
+    /// Where to mount /dev/drbd0
+    #[arg(long, value_name = "DIR", requires = "drbd")]
+    pub mount: Option<String>,
     /// systemd unit to run
     #[arg(long, value_name = "NAME")]
     pub unit: Option<String>,

@@ -1,5 +1,6 @@
 //! The primary's side of replication: begins and ends the lead, and takes changes of the in-sync set to the voters.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -56,7 +57,7 @@ pub(in crate::resource) enum LeadStep {
     /// This node's voter must adopt this set: a proposal, or the present version with a higher floor.
     Learn(InSyncSet),
     /// The writable server has died, hangs or cannot write.
-    CopyFailed(Report),
+    CopyFailed(Box<Report>),
 }
 
 impl Replicas {
@@ -91,7 +92,7 @@ impl Replicas {
         if self.has_failed_disk() && self.lead.as_ref()?.was_writable {
             if self.has_standby_with_sound_disk(facts) && !facts.is_paused && !facts.runs_by_force {
                 self.lead = None;
-                return self.report().cloned().map(LeadStep::CopyFailed);
+                return self.report().map(|report| LeadStep::CopyFailed(report.clone().into()));
             }
             // A restart would not help, and the server continues when its disk does.
             self.report().filter(|report| report.disk != Some(DiskFault::Hung))?;
@@ -104,7 +105,7 @@ impl Replicas {
             if was_writable || !is_promoting {
                 self.lead = None;
             }
-            return was_writable.then_some(LeadStep::CopyFailed(report));
+            return was_writable.then_some(LeadStep::CopyFailed(report.into()));
         }
         lead.was_writable |= report.state == CopyState::Writable;
         self.is_restarting &= !lead.was_writable;
@@ -122,7 +123,7 @@ impl Replicas {
     fn begin_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {
         let report = self.report()?;
         if report.state == CopyState::Failed && facts.state() == Some(State::Run) {
-            return Some(LeadStep::CopyFailed(report.clone()));
+            return Some(LeadStep::CopyFailed(report.clone().into()));
         }
         let is_resumed = report.state == CopyState::Writable;
         self.check_copy(facts).ok().filter(|()| is_resumed || !facts.is_paused)?;

@@ -78,7 +78,7 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         return done("\nA failover would work now. To test it: hastmonctl drill RESOURCE\n");
     }
     log::error!(
-        "hastmon runs on all hosts, but a failover would not work yet. To wait longer, run this command again."
+        "hastmon runs on all hosts, but a failover would not work yet. Follow the advice above, or run this command again to wait longer."
     );
     Ok(sysexits::TEMPFAIL)
 }

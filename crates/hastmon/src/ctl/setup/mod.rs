@@ -146,6 +146,11 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         .iter()
         .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
+    if let Some(disk) = &wanted.drbd {
+        // Clients must not reach a file server before it has its exports.
+        let filesystem = wanted.mount.iter().map(line("filesystem /dev/drbd0"));
+        return [line("drbd")(disk)].into_iter().chain(filesystem).chain(others).chain(addresses).collect();
+    }
     addresses.chain(wanted.postgresql.iter().map(line("postgresql"))).chain(others).collect()
 }
 
@@ -230,6 +235,12 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
+        _ if wanted.drbd.as_ref().is_some_and(|disk| disk.starts_with('/')) => {
+            format!(
+                "1. Install drbd-utils on both data nodes. Once all hosts run: hastmonctl replica init {}",
+                shell_quote(&wanted.resource)
+            )
+        }
         _ if wanted.postgresql.is_some() => {
             "1. Keep the database on one node. On the others, stop PostgreSQL and empty its data directory.".to_string()
         }
@@ -308,6 +319,17 @@ mod tests {
         let wanted = SetupArgs { postgresql: Some("/srv/my db".to_string()), ..wanted(None) };
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         assert_eq!(outcome.config.unwrap().resources.remove(0).exec.to_string(), "postgresql \"/srv/my db\"");
+    }
+
+    #[test]
+    fn replicated_disk_comes_first_and_the_address_last() {
+        let [drbd, mount, unit] = ["/dev/vdb", "/srv/my files", "nfs-server"].map(|word| Some(word.to_string()));
+        let wanted = SetupArgs { drbd, mount, unit, addresses: vec!["192.0.2.12/24".to_string()], ..wanted(None) };
+        let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
+        assert_eq!(
+            outcome.config.unwrap().resources.remove(0).exec.to_string(),
+            "drbd /dev/vdb; filesystem /dev/drbd0 \"/srv/my files\"; unit nfs-server; address 192.0.2.12/24"
+        );
     }
 
     #[test]

@@ -320,7 +320,7 @@ fn workers(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
     text.family(
         "hastmon_complaints_threshold",
         MetricType::Gauge,
-        "A secondary takes over when it has more complaints than this.",
+        "With --legacy-peers, a secondary takes over when it has more complaints than this.",
     );
     each(text, daemon, |supervisor| f64::from(supervisor.settings().complaint_count));
     text.family(

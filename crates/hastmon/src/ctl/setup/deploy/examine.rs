@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config, Host, Part, Program, Resource};
+use hastmon_core::config::{Address, Config, DrbdLine, Host, Part, Program, Resource};
 use hastmon_core::types::Role;
 use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::Postgresql;
@@ -34,7 +34,9 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         return Err("that host does not run systemd: set it up by hand, with setup but without --deploy".to_string());
     }
     if config.resources.is_empty() {
-        return Err("there is no service to run: add --unit, --postgresql, --process, --exec or --address".to_string());
+        return Err(
+            "there is no service to run: add --unit, --postgresql, --drbd, --process, --exec or --address".to_string()
+        );
     }
     let mut facts = Facts { is_installed: is_installed(), ..Facts::default() };
     let control = compare(source, config, files, &mut facts)?;
@@ -118,6 +120,11 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             });
         }
         _ if facts.daemon.is_some() => {}
+        Part::Drbd { .. } => {
+            if let Some(DrbdLine::Device { port, .. }) = part.drbd() {
+                facts.errors.extend(blocked_data_nodes(resource, port));
+            }
+        }
         Part::Address { address, prefix, interface, .. } => {
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }

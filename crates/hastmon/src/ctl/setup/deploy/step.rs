@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
+use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::files::{Replace, replace_file};
 use hastmon_parts::postgresql::Postgresql;
 use serde_json::{Value, json};
@@ -172,6 +173,13 @@ fn is_ready(view: &ClusterView) -> bool {
         && view.resources.iter().all(is_covered)
 }
 
+/// Whether a copy of the data waits for a command, as a new DRBD device does. Waiting longer is useless then.
+fn needs_operator(control: &Path) -> bool {
+    let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
+    let mut replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
+    replicated.any(|replication| replication.copies.iter().any(|copy| copy.needs_operator))
+}
+
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
     let control = PathBuf::from(source.read().map_err(describe)?.0.control);
     let (began, mut progress) = (clock::now(), PROGRESS_INTERVAL);
@@ -180,7 +188,10 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
         ready_since = view.as_ref().is_ok_and(is_ready).then(|| ready_since.unwrap_or(waited));
         let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
-        if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME) || waited >= limit {
+        if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
+            || waited >= limit
+            || (waited >= SETTLE_TIME && needs_operator(&control))
+        {
             break view.map_err(|error| error.to_string())?;
         }
         if waited >= progress {
