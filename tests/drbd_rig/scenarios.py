@@ -63,6 +63,7 @@ def scenario(function):
 
 def configuration(storage=WITH_DRBD):
     return f"""secret "Zk3mXq8Tn2vYw5Rb7Jc1Lf9H"
+remote_apply on
 node a 192.0.2.1
 node b 192.0.2.2
 witness w 192.0.2.3
@@ -191,6 +192,70 @@ def drain():
     wait_for_writes(standby)
     primary.do(f"hastmonctl undrain {primary}")
     settle()
+
+
+@scenario
+def commands():
+    primary, standby = pair()
+    for command in "restart files", "stop files", "start files", "drill --yes files":
+        say(primary.do(f"hastmonctl {command}"))
+    primary, standby = settle()
+    for action in "restart", "rebuild --yes":
+        say(standby.do(f"hastmonctl replica {action} files"))
+        settle()
+    require(re.search(r"will sync 9\d{4} KB", standby.do("dmesg | grep 'will sync' | tail -n 1")), "the rebuild has not copied the whole disk")
+
+    say("during a pause, the primary still goes on without a lost standby")
+    primary.do("hastmonctl pause files")
+    cut_drbd_link()
+    wait_until_alone(primary)
+    heal_drbd_link()
+    primary.do("hastmonctl resume files")
+    switch_over()
+
+
+@scenario
+def apply():
+    primary, _ = pair()
+    edit = "sed -i '{}' /etc/hastmon/hastmon.conf && hastmonctl apply --yes {}"
+    say(primary.do(edit.format("s/ ext4/ ext4 noatime/", "")))
+    primary, _ = settle()
+    require("noatime" in primary.do("grep drbd0 /proc/mounts"), "the change has no effect")
+
+    say("a wrong device is never written to, and the change is undone")
+    code, output = primary.run(edit.format(f"s,{DISK},/dev/vdc,", "--wait 20s"))
+    require(code != 0, f"apply has accepted a wrong device:\n{output}")
+    say(output)
+    primary, _ = settle()
+    say(primary.do(edit.format(f"s,drbd /.*,drbd {DISK} port=7799,", "--at-once")))
+    wait_for("DRBD uses the new port", lambda: all(":7799" in node.run("drbdsetup show all")[1] for node in (a, b)))
+    settle()
+    # The other scenarios cut the default port.
+    shared.clear()
+
+
+@scenario
+def replaced_disk_with_external_metadata():
+    def split(node):
+        node.do(f"dmsetup create files --table '0 131072 linear {DISK} 0' && dmsetup create meta --table '0 8192 linear {DISK} 131072' && dmsetup mknodes")
+
+    fresh()
+    for node in a, b:
+        split(node)
+    start(WITH_DRBD.replace(DISK, "/dev/mapper/files meta=/dev/mapper/meta"))
+    wait_until_init_is_offered()
+    a.do(INIT)
+    primary, standby = settle()
+    wait_for("the standby has noted its data", lambda: standby.run("test -s /var/lib/hastmon/replica-files/drbd-data")[0] == 0)
+    standby.do("hastmonctl role init files")
+    wait_for("DRBD is down", lambda: "ds:" not in drbd(standby))
+    standby.do("dd if=/dev/zero of=/dev/mapper/files bs=1M count=64 oflag=direct && hastmonctl role secondary files")
+    wait_for_status(primary, "no longer holds the data")
+    standby.do("wipefs --all /dev/mapper/meta")
+    wait_for_status(primary, "it is not initialized")
+    say(primary.do(INIT))
+    switch_over()
+    shared.clear()
 
 
 @scenario
