@@ -251,7 +251,7 @@ def replaced_disk_with_external_metadata():
     wait_for("DRBD is down", lambda: "ds:" not in drbd(standby))
     standby.do("dd if=/dev/zero of=/dev/mapper/files bs=1M count=64 oflag=direct && hastmonctl role secondary files")
     wait_for_status(primary, "no longer holds the data")
-    standby.do("wipefs --all /dev/mapper/meta")
+    standby.do("drbdadm wipe-md --force minor-0")
     wait_for_status(primary, "it is not initialized")
     say(primary.do(INIT))
     switch_over()

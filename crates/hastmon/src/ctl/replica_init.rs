@@ -69,7 +69,7 @@ fn is_new(copy: &CopyDetail) -> bool {
     copy.needs_operator && matches!(copy.state, Some(CopyState::Empty | CopyState::Down))
 }
 
-/// The order for each node. The source comes last, so that the command can be repeated after a failure.
+/// The order for each node. The source comes first, because it may still refuse, and nothing is changed then.
 fn plan<'c>(copies: &'c [CopyDetail], filesystem: Option<&str>) -> Result<Vec<(&'c str, Initialization)>, String> {
     let is_known = |copy: &&CopyDetail| is_new(copy) || copy.state.is_some_and(CopyState::is_promotable);
     let new: Vec<&CopyDetail> = copies.iter().filter(|copy| is_new(copy)).collect();
@@ -98,6 +98,8 @@ fn plan<'c>(copies: &'c [CopyDetail], filesystem: Option<&str>) -> Result<Vec<(&
         }
     };
     let mut orders = Vec::new();
+    let format = filesystem.filter(|_| !has_data(&source)).map(|kind| Initialization::Format(kind.to_owned()));
+    orders.extend(is_new(source).then(|| (source.node.as_str(), format.unwrap_or(Initialization::Source))));
     for copy in new.iter().filter(|copy| copy.node != source.node) {
         if let Some(missing) =
             source.size.zip(copy.size).and_then(|(data, room)| data.checked_sub(room)).filter(|bytes| *bytes > 0)
@@ -107,8 +109,6 @@ fn plan<'c>(copies: &'c [CopyDetail], filesystem: Option<&str>) -> Result<Vec<(&
         }
         orders.push((copy.node.as_str(), Initialization::Replica));
     }
-    let format = filesystem.filter(|_| !has_data(&source)).map(|kind| Initialization::Format(kind.to_owned()));
-    orders.extend(is_new(source).then(|| (source.node.as_str(), format.unwrap_or(Initialization::Source))));
     Ok(orders)
 }
 
@@ -146,9 +146,9 @@ mod tests {
     #[test]
     fn device_with_data_is_the_source_and_otherwise_the_smaller_one() {
         for (a, b, kind, expected) in [
-            ((Empty, 9), (Empty, 8), Some("xfs"), vec![("a", Replica), ("b", Format("xfs".into()))]),
-            ((Empty, 9), (Empty, 9), None, vec![("b", Replica), ("a", Source)]),
-            ((Empty, 9), (Down, 9), Some("xfs"), vec![("a", Replica), ("b", Source)]),
+            ((Empty, 9), (Empty, 8), Some("xfs"), vec![("b", Format("xfs".into())), ("a", Replica)]),
+            ((Empty, 9), (Empty, 9), None, vec![("a", Source), ("b", Replica)]),
+            ((Empty, 9), (Down, 9), Some("xfs"), vec![("b", Source), ("a", Replica)]),
             ((Writable, 8), (Empty, 9), Some("xfs"), vec![("b", Replica)]),
         ] {
             assert_eq!(plan(&copies(a, b), kind), Ok(expected), "{a:?} {b:?}");

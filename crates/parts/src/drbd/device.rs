@@ -140,8 +140,8 @@ impl Definition {
         }
         Err(format!(
             "{} no longer holds the data that the metadata on {meta} describe. Check the path. If the device was \
-             replaced, run `wipefs --all {meta}`, and then `hastmonctl replica init`",
-            self.disk
+             replaced, run `drbdadm wipe-md minor-{}`, and then `hastmonctl replica init`",
+            self.disk, self.minor
         ))
     }
 
