@@ -4,8 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A rebuild needs an approval of the gate, and kept data has its own bound.
-const APPROVED: [&str; 2] = ["parts/src/kept.rs", "parts/src/postgresql/rebuild"];
+/// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
+/// that `mktemp` has just made for its package.
+const APPROVED: [&str; 3] =
+    ["parts/src/kept.rs", "parts/src/postgresql/rebuild", "hastmon/src/ctl/setup/deploy/ssh.rs"];
 
 fn deletes_recursively(code: &str) -> bool {
     let lines = code.lines().filter(|line| !["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark)));
