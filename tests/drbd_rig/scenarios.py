@@ -249,6 +249,8 @@ def replaced_disk_with_external_metadata():
     wait_for("the standby has noted its data", lambda: standby.run("test -s /var/lib/hastmon/replica-files/drbd-data")[0] == 0)
     standby.do("hastmonctl role init files")
     wait_for("DRBD is down", lambda: "ds:" not in drbd(standby))
+    say("in the role init, an operator can use the device")
+    standby.do("sleep 2 && drbdadm up hastmon0 && sleep 5 && grep ds: /proc/drbd && drbdadm down hastmon0")
     standby.do("dd if=/dev/zero of=/dev/mapper/files bs=1M count=64 oflag=direct && hastmonctl role secondary files")
     wait_for_status(primary, "no longer holds the data")
     standby.do("drbdadm wipe-md --force minor-0")

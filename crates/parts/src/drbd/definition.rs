@@ -103,7 +103,7 @@ impl DrbdLine {
     }
 
     /// The file that hastmon writes.
-    pub(super) fn own_file(&self) -> Option<PathBuf> {
+    fn own_file(&self) -> Option<PathBuf> {
         matches!(self, Self::Device { .. }).then(|| format!("/etc/drbd.d/{}.res", self.name()).into())
     }
 

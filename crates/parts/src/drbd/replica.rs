@@ -68,6 +68,8 @@ pub struct DrbdReplica {
     /// The last step, when it was taken, and its error.
     last: Option<(Step, Duration, Option<String>)>,
     job: Option<Job>,
+    /// The present [`Goal::Stop`] has been reached.
+    has_stopped: bool,
     /// The last report that rests on a complete observation.
     report: Report,
 }
@@ -92,6 +94,7 @@ impl DrbdReplica {
             progress: Unchanged::default(),
             last: None,
             job: None,
+            has_stopped: false,
             report: Report::default(),
         }
     }
@@ -116,13 +119,11 @@ impl DrbdReplica {
     }
 
     /// Returns the definition, and the room on its device or the fault of the configuration.
-    fn audit(&mut self, goal: &Goal, max_age: Duration) -> Result<(Definition, Result<u64, String>), String> {
+    fn audit(&mut self, max_age: Duration) -> Result<(Definition, Result<u64, String>), String> {
         let (line, setup, definition, lookup) = (&self.line, &self.setup, &mut self.definition, &mut self.lookup);
         let audit = self.audit.get(max_age, || {
             kernel::load_module()?;
-            if *goal != Goal::Stop {
-                line.write(setup, lookup)?;
-            }
+            line.write(setup, lookup)?;
             definition.insert(line.read()?).room()
         });
         match (self.definition.clone(), audit) {
@@ -170,7 +171,7 @@ impl DrbdReplica {
         let is_urgent =
             matches!(goal, Goal::Lead { .. }) && self.report.leader.as_ref().is_none_or(|led| led.followers.is_empty());
         let audit_age = if is_urgent { AUDIT_INTERVAL * 3 } else { AUDIT_INTERVAL };
-        let (definition, audit) = self.audit(goal, audit_age)?;
+        let (definition, audit) = self.audit(audit_age)?;
         let entry = self.entry(definition.minor)?;
         let state = entry.map(|entry| entry.state);
         if self.state.has_changed(&state) {
@@ -314,6 +315,9 @@ impl Replica for DrbdReplica {
         if let Some(report) = self.job_report() {
             return report;
         }
+        // In the role init, an operator may bring the device up by hand.
+        self.has_stopped &= *goal == Goal::Stop;
+        let goal = if self.has_stopped { &Goal::Observe } else { goal };
         let (definition, Decision { step, mut report, .. }) = match self.decide(goal) {
             Ok(decided) => decided,
             Err(_) if *goal == Goal::Stop && kernel::live(&self.notes.0).ok().flatten().is_none() => {
@@ -325,11 +329,7 @@ impl Replica for DrbdReplica {
             report.state = if report.state.is_promotable() { report.state } else { CopyState::Failed };
             report.detail = Some(why);
         }
-        if let Some(file) = self.line.own_file().filter(|_| *goal == Goal::Stop && report.state == CopyState::Down) {
-            // The next start writes the file again. One that stays is reported if another line then conflicts with it.
-            let _ = files::remove(&file);
-            self.audit.0 = None;
-        }
+        self.has_stopped |= *goal == Goal::Stop && report.state == CopyState::Down;
         self.report.clone_from(&report);
         report
     }
