@@ -253,7 +253,7 @@ def replaced_disk_with_external_metadata():
     standby.do("sleep 2 && drbdadm up hastmon0 && sleep 5 && grep ds: /proc/drbd && drbdadm down hastmon0")
     standby.do("dd if=/dev/zero of=/dev/mapper/files bs=1M count=64 oflag=direct && hastmonctl role secondary files")
     wait_for_status(primary, "no longer holds the data")
-    standby.do("drbdadm wipe-md --force minor-0")
+    standby.do("drbdadm -- --force wipe-md minor-0")
     wait_for_status(primary, "it is not initialized")
     say(primary.do(INIT))
     switch_over()

@@ -84,7 +84,7 @@ pub struct Evidence {
     /// A switchover waits until the writable copy reports that it needs no checkpoint.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub wants_checkpoint: bool,
-    /// For a primary: the copies whose nodes report that they are streaming. Not every store can name its followers.
+    /// For a primary without a log, which cannot name its followers: the copies that report that they are streaming.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streaming: Vec<CopyId>,
     /// The [`Report::size`](crate::Report::size) of the primary to be followed.

@@ -211,7 +211,9 @@ impl Replicas {
         let reports = self.peers.iter().filter_map(|(node, (_, status))| Some((node, status.report.as_ref()?)));
         let running = reports.filter(|(_, report)| report.state.is_promotable());
         let ports = running.filter_map(|(node, report)| Some((node.clone(), report.port?))).collect();
-        let nodes = facts.settings.data_nodes().filter(|_| matches!(goal, Goal::Lead { .. }));
+        // A store with a log learns the IDs of its followers from their connections.
+        let has_no_log = self.report().is_some_and(|own| !own.ancestry.generations.is_empty());
+        let nodes = facts.settings.data_nodes().filter(|_| has_no_log && matches!(goal, Goal::Lead { .. }));
         let streaming = nodes.filter_map(|node| Some(self.streaming_copy(facts, node, 0)?.copy)).collect();
         let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
         Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, initialization, ..of_primary }

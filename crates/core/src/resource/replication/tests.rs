@@ -333,6 +333,19 @@ fn unverified_member_takes_over_only_if_it_contains_the_other_copy() {
 }
 
 #[test]
+fn primary_without_a_log_learns_which_copy_is_streaming() {
+    let mut cluster = Cluster::running("witness", "drbd /dev/data");
+    for generations in [Vec::new(), [5].into()] {
+        let expected: Vec<CopyId> = generations.first().and(cluster.stores[B].copy).into_iter().collect();
+        cluster.stores[A].more.ancestry.generations = generations;
+        cluster.run(2000);
+        let mut actions = cluster.net.nodes[A].log.iter().rev();
+        let order = actions.find_map(|action| if let Action::SetCopyGoal(order) = action { Some(order) } else { None });
+        assert_eq!(order.unwrap().evidence.streaming, expected);
+    }
+}
+
+#[test]
 fn initialization_ends_with_the_result_of_the_helper() {
     use hastmon_replica::{Act, Ground, Initialization};
     for (approved, reply) in
