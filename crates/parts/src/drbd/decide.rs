@@ -163,7 +163,7 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
         position: ancestry.as_ref().map(|_| Position::default()),
         ancestry: ancestry.unwrap_or_default(),
         // DRBD calls a disk up to date until it is detached, so only one that was attached since can have failed unseen.
-        // That loses nothing if the copy was alone, because no other disk took its writes.
+        // Such a failure loses nothing if the copy was alone, because no other disk took its writes.
         is_unverified: state.disk == Disk::Consistent && !facts.is_released && record.writes != Writes::Alone,
         size: facts.size,
         ..Report::default()

@@ -1,4 +1,4 @@
-//! What this node remembers about its copy across reboots: the copy's ID, and whether it has writes of its own. DRBD's
+//! The record of this node's copy, which survives a reboot: the copy's ID, and whether it has writes of its own. DRBD's
 //! metadata have room for neither.
 
 use hastmon_replica::{CopyId, Origin};

@@ -167,7 +167,7 @@ impl DrbdReplica {
     }
 
     fn decide(&mut self, goal: &Goal) -> Result<(Definition, Decision), String> {
-        // Audits wait while clients may be waiting: for a promotion, or for a thaw.
+        // A primary without a follower audits less often, because clients may be waiting for a promotion or a thaw.
         let is_urgent =
             matches!(goal, Goal::Lead { .. }) && self.report.leader.as_ref().is_none_or(|led| led.followers.is_empty());
         let audit_age = if is_urgent { AUDIT_INTERVAL * 3 } else { AUDIT_INTERVAL };

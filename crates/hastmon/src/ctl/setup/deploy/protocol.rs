@@ -40,7 +40,7 @@ pub(super) struct Reply {
     pub(super) result: Result<serde_json::Value, String>,
 }
 
-/// What a data node has from an earlier set-up.
+/// The state that an earlier set-up has left on a data node.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub(super) files: Option<Files>,
