@@ -124,7 +124,7 @@ impl Driver {
         let mut seen = Observed { server, has_data: false, planned: None, facts: Facts::default() };
         let directory = match directory {
             Err(why) if decide(goal, &seen, evidence).0 == Step::Stop => {
-                return self.launcher.stop(&self.instance).and(Err(why));
+                return self.launcher.stop(&self.instance, postmaster.as_ref()).and(Err(why));
             }
             found => found?,
         };
@@ -205,18 +205,19 @@ impl Driver {
             (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
             (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(goal, data, postmaster),
             (Step::Start, Some(data), _) => self.start(data, evidence),
-            (Step::Rebuild(approval), ..) => self.rebuild(approval),
+            (Step::Rebuild(approval), ..) => self.rebuild(approval, postmaster),
             (Step::Stop, ..) => {
                 if *goal == Goal::Stop {
                     self.rebuilder.forget_failures();
                 }
-                let is_down = self.launcher.stop(&self.instance)? && postmaster.is_none();
+                let is_down = self.launcher.stop(&self.instance, postmaster)? && postmaster.is_none();
                 if is_down { self.act(Step::ReportDown, goal, evidence, None) } else { waiting("shutting down") }
             }
-            (Step::StopForeign, ..) => self.launcher.stop(&self.instance).and_then(|_| on_foreign(goal)),
-            (Step::Reject, ..) => {
-                self.launcher.stop(&self.instance).map(|_| Report { state: CopyState::Failed, ..Report::default() })
-            }
+            (Step::StopForeign, ..) => self.launcher.stop(&self.instance, postmaster).and_then(|_| on_foreign(goal)),
+            (Step::Reject, ..) => self
+                .launcher
+                .stop(&self.instance, postmaster)
+                .map(|_| Report { state: CopyState::Failed, ..Report::default() }),
             (Step::AwaitPlan, ..) => waiting(&self.rebuild_reason()),
             (Step::AwaitStart, ..) => waiting("starting"),
             (Step::AwaitShutdown, ..) => waiting("shutting down"),
@@ -251,10 +252,10 @@ impl Driver {
         problem.unwrap_or_else(|| "preparing a new clone".to_owned())
     }
 
-    fn rebuild(&mut self, approval: Approval) -> Result<Report, String> {
+    fn rebuild(&mut self, approval: Approval, postmaster: Option<&Postmaster>) -> Result<Report, String> {
         let mut report = report(CopyState::Preparing, self.rebuild_reason());
         self.running = None;
-        if self.launcher.stop(&self.instance)?
+        if self.launcher.stop(&self.instance, postmaster)?
             && let Some(Follower { primary, plan: Some(plan), .. }) = self.follower.take()
         {
             if let Some(data) = self.data {

@@ -85,7 +85,10 @@ impl Launcher {
     }
 
     /// Continues to stop a standby, or the remains of a server. Returns whether all its processes are gone.
-    pub(super) fn stop(&mut self, instance: &Instance) -> Result<bool, String> {
+    ///
+    /// `seen` is the postmaster that the decision was about. A server that an operator or `pg_upgrade` has started
+    /// since then is left alone.
+    pub(super) fn stop(&mut self, instance: &Instance, seen: Option<&Postmaster>) -> Result<bool, String> {
         self.attempts = 0;
         let since = *self.stopping_since.get_or_insert_with(now);
         let limit = if control::Control::read(instance).is_some_and(control::Control::is_clean) {
@@ -93,7 +96,8 @@ impl Launcher {
         } else {
             SHUTDOWN_TIMEOUT
         };
-        if let Some(postmaster) = Postmaster::find(instance).filter(|_| now() < since + limit) {
+        let is_meant = |found: &Postmaster| !found.is_foreign || seen.is_some_and(|seen| seen.pid == found.pid);
+        if let Some(postmaster) = Postmaster::find(instance).filter(|found| is_meant(found) && now() < since + limit) {
             postmaster.shut_down();
             return Ok(false);
         }
@@ -127,4 +131,30 @@ pub(super) fn kill_remains(instance: &Instance) -> Result<bool, String> {
         processes::signal(&processes::reading(&instance.server_input())?, Signal::KILL);
     }
     Ok(left.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn server_that_starts_after_the_decision_is_not_stopped() {
+        let root = tempfile::tempdir().unwrap();
+        let mut instance = Instance::new(root.path(), &[("user".into(), "nobody".into())]).unwrap();
+        instance.account.uid = rustix::process::geteuid().as_raw();
+        let seen = Postmaster::find(&instance);
+
+        let program = instance.data.join("postgres");
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        let mut command = Command::new(program);
+        command.args(["-c", "echo $$ >postmaster.pid; echo; read -r line; exit 0"]).current_dir(&instance.data);
+        let mut server = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        std::io::Read::read_exact(server.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+        assert!(Postmaster::find(&instance).is_some_and(|found| found.is_foreign));
+
+        assert_eq!(Launcher::default().stop(&instance, seen.as_ref()), Ok(false));
+        assert!(server.wait().unwrap().success());
+    }
 }
