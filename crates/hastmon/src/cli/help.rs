@@ -251,7 +251,8 @@ hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]";
 pub(super) const SETUP_USAGE: &str = "\
 hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
-               [--resource NAME] [--witness NAME=ADDR] [--fence PATH]
+               [--drbd DEVICE [--mount DIR]] [--resource NAME]
+               [--witness NAME=ADDR] [--fence PATH]
                [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\

@@ -235,11 +235,10 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
     add(match (&wanted.exec, &wanted.unit) {
-        _ if wanted.drbd.as_ref().is_some_and(|disk| disk.starts_with('/')) => {
-            format!(
-                "1. Install drbd-utils on both data nodes. Once all hosts run: hastmonctl replica init {}",
-                shell_quote(&wanted.resource)
-            )
+        _ if wanted.drbd.is_some() => {
+            let mkdir =
+                wanted.mount.as_ref().map(|directory| format!(", and run: mkdir -p {}", shell_quote(directory)));
+            format!("1. On both data nodes, install drbd-utils{}", mkdir.as_deref().unwrap_or("."))
         }
         _ if wanted.postgresql.is_some() => {
             "1. Keep the database on one node. On the others, stop PostgreSQL and empty its data directory.".to_string()
@@ -267,6 +266,9 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         add(format!("     install -D -m 600 hastmon.conf {}/{instance}/hastmon.conf", config::WITNESS_STATE_DIRECTORY));
         add(format!("     systemctl enable --now hastmon-witness@{instance}"));
         add("   Each cluster needs its own port there: see the `witness` line.".to_string());
+    }
+    if wanted.drbd.as_ref().is_some_and(|disk| disk.starts_with('/')) {
+        add(format!("Finally, when all hosts run: hastmonctl replica init {}", shell_quote(&wanted.resource)));
     }
     text
 }
@@ -330,6 +332,8 @@ mod tests {
             outcome.config.unwrap().resources.remove(0).exec.to_string(),
             "drbd /dev/vdb; filesystem /dev/drbd0 \"/srv/my files\"; unit nfs-server; address 192.0.2.12/24"
         );
+        let steps = next_steps(Path::new("/etc/hastmon/hastmon.conf"), &wanted, None, true);
+        assert!(steps.contains("mkdir -p '/srv/my files'\n") && steps.ends_with("replica init 'my web'\n"), "{steps}");
     }
 
     #[test]
