@@ -64,14 +64,7 @@ fn check_cut(lab: &Lab, nodes: &[&str], cut: &Cut) {
     lab.hosts().cut_all(cut.iter().copied());
     pause(HOLD);
     let keeps = reachable_votes(nodes, cut, &primary) >= quorum;
-    // A secondary needs a quorum, and a witness that reports the missing primary.
-    let could_take_over = |node: &&&str| {
-        let reaches_witness =
-            ["w", "v"].iter().any(|witness| nodes.contains(witness) && are_connected(cut, node, witness));
-        runs_resource(node) && reachable_votes(nodes, cut, node) >= quorum && reaches_witness
-    };
-    let may_move = nodes.iter().filter(could_take_over).count() > 0;
-    if keeps || may_move {
+    if nodes.iter().any(|node| runs_resource(node) && reachable_votes(nodes, cut, node) >= quorum) {
         wait_for(&format!("somebody runs it, {primary} did, lost: {cut:?}"), || !running(lab).is_empty());
     } else {
         wait_for(&format!("{primary} stops, lost: {cut:?}"), || running(lab).is_empty());
@@ -221,7 +214,7 @@ fn cuts_of_five_nodes_part_4() {
 }
 
 #[test]
-#[ignore = "an hour: cargo test -p hastmon --test system all_cuts_of_five -- --ignored"]
+#[ignore = "applies 1,023 cuts; belongs to the long tier"]
 fn all_cuts_of_five_nodes() {
     let cuts = all_cuts_of_five();
     std::thread::scope(|scope| {
