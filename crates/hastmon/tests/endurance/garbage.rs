@@ -77,7 +77,9 @@ impl Drop for GarbageSender {
 /// closes the connection is not an error.
 fn send(targets: &Targets, random: &mut Random) -> Option<HeldConnection> {
     let (ip, control) = random.pick(&targets.daemons);
-    let message = match random.below(6) {
+    let is_local = random.below(4) == 0;
+    // A flipped bit can turn the poll into a valid command, which the control socket must obey.
+    let message = match random.below(if is_local { 5 } else { 6 }) {
         0 => Vec::new(),
         1 => {
             let count = 1 + random.below(200);
@@ -96,7 +98,7 @@ fn send(targets: &Targets, random: &mut Random) -> Option<HeldConnection> {
             message
         }
     };
-    let held = if random.below(4) == 0 {
+    let held = if is_local {
         let mut stream = UnixStream::connect(control).ok()?;
         let _ = stream.write_all(&message);
         HeldConnection::Control(stream)
