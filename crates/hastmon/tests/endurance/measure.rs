@@ -33,7 +33,8 @@ impl Footprint {
             }
             let mut kinds = BTreeMap::new();
             for (_, target) in descriptors(*pid) {
-                let kind = target.split(':').next().unwrap_or_default().to_owned();
+                // The history continues in a file with the next number when one is full.
+                let kind = target.split(':').next().unwrap_or_default().trim_end_matches(char::is_numeric).to_owned();
                 *kinds.entry(kind).or_insert(0) += 1;
             }
             processes.push((name, kinds));
