@@ -18,6 +18,18 @@ fn await_answer(standby: &mut Node, primary: &mut Node, sql: &str, answer: &str)
     });
 }
 
+/// Follows until the logical mirror has reached the primary's present position.
+#[track_caller]
+fn await_mirror(standby: &mut Node, primary: &mut Node) {
+    let end = primary.sql("SELECT pg_current_wal_flush_lsn()");
+    await_answer(
+        standby,
+        primary,
+        &format!("SELECT max(confirmed_flush_lsn) >= '{end}' FROM pg_replication_slots"),
+        "t",
+    );
+}
+
 /// A primary, its standby, and a subscriber with the slot `feed`.
 fn subscribed(options: &str) -> [Node; 3] {
     let (mut a, mut b, mut c) = (Node::with_database("a"), Node::empty("b"), Node::with_database("c"));
@@ -51,11 +63,7 @@ fn consumers_miss_nothing_after_a_switchover_and_a_crash() {
     await_answer(&mut b, &mut a, SLOTS, "backup,feed,own");
     receive_wal(&c, &a);
     a.sql("INSERT INTO t VALUES (1)");
-    let read = format!(
-        "SELECT max(confirmed_flush_lsn) >= '{}' FROM pg_replication_slots",
-        a.sql("SELECT pg_current_wal_flush_lsn()")
-    );
-    await_answer(&mut b, &mut a, &read, "t");
+    await_mirror(&mut b, &mut a);
 
     // The subscriber stalls, and only the slots keep the WAL.
     let worker = c.sql("SELECT pid FROM pg_stat_subscription");
@@ -73,6 +81,9 @@ fn consumers_miss_nothing_after_a_switchover_and_a_crash() {
     until(&mut [&mut c, &mut b], |c| c.sql(ROWS) == "1,2,3,4,5,6,7");
     receive_wal(&c, &b);
     a.follow(&mut b, Rebuild::Forbidden);
+    // From PostgreSQL 16 on, the old slot is invalid if b has pruned the catalog meanwhile. It is then copied again.
+    await_mirror(&mut a, &mut b);
+    await_answer(&mut a, &mut b, SLOTS, "backup,feed,own");
 
     // The subscriber gets a row that no standby has.
     a.reach(Goal::Stop, CopyState::Down);
@@ -86,9 +97,9 @@ fn consumers_miss_nothing_after_a_switchover_and_a_crash() {
 
     // A rewound copy gets its mirrors again, and they end with their source.
     b.restart_helper();
-    await_answer(&mut b, &mut a, SLOTS, "backup,feed");
+    await_answer(&mut b, &mut a, SLOTS, "backup,feed,own");
     c.sql("DROP SUBSCRIPTION feed");
-    await_answer(&mut b, &mut a, SLOTS, "backup");
+    await_answer(&mut b, &mut a, SLOTS, "backup,own");
 }
 
 #[test]
