@@ -62,13 +62,18 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     alone!("downtime: primary's daemon killed and restarted", 0.0, restarted(&["a"]), None),
     alone!("downtime: all daemons killed and restarted", 0.0, restarted(&["a", "b", "w"]), None),
     alone!("self-restart: daemon killed, until it answers again", 0.1, daemon_comes_back(), None),
-    alone!("failover: daemon stopped", 0.1, daemon_ends(|lab| lab.signal("a", Signal::TERM)), None),
+    alone!(
+        "failover: daemon stopped",
+        0.1,
+        daemon_ends(|lab| lab.signal("a", Signal::TERM)),
+        Some((Peer::Keepalived, |_| vec![keepalived::daemon_ends(Signal::TERM)]))
+    ),
     alone!("failover: daemon and worker killed", 4.0, both_killed(), None),
     alone!(
         "failover: daemon killed and not restarted",
         4.0,
         daemon_ends(|lab| lab.kill("a")),
-        Some((Peer::Keepalived, |_| vec![keepalived::daemon_killed()]))
+        Some((Peer::Keepalived, |_| vec![keepalived::daemon_ends(Signal::KILL)]))
     ),
     alone!("switchover: without the time of stop", 0.1, switchover(), None),
     alone!(

@@ -123,12 +123,12 @@ pub(crate) fn host_dies(interval: &str) -> f64 {
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 
-/// The failover time after `kill -9` of the parent process only.
-pub(crate) fn daemon_killed() -> f64 {
+/// The failover time after a signal to the parent process only.
+pub(crate) fn daemon_ends(by: Signal) -> f64 {
     let lab = running(1, "1");
     lab.allow_overlap();
     let start = now_ns();
-    signal(processes(&lab, "a")[0], Signal::KILL);
+    signal(processes(&lab, "a")[0], by);
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 

@@ -56,6 +56,8 @@ fn cluster_settings() -> serde_json::Value {
         for (name, seconds) in [("ttl", 20), ("loop_wait", 1), ("retry_timeout", 3)] {
             settings[name] = json!(seconds);
         }
+        // A failover is faster than a restart of the crashed server.
+        settings["primary_start_timeout"] = json!(0);
         // Otherwise commits wait for a lost standby until its key in etcd expires.
         settings["postgresql"]["parameters"]["wal_sender_timeout"] = json!("3s");
     }

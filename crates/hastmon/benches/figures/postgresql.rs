@@ -81,7 +81,11 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         peer: Some((Peer::Patroni, |_| dirty_buffers(&PATRONI))),
     },
     Measurement {
-        figures: &[Figure { name: "PostgreSQL: standby lost during a forced checkpoint", unit: "s", goal: Some(5.0) }],
+        figures: &[Figure {
+            name: "PostgreSQL: forced checkpoint, and the standby is lost",
+            unit: "s",
+            goal: Some(5.0),
+        }],
         measure: |_| forced_checkpoint(&HASTMON),
         peer: Some((Peer::Patroni, |_| forced_checkpoint(&PATRONI))),
     },
