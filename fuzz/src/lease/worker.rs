@@ -130,7 +130,9 @@ impl LeaseWorkerHarness {
     }
 
     fn pass_time(&mut self) {
-        self.now = self.worker.next_deadline().unwrap_or(self.now).max(self.now);
+        // A saturated deadline is never reached, and no later one could follow it.
+        let due = self.worker.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
+        self.now = due.unwrap_or(self.now).max(self.now);
         self.handle(WorkerInput::Timer);
     }
 
