@@ -43,9 +43,10 @@ impl Supervisor {
             return true;
         }
         let state = self.state();
+        let runs_elsewhere = || self.inbound.runs_on_now(now, &self.settings).is_some();
         match self.role {
             Role::Init => true,
-            Role::Primary => state.is_some_and(|state| state != State::Stopped),
+            Role::Primary => state.is_some_and(|state| state != State::Stopped) || runs_elsewhere(),
             // With a thousand resources, the last ones start late and have heard no node until then.
             Role::Witness => {
                 state.is_none_or(|state| state == State::Run)
@@ -53,7 +54,7 @@ impl Supervisor {
             }
             Role::Secondary => {
                 let holder = self.quorum().and_then(|lease| lease.renewed_by());
-                self.primary.is_some() || holder.is_some() || self.inbound.runs_on_now(now, &self.settings).is_some()
+                self.primary.is_some() || holder.is_some() || runs_elsewhere()
             }
         }
     }

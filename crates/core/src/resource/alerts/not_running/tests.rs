@@ -4,7 +4,8 @@ use alloc::string::{String, ToString as _};
 use crate::event::{Event, Level};
 use crate::hooks::Exit;
 use crate::hooks::Hook;
-use crate::testing::{DaemonBench, s};
+use crate::testing::net::{A, B, Net, file};
+use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::types::{Role, State};
 
 /// The not-running alert logged within the given number of seconds, if any.
@@ -33,6 +34,21 @@ fn refused() -> DaemonBench {
     let mut bench = of(Role::Secondary, "");
     bench.on("b c", |other| other.refuses = Some(crate::lease::Refusal::NotRecorded));
     bench
+}
+
+#[test]
+fn primary_that_waits_for_votes_does_not_alert_while_another_node_runs_the_resource() {
+    // A different node list keeps `a` from getting the lease, and from asking for it.
+    let text = file(&[RESOURCE]);
+    let mut net = Net::of([text.as_str(); 3]);
+    net.set_role(A, Role::Secondary);
+    net.set_role(B, Role::Primary);
+    net.until(s(30), |net| net.runs(B, RESOURCE));
+    net.kill(A);
+    net.start(A, &file(&["r on d { remote 10.0.0.1 }"]));
+    net.wait(s(300));
+    assert_eq!((net.resource(A, RESOURCE).role(), net.runs(B, RESOURCE)), (Role::Primary, true));
+    assert!(!net.resource(A, RESOURCE).runs_nowhere(), "{:?}", net.events(A));
 }
 
 #[test]
