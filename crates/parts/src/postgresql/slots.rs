@@ -150,7 +150,7 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 pub(super) fn neglected(connection: &mut Connection) -> Result<Option<String>, String> {
     let found = connection.query(&format!(
         "SELECT format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
-            CASE wal_status WHEN 'lost' THEN 'has exceeded max_slot_wal_keep_size; drop it'
+            CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because it exceeded max_slot_wal_keep_size; drop it'
                 WHEN 'unreserved' THEN 'is about to lose WAL; raise max_slot_wal_keep_size, or drop it'
                 ELSE 'holds more WAL than max_wal_size; start its consumer, or drop it' END)
          FROM pg_replication_slots WHERE {}
