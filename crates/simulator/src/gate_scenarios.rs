@@ -116,3 +116,27 @@ fn former_primary_has_no_room(world: &mut World) {
     world.until(LONG, "b is promoted", |world| world.runs_on(B));
     world.apply(Fault::Boot(A));
 }
+
+#[test]
+fn newer_copy_outside_the_set_names_the_two_commands_and_each_of_them_works() {
+    let mut cluster = Cluster::three().with_lease();
+    (cluster.replication, cluster.kill_timeout) = (Some(ReplicationMode::Sync), Some(cluster.heartbeat));
+    cluster.resources = 2;
+    for (command, winner) in [(Fault::Force(B), B), (Fault::Replica(B, ReplicaCommand::Rebuild), A)] {
+        let mut world = cluster.build(0, TraceLevel::Normal);
+        world.until(LONG, "b is in sync with a", |world| world.is_in_sync(&[A, B]));
+        for fault in [StoreFault::Idle(true), StoreFault::RunByHand] {
+            world.run_for(LONG / 4);
+            world.apply(Fault::Store(B, fault));
+        }
+        world.run_for(LONG);
+        // The witness misses the rename, so its set stays valid.
+        [NEW_NAME, ResourceId::FIRST].into_iter().for_each(|name| rename(&mut world, &[A, B], name));
+        let trace = world.kernel.trace.show();
+        assert!(trace.contains("role --force primary web; to discard it: hastmonctl replica rebuild web"), "{trace}");
+        assert!(world.kernel.exclusion.running().is_empty() && world.is_newer_outsider(B, &[A, B, W]));
+        world.apply(command);
+        world.until(LONG * 2, "both copies work", |world| world.runs_on(winner) && world.is_in_sync(&[A, B]));
+        assert_eq!(world.kernel.violations(), [""; 0]);
+    }
+}

@@ -78,10 +78,12 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
             world.kernel.count("runs that ended with diverged voter sets", 1);
             return Ok(None);
         }
-        if world.has_electable_copy(&voters) || !has_lost_state(world) {
+        let best = world.most_advanced_copy(&voters);
+        let is_conflict = may_conflict && best.is_some_and(|best| world.is_newer_outsider(best, &voters));
+        if !is_conflict && (world.has_electable_copy(&voters) || !has_lost_state(world)) {
             return Err("writes do not resume after the faults have ended".to_string());
         }
-        let Some(best) = world.most_advanced_copy(&voters) else {
+        let Some(best) = best else {
             world.kernel.count("runs that destroyed all copies", 1);
             return Ok(None);
         };
@@ -130,7 +132,7 @@ fn has_lost_state(world: &World) -> bool {
         .any(|name| world.faults.contains_key(name))
 }
 
-/// The manual's way out when no in-sync copy is left.
+/// The manual's way out when no in-sync copy is left, or another copy is newer.
 fn force(world: &mut World, host: HostId, voters: &[HostId], limit: Duration) -> Result<(), String> {
     let before = std::mem::replace(&mut world.kernel.database.may_lose_writes, true);
     world.apply(Fault::Force(host));

@@ -59,6 +59,18 @@ impl World {
         informed.len() > voters.len() / 2 && informed.iter().any(is_well)
     }
 
+    /// Whether the copy on `host` keeps a resource that has returned to the configuration from starting: it is not a
+    /// member, but is newer than all others.
+    pub(crate) fn is_newer_outsider(&self, host: HostId, voters: &[HostId]) -> bool {
+        let sets = || voters.iter().filter_map(|voter| Some((self.recorded_set(*voter)?, *voter)));
+        let newest = sets().max_by_key(|(set, _)| set.id()).map(|(_, voter)| voter);
+        let end = |host| self.data(host).map(|data| data.log.tip().end);
+        let mut members = voters.iter().filter(|other| newest.is_some_and(|voter| self.is_member(voter, **other)));
+        sets().any(|(set, _)| set.is_retired)
+            && sets().any(|(set, _)| !set.is_retired)
+            && members.all(|member| end(*member) < end(host))
+    }
+
     /// The copy that an operator would keep: the longest one, if possible among those with all acknowledged writes.
     pub(crate) fn most_advanced_copy(&self, hosts: &[HostId]) -> Option<HostId> {
         let rank =

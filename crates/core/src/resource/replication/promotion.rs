@@ -219,9 +219,27 @@ impl Replicas {
         let valid = newest.filter(|_| !self.known_sets(facts).all(|set| set.is_retired));
         let is_member = |set| self.report().is_some_and(|own| is_admitted(set, facts.me, own));
         match valid {
-            Some(set) if set.is_synchronous && !is_member(set) => Err(describe_veto(Veto::NotMember, set)),
+            Some(set) if set.is_synchronous && !is_member(set) => Err(self.describe_outsider(facts, set)),
             _ => self.check_all_copies(facts, valid.is_some_and(|set| !set.is_synchronous)),
         }
+    }
+
+    /// Why this copy, which is not in the set, does not start. If it is newer than all members, they do not start either,
+    /// and an operator must decide.
+    fn describe_outsider(&self, facts: &Facts<'_>, set: &InSyncSet) -> String {
+        let (why, name) = (describe_veto(Veto::NotMember, set), &facts.settings.name);
+        let copies = self.recent_copies(facts).filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
+        let newest_member =
+            copies.filter(|(node, of)| is_admitted(set, node, of)).filter_map(|(_, of)| of.position).max();
+        let is_newer = newest_member.is_some() && self.report().and_then(|own| own.position) > newest_member;
+        if !is_newer || self.check_all_copies(facts, false).is_err() {
+            return why;
+        }
+        format!(
+            "{why}, but is newer than those that are. On {}, to keep it: hastmonctl role --force primary {name}; to discard \
+             it: hastmonctl replica rebuild {name}",
+            facts.me
+        )
     }
 
     /// Whether voters without a valid set may vote for this node.
