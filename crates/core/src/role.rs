@@ -365,6 +365,14 @@ impl RoleMachine {
         self.base.shutdown.as_ref().filter(|ending| ending.is_over).map(|ending| &ending.exit_reason)
     }
 
+    /// Why this primary is giving up its role, from the decision on.
+    pub(crate) fn give_up_reason(&self) -> Option<&GiveUpReason> {
+        match &self.base.shutdown.as_ref()?.exit_reason {
+            ExitReason::GaveUp(why) => Some(why),
+            _ => None,
+        }
+    }
+
     pub(crate) const fn role(&self) -> Role {
         match self.role_state {
             RoleState::Init => Role::Init,
@@ -433,6 +441,9 @@ impl RoleMachine {
                 (quorum::QuorumEvent::Outranked { remote, theirs }, RoleState::Primary(primary)) => {
                     let ours = self.base.resource.priority;
                     primary.outranked_by(GiveUpReason::Outranked { remote, theirs, ours });
+                }
+                (quorum::QuorumEvent::Declined { holder }, RoleState::Primary(primary)) => {
+                    primary.outranked_by(GiveUpReason::Declined { holder });
                 }
                 (quorum::QuorumEvent::Forced { remote }, RoleState::Primary(primary)) => {
                     if self.base.state == State::Run && !is_ending {

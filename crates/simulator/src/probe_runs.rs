@@ -37,8 +37,6 @@ pub(crate) fn verify(
     world.run_for(beat * SETTLE_BEATS);
     wait_until_passing(world, beat, SETTLE_BEATS)?;
     let ((kind, behaviour), since) = (probes.shared_cause(), world.now());
-    let waiting: Vec<_> =
-        world.kernel.resources().map(|resource| (resource, world.waiting_primaries(resource, candidates))).collect();
     candidates.iter().for_each(|host| world.apply(Fault::SetTarget(*host, kind, behaviour)));
     world.run_for(beat * SHARED_CAUSE_BEATS);
     let allowed = match kind {
@@ -47,8 +45,7 @@ pub(crate) fn verify(
         // standby does.
         ProbeKind::Check | ProbeKind::Require => candidates.len() - 1,
     };
-    let moves = waiting.iter().map(|(resource, waiting)| world.moves_since(*resource, since).saturating_sub(*waiting));
-    let moves = moves.max().unwrap_or_default();
+    let moves = world.kernel.resources().map(|resource| world.moves_since(resource, since)).max().unwrap_or_default();
     if moves > allowed {
         let since = since.as_secs_f64();
         return Err(format!("since {since:.6}: {moves} moves, not at most {allowed}, while `{kind}` fails everywhere"));

@@ -160,6 +160,12 @@ pub enum GiveUpReason {
         /// This node's priority.
         ours: i32,
     },
+    /// This node was given the primary role, and the holder of the lease has ignored its requests for a handover.
+    #[error("{holder} keeps the resource although this node has asked for it")]
+    Declined {
+        /// The holder.
+        holder: String,
+    },
     /// An operator forced another node to start the resource without votes. Giving up frees the votes for that node,
     /// which could not get them from a primary that waits for it to stop.
     #[error("an operator forced {remote} to start the resource without votes (--force)")]

@@ -2,11 +2,13 @@
 //! b and c.
 
 use super::*;
+use crate::hooks::Hook;
 use crate::lease::Release;
 use crate::lease::VoteKind;
 use crate::lease::timing;
 use crate::node::Input;
 use crate::readiness::Readiness;
+use crate::testing::net::{A, B, Net, file};
 use crate::testing::supervised::daemon_in_role;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
@@ -168,6 +170,52 @@ fn holder_yields_only_to_a_preferred_primary_that_requests_it() {
     assert_eq!((bench.role(), bench.successor()), (Role::Primary, None), "a beat is not enough");
     bench.peer_sends(b, &PeerMessage::Outranks);
     assert_eq!((bench.role(), bench.successor()), (Role::Secondary, Some("b")));
+}
+
+/// `b` runs the resource. `a` has asked for it, died before it got the lease, and is back with the role primary.
+fn after_failed_failback(settings: &str) -> Net {
+    let text = file(&[&alloc::format!("{RESOURCE} {settings}")]);
+    let mut net = Net::of([text.as_str(); 3]);
+    net.set_role(A, Role::Secondary);
+    net.set_role(B, Role::Primary);
+    net.until(s(30), |net| net.runs(B, RESOURCE));
+    net.set_role(A, Role::Primary);
+    net.until(s(10), |net| net.resource(B, RESOURCE).role() == Role::Secondary);
+    net.kill(A);
+    net.wait(s(10));
+    net.set_role(B, Role::Primary);
+    net.wait(s(10));
+    net.clear_logs();
+    net.start(A, &text);
+    net.wait(s(30));
+    assert!(net.runs(B, RESOURCE));
+    assert_eq!((net.calls(A, Hook::Start), net.calls(B, Hook::Stop)), (0, 0));
+    net.clear_logs();
+    net
+}
+
+#[test]
+fn switchover_to_a_node_whose_request_was_declined_works_from_both_sides() {
+    for (asked, settings) in [(A, ""), (B, ""), (A, "auto_takeover off"), (B, "auto_takeover off")] {
+        let mut net = after_failed_failback(settings);
+        let waits = net.detail(A, RESOURCE).waiting_for.unwrap();
+        assert!(waits.contains("b keeps the resource") && waits.contains("hastmonctl switchover r a"), "{waits}");
+        net.control(asked, &Request::Switchover { resource: RESOURCE.to_string(), to: Some("a".to_string()) });
+        net.until(s(5), |net| net.runs(A, RESOURCE));
+    }
+}
+
+#[test]
+fn node_whose_request_was_declined_takes_over_at_once_and_asks_again_after_an_hour() {
+    let mut net = after_failed_failback("");
+    net.kill(B);
+    net.until(s(10), |net| net.runs(A, RESOURCE));
+
+    let mut net = after_failed_failback("");
+    net.wait(s(3500));
+    assert_eq!(net.resource(A, RESOURCE).role(), Role::Secondary);
+    net.assert_undisturbed();
+    net.until(s(120), |net| net.runs(A, RESOURCE));
 }
 
 #[test]

@@ -62,6 +62,8 @@ pub(crate) enum QuorumEvent {
     PrimaryRuns,
     /// Another node is primary and has a better priority.
     Outranked { remote: String, theirs: i32 },
+    /// The holder ignores this node's requests for the lease.
+    Declined { holder: String },
     /// Another node runs the resource because an operator forced it.
     Forced { remote: String },
     /// Another node holds a later lease.
@@ -142,8 +144,8 @@ struct Candidacy {
     freed_at: Option<Instant>,
     /// When to check again: the time at which enough votes may be free, according to the latest replies.
     next_check: Option<Instant>,
-    /// When this node last asked the holder to give up the lease.
-    claimed_at: Option<Instant>,
+    /// The first and the last of this node's consecutive requests that the holder give up the lease.
+    claims: Option<(Instant, Instant)>,
     /// When an undecided round is abandoned.
     round_ends: Instant,
     round_began: Instant,

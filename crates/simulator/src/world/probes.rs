@@ -1,10 +1,10 @@
 //! Queries about health probes and the moves that they cause.
 
-use hastmon_core::types::{Role, State};
+use hastmon_core::types::State;
 
 use super::World;
 use crate::event_queue::Time;
-use crate::kernel::ids::{HostId, ResourceId};
+use crate::kernel::ids::ResourceId;
 
 impl World {
     /// Whether each resource runs on one host and does not hang, and its daemon finds that all configured probes pass.
@@ -19,11 +19,6 @@ impl World {
                 && found.state() == Some(State::Run)
                 && !self.kernel.site_state((host, resource)).is_hung
         })
-    }
-
-    /// How many of `hosts` were made primary and still wait for the lease. Each can cause one handover.
-    pub(crate) fn waiting_primaries(&self, resource: ResourceId, hosts: &[HostId]) -> usize {
-        hosts.iter().filter(|host| self.role_of(**host, resource) == Some(Role::Primary)).count().saturating_sub(1)
     }
 
     /// How often, after `since`, a resource has started on a host other than the one where it stopped.

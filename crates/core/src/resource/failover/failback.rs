@@ -12,7 +12,7 @@ use crate::time::{Duration, Instant};
 use crate::types::Role;
 
 /// The time before the lease is yielded again to a node that did not take it. Each attempt interrupts the resource.
-const YIELD_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
+pub(in crate::resource) const YIELD_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
 
 /// The node to which the lease was last yielded, and when. Cleared once that node is heard to hold the lease.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use alloc::string::String;
 use core::cmp::Reverse;
 
 use crate::eligibility::Eligibility;
-use crate::event::{Event, RoleReason, StaysSecondary};
+use crate::event::{Event, GiveUpReason, RoleReason, StaysSecondary};
 use crate::lease::timing;
 use crate::lease::voter::Voter;
 use crate::reason::message::{Message, public};
@@ -52,7 +52,7 @@ struct PendingPrimary {
     reason: RoleReason,
     /// The role before the wait began.
     before: Role,
-    /// Set if it had the role and gave it up as ineligible.
+    /// Set if it had the role and gave it up as ineligible, or because the holder declined.
     not_before: Option<Instant>,
 }
 
@@ -146,7 +146,12 @@ impl Supervisor {
         };
         match eligibility.veto(has_alternative) {
             Some(why) => Some(public!("this node is not eligible: ") + why.message()),
-            None => is_early.then(|| "this node was not eligible a moment ago".into()),
+            None => is_early.then(|| match &self.since {
+                Some((_, RoleReason::GaveUp(why @ GiveUpReason::Declined { .. }))) => {
+                    public!("{why}; to move it: hastmonctl switchover {} {}", self.settings.name, self.inbound.me())
+                }
+                _ => "this node was not eligible a moment ago".into(),
+            }),
         }
     }
 

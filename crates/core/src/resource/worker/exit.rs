@@ -10,6 +10,7 @@ use crate::hooks::failures::Failure;
 use crate::hooks::started_by::StartedBy;
 use crate::io::ids::WorkerId;
 use crate::lease::FOREVER;
+use crate::resource::failover::failback::YIELD_RETRY_DELAY;
 use crate::resource::{Context, Supervisor, WorkerProcess};
 use crate::role::RoleMachine;
 use crate::role::failed_stop::stop_retry_delay;
@@ -64,6 +65,7 @@ impl Supervisor {
         // A worker that was already dismissed had nothing left to do, so the way it exited does not matter.
         let exit =
             self.current.machine().and_then(|machine| machine.exit_reason().cloned()).map_or(exit, WorkerExit::Orderly);
+        self.keep_give_up(cx, &exit);
         self.on_primary_gone(cx.now, None);
         self.exits.is_unstopped = self.current.machine.as_deref().is_some_and(RoleMachine::is_unstopped);
         self.record_leftover(&exit);
@@ -185,9 +187,26 @@ impl Supervisor {
             self.hold_off_until = Some(cx.now + self.settings.complaint_interval);
         }
         let assigned = self.since.as_ref().map(|(_, reason)| reason.clone());
-        let assigned = assigned.filter(|reason| matches!(why, GiveUpReason::Ineligible(_)) && !reason.is_takeover());
+        let is_declined = matches!(why, GiveUpReason::Declined { .. });
+        let tries_again = is_declined || matches!(why, GiveUpReason::Ineligible(_));
+        let assigned = assigned.filter(|reason| tries_again && !reason.is_takeover());
         self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why));
         assigned.into_iter().for_each(|reason| self.defer_primary(cx.now, reason));
+        if is_declined {
+            self.start_slot.defer_until(cx.now + YIELD_RETRY_DELAY);
+        }
+    }
+
+    /// Completes a decision to give up the primary role whose worker has died while carrying it out. The next worker
+    /// would know nothing of that decision.
+    fn keep_give_up(&mut self, cx: &mut Context<'_>, exit: &WorkerExit) {
+        let has_died = self.active_worker().is_some() && !matches!(exit, WorkerExit::Orderly(_));
+        if let Some(machine) = self.current.machine().filter(|_| has_died)
+            && let Some(why) = machine.give_up_reason().cloned()
+        {
+            self.exits.give_up_failures = machine.failures().cloned().collect();
+            self.on_gave_up(cx, why);
+        }
     }
 
     /// Records whether the exited worker may have left the resource running. A worker that died may have. A worker that

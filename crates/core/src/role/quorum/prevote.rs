@@ -3,11 +3,12 @@
 //!
 //! A node that was given the role `primary` may find the votes bound to a holder whose priority is not better. It then
 //! asks that holder for the lease, provided that nothing else is in the way: a reachable quorum has the same voter set,
-//! and none of its votes is bound to a third node.
+//! and none of its votes is bound to a third node. If the holder does not react, the node becomes secondary, because a
+//! waiting primary does not count as a standby and cannot be the target of a switchover.
 
 use alloc::vec::Vec;
 
-use super::{Candidacy, Quorum, QuorumPeer};
+use super::{Candidacy, Quorum, QuorumEvent, QuorumPeer};
 use crate::eligibility::Eligibility;
 use crate::lease::two_node::is_pair;
 use crate::role::shared::RoleShared;
@@ -22,6 +23,11 @@ const FRESH_BEATS: u32 = 2;
 /// How long a failback waits for the first check of the parts and of the clients' network. A check that gives no
 /// result must not prevent it for ever.
 const CHECK_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A holder has declined to hand over if it ignores the requests for this many heartbeats.
+const DECLINED_BEATS: u32 = 3;
+/// The minimum for that time. The holder may be busy with a switchover, or be replacing its worker.
+const MIN_DECLINED_TIME: Duration = Duration::from_secs(15);
 
 impl QuorumPeer {
     /// The peer's latest reply, if it is no older than `span`.
@@ -94,17 +100,22 @@ impl Quorum {
         let is_checking = base.host.is_checking && now.since(self.began) < CHECK_PATIENCE;
         let may_start = may_start && !is_checking && base.eligibility() == Eligibility::Eligible;
         let min_gap = base.heartbeat() * 3 / 4;
-        let is_early = |candidacy: &Candidacy| candidacy.claimed_at.is_some_and(|at| now.since(at) < min_gap);
+        let is_early = |candidacy: &Candidacy| candidacy.claims.is_some_and(|(_, last)| now.since(last) < min_gap);
         if self.role != Role::Primary || self.has_held || !may_start || self.candidacy.as_ref().is_none_or(is_early) {
             return;
         }
-        if self.is_blocked_only_by_holder(now, base)
-            && let Some(holder) = self.holder(now, base)
-        {
+        let Some(holder) = self.holder(now, base).filter(|_| self.is_blocked_only_by_holder(now, base)) else { return };
+        let claims = self.candidacy.as_ref().and_then(|candidacy| candidacy.claims);
+        let patience = (base.heartbeat() * DECLINED_BEATS).max(MIN_DECLINED_TIME);
+        let first = claims.filter(|(_, last)| now.since(*last) < patience).map_or(now, |(first, _)| first);
+        if now.since(first) < patience {
             holder.send(base, PeerMessage::Outranks);
             base.has_passed_test = true;
-            self.candidacy.iter_mut().for_each(|candidacy| candidacy.claimed_at = Some(now));
+        } else {
+            let declined = holder.node.clone().map(|holder| QuorumEvent::Declined { holder });
+            self.events.extend(declined);
         }
+        self.candidacy.iter_mut().for_each(|candidacy| candidacy.claims = Some((first, now)));
     }
 
     fn is_blocked_only_by_holder(&self, now: Instant, base: &RoleShared) -> bool {

@@ -123,6 +123,7 @@ fn hide(reason: &mut GiveUpReason) {
         | GiveUpReason::HandedOver { .. }
         | GiveUpReason::NotStopped { .. }
         | GiveUpReason::Outranked { .. }
+        | GiveUpReason::Declined { .. }
         | GiveUpReason::Forced { .. } => {}
     }
 }

@@ -6,12 +6,14 @@ use alloc::vec::Vec;
 
 use super::MAX_SPAWN_WAIT;
 use crate::event::{Event, WorkerFault};
+use crate::hooks::Hook;
 use crate::node::{Action, Input};
 use crate::resource::worker::spawn::max_exit_time;
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{DaemonBench, ms, s};
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::worker::WorkerReport;
+use crate::worker::exit::WorkerExit;
 
 fn is_killed(net: &Net, at: usize) -> bool {
     net.events(at).contains(&&Event::WorkerKilled(WorkerFault::Silent))
@@ -149,6 +151,18 @@ fn stuck_worker_and_its_recovery_are_each_logged_once() {
         assert_eq!(net.events(at), [&Event::WorkerStuck { silent_for: s(2) }, &Event::WorkerBack]);
         assert_eq!(net.resource(at, "r").stuck_for(net.now), None);
     }
+}
+
+#[test]
+fn primary_gives_up_even_if_its_worker_is_killed_after_the_stop() {
+    let mut net = Net::steady(&["r"]);
+    net.cut_off(A);
+    net.until(s(10), |net| net.events(A).iter().any(|event| matches!(event, Event::GivingUp(_))));
+    net.nodes[A].host.slow = Some((Hook::Disconnect, s(1)));
+    net.until(s(1), |net| net.resource(A, "r").state() == Some(State::Stopped));
+    net.exits(A, "r", WorkerExit::Signal(9));
+    net.wait(s(30));
+    assert_eq!((net.resource(A, "r").role(), net.runs(A, "r")), (Role::Secondary, false), "{:?}", net.events(A));
 }
 
 #[test]
