@@ -6,6 +6,7 @@ mod apart;
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -101,10 +102,13 @@ fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
     wait_for_more_output(before);
     let why = degraded_reason(web.status());
     assert!(why.starts_with("the file system of /var/log/hastmon is full") && why.contains("free some space"), "{why}");
-    // Use up the reserved space several times.
+    // Use up most of the reserved space several times. With none left, the program would exit before the next check.
     for _ in 0..4 {
         let mut log = File::options().append(true).open(Path::new(LOGS).join("web.log")).unwrap();
-        while length("web.log") < 300 << 10 && log.write_all(&[b'y'; 1024]).is_ok() {}
+        let allocated = log.metadata().unwrap().blocks() * 512;
+        while length("web.log") + (32 << 10) < allocated {
+            log.write_all(&[b'y'; 1024]).unwrap();
+        }
         maintain_log(owner("web")).unwrap_err();
         fill();
         wait_for_more_output(length("web.log"));
