@@ -245,8 +245,10 @@ impl LeaseWorkerHarness {
                 self.finish_hook(id, Exit::Signal(9));
             }
             // End the hooks now: waiting for their timeouts would take one step per heartbeat.
+            // A holder repeats a failed `stop` while its lease lasts (H10), so with an endless lease one must succeed.
+            let is_endless = self.worker.worker.permit().is_some_and(|permit| permit.until.as_nanos() == u64::MAX);
             for id in self.hooks.clone() {
-                self.finish_hook(id, Exit::Code(1));
+                self.finish_hook(id, Exit::Code((!is_endless).into()));
             }
             // The surrounding process enforces the fence script's timeout, so report its exit here.
             self.handle(WorkerInput::FenceExited(Exit::Code(1), Vec::new()));
