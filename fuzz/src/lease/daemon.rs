@@ -1,5 +1,6 @@
 //! Fuzzes a whole daemon with real workers, among peers that send arbitrary messages.
 
+use hastmon_core::lease::FOREVER;
 use hastmon_core::restriction::Scope;
 use hastmon_core::wire::operation::Operation;
 
@@ -68,7 +69,7 @@ impl LeaseDaemonHarness {
             }
             2 => {
                 // The largest instant means never.
-                let due = self.daemon.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
+                let due = self.daemon.next_deadline().filter(|due| *due < FOREVER);
                 self.now = due.unwrap_or(self.now).max(self.now);
                 self.handle(DaemonInput::Timer);
             }

@@ -2,6 +2,7 @@
 
 use super::super::role_commands::RoleCall;
 use super::*;
+use hastmon_core::lease::FOREVER;
 
 struct LeaseWorkerHarness {
     worker: Box<RoleAndWorker>,
@@ -131,7 +132,7 @@ impl LeaseWorkerHarness {
 
     fn pass_time(&mut self) {
         // A saturated deadline is never reached, and no later one could follow it.
-        let due = self.worker.next_deadline().filter(|due| due.as_nanos() < u64::MAX);
+        let due = self.worker.next_deadline().filter(|due| *due < FOREVER);
         self.now = due.unwrap_or(self.now).max(self.now);
         self.handle(WorkerInput::Timer);
     }
@@ -246,7 +247,7 @@ impl LeaseWorkerHarness {
             }
             // End the hooks now: waiting for their timeouts would take one step per heartbeat.
             // A holder repeats a failed `stop` while its lease lasts (H10), so with an endless lease one must succeed.
-            let is_endless = self.worker.worker.permit().is_some_and(|permit| permit.until.as_nanos() == u64::MAX);
+            let is_endless = self.worker.worker.permit().is_some_and(|permit| permit.until == FOREVER);
             for id in self.hooks.clone() {
                 self.finish_hook(id, Exit::Code((!is_endless).into()));
             }
