@@ -1,7 +1,7 @@
 //! Checks that the formats of the releases are still read and still written. The samples are in `tests/golden`.
 //!
 //! Many formats are derived from Rust names, so a rename can break them without any compiler error. Additions pass
-//! these tests.
+//! these tests. The files of the parts are pinned by the tests of the modules that write them.
 
 mod files;
 mod json;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 /// Passes each sample of a golden file (`NAME JSON` on each line) through `rewrite`, and checks that nothing of it is
 /// lost or changed.
-fn assert_rewritten(file: &str, rewrite: impl Fn(&str, &Value) -> Result<Value, String>) {
+pub(crate) fn assert_rewritten(file: &str, rewrite: impl Fn(&str, &Value) -> Result<Value, String>) {
     let (mut written, mut faults) = (Vec::new(), Vec::new());
     for (name, old) in samples(file) {
         match rewrite(&name, &old) {

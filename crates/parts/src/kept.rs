@@ -301,4 +301,25 @@ mod tests {
         assert_eq!(surveyed(root), []);
         assert!(!root.join("1").exists() && root.join("2/live").exists());
     }
+
+    #[test]
+    fn entries_of_03cf0667_keep_their_meaning() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, kept) = (directory.path(), KeptData::new(directory.path()));
+        for (number, worth, word, rank) in [
+            (1, Worth::Redundant, "redundant", Rank::Redundant),
+            (2, Worth::MaybeUnique, "maybe-unique", Rank::MaybeUnique),
+        ] {
+            let entry = root.join(number.to_string());
+            assert_eq!(kept.create(worth, "old data", 0).unwrap(), entry.join("data"));
+            let about = fs::read_to_string(entry.join("about")).unwrap();
+            assert_eq!(about.replace(|c: char| c.is_ascii_digit(), ""), format!("{word}\n\nold data\n"));
+            fs::write(entry.join("about"), format!("{word}\n{}\nold data\n", time_of_day().as_secs() - 3600)).unwrap();
+            let read = || Entry::read(entry.clone(), &[]).unwrap();
+            assert_eq!(read().facts.rank, Rank::Unfinished);
+            fs::remove_file(entry.join("unfinished")).unwrap();
+            let Entry { facts, what, .. } = read();
+            assert_eq!((facts.rank, facts.age.as_secs() / 3600, &*what), (rank, 1, "old data"));
+        }
+    }
 }

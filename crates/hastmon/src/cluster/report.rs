@@ -26,7 +26,7 @@ pub(crate) struct NodeReport {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct NodeFacts {
+pub(crate) struct NodeFacts {
     pub(super) name: String,
     pub(super) version: String,
     /// A hash of the configuration files, if `apply` keeps them equal.

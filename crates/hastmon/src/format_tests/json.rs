@@ -1,8 +1,10 @@
 //! JSON between the daemon, its workers and its helper processes, in calls between nodes, and in the history. The
 //! samples have every variant and every field.
 
-use hastmon_core::config::{Config, FenceAgent, Part};
+use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part};
 use hastmon_core::event::Event;
+use hastmon_core::reload_plan::Definitions;
+use hastmon_core::rollout;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -11,6 +13,7 @@ use super::assert_rewritten;
 use crate::cluster::apply;
 use crate::cluster::call::CallError;
 use crate::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
+use crate::cluster::report::NodeFacts;
 use crate::cluster::view::ClusterView;
 use crate::helper::{fork_server, replica, status_runner, watchdog_feeder};
 use crate::{history, ipc};
@@ -54,16 +57,24 @@ fn released_json_is_read_and_written() {
         "to_watchdog_feeder" => rewrite::<watchdog_feeder::FeederMessage>(old),
         "replica_setup" => rewrite::<replica::HelperSetup>(old),
         "replica_goal" => rewrite::<hastmon_replica::Goal>(old),
+        "replica_order" => rewrite::<replica::HelperOrder>(old),
         "replica_report" => rewrite::<hastmon_replica::Report>(old),
         "to_probes" => rewrite::<hastmon_probes::Request>(old),
         "from_probes" => rewrite::<hastmon_probes::Report>(old),
         "fence_agent" => rewrite::<FenceAgent>(old),
         "apply_step" => rewrite::<apply::Step>(old),
         "apply_report" => rewrite::<apply::Report>(old),
+        "trial_terms" => rewrite::<rollout::Terms>(old),
+        "trial_order" => rewrite::<rollout::Order>(old),
+        "trial_standing" => rewrite::<rollout::Standing>(old),
+        "lineage" => rewrite::<rollout::Lineage>(old),
+        "reload_plan" => rewrite::<Definitions>(old),
+        "client_proxy" => rewrite::<ClientProxy>(old),
         "call_error" => rewrite::<CallError>(old),
         "history_query" => rewrite::<HistoryQuery>(old),
         "history_excerpt" => rewrite::<Excerpt>(old),
         "merged_history" => rewrite::<MergedHistory>(old),
+        "node_facts" => rewrite::<NodeFacts>(old),
         "cluster_view" => rewrite::<ClusterView>(old),
         _ => Err("unknown kind of sample".to_owned()),
     });

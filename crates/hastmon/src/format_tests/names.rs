@@ -5,14 +5,15 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
-use hastmon_core::config::Algorithm;
+use hastmon_core::config::{Algorithm, ClientProxy};
 use hastmon_core::event::{Event, Level};
 use hastmon_core::hooks::Hook;
 use hastmon_core::lease::Voters;
 use hastmon_core::types::{Role, State};
 
-use super::golden;
+use super::{golden, samples};
 use crate::cli::{CtlArgs, DaemonArgs};
+use crate::cluster::apply_key::ApplyKey;
 use crate::ipc;
 use crate::store::file_name::file_name;
 
@@ -34,6 +35,21 @@ fn add_command(parent: &str, command: &Command, found: &mut BTreeSet<String>) {
     commands.for_each(|command| add_command(&path, command, found));
 }
 
+/// The values of `apply_key` that belong to the key files.
+fn apply_keys() -> Vec<String> {
+    let directory = tempfile::tempdir().unwrap();
+    for name in ["apply.key", "apply.key.old"] {
+        fs::write(directory.path().join(name), format!("the text of {name}\n")).unwrap();
+    }
+    ApplyKey::all(&directory.path().join("hastmon.conf")).unwrap().iter().map(ApplyKey::public).collect()
+}
+
+/// The names by which nodes identify a proxy to each other, and from which the file name of a client hold is derived.
+fn proxy_names() -> Vec<String> {
+    let proxies = samples("json.txt").into_iter().filter(|(name, _)| name == "client_proxy");
+    proxies.map(|(_, json)| serde_json::from_value::<ClientProxy>(json).unwrap().to_string()).collect()
+}
+
 #[test]
 fn released_names_still_exist() {
     let mut found = BTreeSet::new();
@@ -47,6 +63,8 @@ fn released_names_still_exist() {
     found.extend(["a b/c~".to_owned(), "r".repeat(100)].map(|resource| format!("file_name {}", file_name(&resource))));
     found.insert(format!("voters_digest {}", Voters::new(["a", "b", "w"].map(str::to_owned)).digest()));
     found.insert(format!("worker_protocol {}", ipc::VERSION));
+    found.extend(apply_keys().iter().map(|public| format!("apply_key {public}")));
+    found.extend(proxy_names().iter().map(|name| format!("proxy {name}")));
     for mut command in [DaemonArgs::command(), CtlArgs::command()] {
         command.build();
         add_command("command", &command, &mut found);

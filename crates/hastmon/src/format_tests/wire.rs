@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{assert_rewritten, samples};
-use crate::cluster::{apply, call};
+use crate::cluster::{apply, call, trial};
 
 fn typed<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap()
@@ -85,6 +85,7 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
         "role_reply" => RoleReply::decode(old)?.encode(),
         "status_reply" => StatusReply::decode(old)?.encode(),
         "apply_request" => apply::request(call::json_of(old)?, apply::files(old).as_ref()),
+        "trial_request" => trial::request(&call::json_of(old)?),
         "call_error" => call::CallError::decode(old).ok_or("refused")?.encode(),
         _ => return Err("unknown kind of sample".into()),
     })

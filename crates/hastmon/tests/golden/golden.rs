@@ -7,20 +7,23 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The commits of the pinned releases, oldest first. Each directory has only the lines that its release has added.
-const RELEASES: [&str; 2] = ["53ab386", "9fd4a59"];
+const RELEASES: [&str; 3] = ["53ab386", "9fd4a59", "03cf0667"];
 
-/// The lines of a golden file in all releases, without comments.
+/// The lines of a golden file in all releases since the first that has it, without comments.
 pub(crate) fn lines(file: &str) -> Vec<String> {
-    let read = |release| {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release).join(file);
-        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let paths =
+        RELEASES.map(|release| Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release).join(file));
+    let first = paths.iter().position(|path| path.exists()).unwrap_or_else(|| panic!("no release has {file}"));
+    let read = |path: &PathBuf| {
+        let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert!(text.ends_with('\n'), "{} is empty or incomplete", path.display());
         text
     };
-    RELEASES.map(read).concat().lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    let text: String = paths[first..].iter().map(read).collect();
+    text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// Writes the lines that the current build produces, if that was requested.

@@ -82,3 +82,17 @@ impl Stage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_of_03cf0667_never_change() {
+        let paths = [Note::Promoting, Note::Released, Note::Stage].map(|note| Notes("r0".into()).path(note));
+        let expected = ["r0.promoting", "r0.released", "r0.stage"];
+        assert_eq!(paths, expected.map(|name| PathBuf::from("/run/hastmon-drbd").join(name)));
+        assert_eq!([Stage::Prepared, Stage::Forced, Stage::Open].map(Stage::word), ["prepared", "forced", "open"]);
+        assert_eq!(HANDLER, "test -e /run/hastmon-drbd/$DRBD_RESOURCE.promoting && exit 4");
+    }
+}

@@ -106,4 +106,10 @@ mod tests {
         assert_eq!(serde_json::from_str::<Record>(text).unwrap(), record);
         assert_eq!(serde_json::to_string(&record).unwrap(), text);
     }
+
+    #[test]
+    fn words_of_03cf0667_never_change() {
+        let all = [Writes::Shared, Writes::Promoting, Writes::Alone, Writes::Outside];
+        assert_eq!(serde_json::to_string(&all).unwrap(), r#"["shared","promoting","alone","outside"]"#);
+    }
 }

@@ -192,4 +192,19 @@ mod tests {
         Record::default().write(dir.path()).unwrap();
         assert_eq!(judge(Record::read(dir.path()), &goal, ""), Err(Refusal::OwnWrites(None)));
     }
+
+    #[test]
+    fn file_of_03cf0667_keeps_its_meaning() {
+        let dir = tempfile::tempdir().unwrap();
+        for (json, standing) in [
+            (r#""Outside""#, Standing::Outside),
+            (r#""Inherited""#, Standing::Inherited),
+            (r#"{"Joined":{"generation":2,"offset":500}}"#, Standing::Joined(Position { generation: 2, offset: 500 })),
+            (r#""Rebuilding""#, Standing::Rebuilding),
+        ] {
+            let text = format!(r#"{{"copy":7,"standing":{json},"may_rebuild":true}}"#);
+            fs::write(dir.path().join("script-copy"), text).unwrap();
+            assert_eq!(Record::read(dir.path()), Record { copy: Some(CopyId(7)), standing, may_rebuild: true });
+        }
+    }
 }

@@ -57,3 +57,24 @@ fn parse(text: &str) -> Option<(Record, Sets)> {
     let (old, new) = files.split_at_checked(lengths.0).filter(|(_, new)| new.len() == lengths.1)?;
     Some((record, Sets { old: Snapshot::from_text(old), new: Snapshot::from_text(new) }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A sample is the first line as JSON, and the rest of the file.
+    #[test]
+    fn released_trials_are_read_and_written() {
+        crate::format_tests::assert_rewritten("trial.txt", |_, old| {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("config.trial");
+            fs::write(&path, format!("{}\n{}", old[0], old[1].as_str().unwrap())).unwrap();
+            let (record, sets) = read(directory.path()).ok_or("refused")?;
+            fs::remove_file(&path).unwrap();
+            save(directory.path(), &record, &sets)?;
+            let text = fs::read_to_string(path).unwrap();
+            let (header, files) = text.split_once('\n').unwrap();
+            Ok(serde_json::json!([serde_json::from_str::<serde_json::Value>(header).unwrap(), files]))
+        });
+    }
+}
