@@ -44,12 +44,12 @@ fn read_all(mut pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
 }
 
 /// The exit code, or 128 plus the signal number.
-pub(super) fn exit_code(status: ExitStatus) -> i32 {
+pub(crate) fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
 /// Wraps a command in another one, keeping its environment.
-pub(super) fn wrap_command(wrapper: &[&str], command: Command) -> Command {
+pub(crate) fn wrap_command(wrapper: &[&str], command: Command) -> Command {
     let Some((first, rest)) = wrapper.split_first() else { return command };
     let mut whole = Command::new(first);
     whole.args(rest).arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());

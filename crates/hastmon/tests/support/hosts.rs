@@ -173,6 +173,28 @@ impl Hosts {
         ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "down"]);
     }
 
+    /// Takes a host off the bridge. Its link stays up, and unlike with `isolate`, it answers no ARP request either.
+    pub(crate) fn silence(&self, node: &str) {
+        ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "nomaster"]);
+    }
+
+    /// Ends `unplug` and `silence`.
+    pub(crate) fn reconnect(&self, node: &str) {
+        ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "master", "br0", "up"]);
+    }
+
+    /// Gives a host a new network stack, as a boot does: no floating address, packet filter or unsent data remains. Its
+    /// hardware address is the same after each call. The host must have no processes, and only the first network.
+    pub(crate) fn reset(&self, node: &str) {
+        let (namespace, bridge) = (self.namespace(node), self.namespace("bridge"));
+        let address: Ipv4Addr = self.address(node).parse().unwrap();
+        ip(&["-n", &bridge, "link", "del", &format!("to-{node}0")]);
+        ip(&["netns", "del", &namespace]);
+        self.add(node, address, &bridge);
+        let hardware = format!("02:00:00:00:00:{:02x}", address.octets()[3]);
+        ip(&["-n", &namespace, "link", "set", "eth0", "address", &hardware]);
+    }
+
     /// Silently drops packets larger than `bytes`. Each segment is sent as a separate packet, as on a physical network.
     pub(crate) fn drop_larger_than(&self, bytes: u16) {
         for (node, _) in &self.addresses {

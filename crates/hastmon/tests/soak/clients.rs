@@ -1,0 +1,167 @@
+//! Clients that use the three services all the time, and remember each acknowledged request. They know nothing about
+//! hastmon.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::protocols::{Postgresql, Redis, get_page, tcp};
+use crate::site::{CLIENT_HOST, RESOURCES, Site, address};
+use crate::waiting::{Repeater, now};
+
+pub(crate) const TABLE: &str = "CREATE TABLE written (id bigint PRIMARY KEY)";
+pub(crate) const PGBOUNCER_PORT: u16 = 6432;
+/// The pause between two requests to a floating address, and so the resolution of the outages.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The pause of a client on a database host.
+const LOCAL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the clients wait for an answer before they connect again. A commit also waits for a standby.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An acknowledged request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ack {
+    pub(crate) number: u64,
+    sent: Duration,
+    pub(crate) acked: Duration,
+    origin: Option<Origin>,
+}
+
+/// The PostgreSQL server that has acknowledged a row.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    timeline: u32,
+    host: char,
+}
+
+/// Acknowledged requests, in the order of their answers.
+#[derive(Clone, Default)]
+pub(crate) struct Acks(Arc<Mutex<Vec<Ack>>>);
+
+impl Acks {
+    fn add(&self, ack: Ack) {
+        self.0.lock().unwrap().push(ack);
+    }
+
+    pub(crate) fn first(&self) -> Option<Ack> {
+        self.0.lock().unwrap().first().copied()
+    }
+
+    /// Removes and returns the requests that were acknowledged before `until`, and whose numbers are not `stored`.
+    pub(crate) fn take_missing(&self, stored: &[String], until: Duration) -> Vec<Ack> {
+        let stored: BTreeSet<u64> = stored.iter().map(|number| number.parse().unwrap()).collect();
+        self.0.lock().unwrap().extract_if(.., |ack| ack.acked < until && !stored.contains(&ack.number)).collect()
+    }
+
+    /// Describes two rows that prove two primaries: one was sent after another server had acknowledged the other, on
+    /// the same timeline or a later one.
+    pub(crate) fn two_primaries(&self) -> Option<String> {
+        let mut firsts = BTreeMap::new();
+        for ack in self.0.lock().unwrap().iter() {
+            let Origin { timeline, host } = ack.origin?;
+            firsts.entry(timeline).or_insert((host, ack.acked));
+            for (later, (other, since)) in firsts.range(timeline..) {
+                let is_proof = if *later == timeline { *other != host } else { *since < ack.sent };
+                if is_proof {
+                    return Some(format!("{host} acknowledged on timeline {timeline} after {other} had on {later}"));
+                }
+            }
+        }
+        None
+    }
+}
+
+pub(crate) struct Clients {
+    /// The requests to the floating addresses, in the order of `RESOURCES`.
+    served: [Acks; 3],
+    /// The rows of all clients of db.
+    pub(crate) rows: Acks,
+    _threads: Vec<Repeater>,
+}
+
+impl Clients {
+    /// Starts a client for each floating address, and one for db on each node, which needs no network.
+    pub(crate) fn start(site: &Arc<Site>, uses_pgbouncer: bool) -> Self {
+        let (served, rows): ([Acks; 3], _) = (Default::default(), Acks::default());
+        let [db, cache, web] = served.clone();
+        let (server, database) = match uses_pgbouncer {
+            true => (tcp(address(CLIENT_HOST), PGBOUNCER_PORT), "app"),
+            false => (tcp(address("db"), 5432), "postgres"),
+        };
+        let open_db = move || Postgresql::open(&server, "postgres", database, COMMIT_TIMEOUT);
+        let open_cache = || Redis::open(&tcp(address("cache"), 6379), TIMEOUT);
+        let add = |redis: &mut Redis, number| redis.call(&format!("SADD written {number}")).map(|_| None);
+        let get = |(): &mut (), _| get_page(&tcp(address("web"), 8080), TIMEOUT).map(|()| None);
+        // A new thread inherits the network namespace.
+        let mut threads = site.hosts.inside(CLIENT_HOST, || {
+            vec![
+                client(INTERVAL, vec![db, rows.clone()], open_db, insert),
+                client(INTERVAL, vec![cache], open_cache, add),
+                client(INTERVAL, vec![web], || Ok(()), get),
+            ]
+        });
+        threads.extend(site.nodes().map(|node| local_client(Arc::clone(site), node.name, rows.clone())));
+        Self { served, rows, _threads: threads }
+    }
+
+    pub(crate) fn of(&self, resource: &str) -> &Acks {
+        &self.served[RESOURCES.iter().position(|name| *name == resource).unwrap()]
+    }
+
+    /// The resources that have answered no request sent after `since`.
+    pub(crate) fn unserved(&self, since: Duration) -> Vec<&'static str> {
+        let is_served = |resource| self.of(resource).0.lock().unwrap().last().is_some_and(|ack| ack.sent > since);
+        RESOURCES.into_iter().filter(|resource| !is_served(resource)).collect()
+    }
+
+    /// The longest time after `since` in which one of the resources gave no answer.
+    pub(crate) fn outage(&self, since: Duration) -> Duration {
+        let longest = |acks: &Acks| {
+            let acks = acks.0.lock().unwrap();
+            let recent = acks.iter().rev().map(|ack| ack.acked).take_while(|acked| *acked > since);
+            let times: Vec<Duration> = [now()].into_iter().chain(recent).chain([since]).collect();
+            times.windows(2).map(|pair| pair[0] - pair[1]).max()
+        };
+        self.served.iter().filter_map(longest).max().unwrap()
+    }
+}
+
+/// Repeats a request with a new number, and connects again after a failure.
+fn client<C: Send + 'static>(
+    interval: Duration,
+    records: Vec<Acks>,
+    open: impl Fn() -> io::Result<C> + Send + 'static,
+    request: fn(&mut C, u64) -> io::Result<Option<Origin>>,
+) -> Repeater {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let mut kept = None;
+    Repeater::start(interval, move || {
+        let Ok(mut connection) = kept.take().map_or_else(&open, Ok) else { return };
+        let (number, sent) = (NEXT.fetch_add(1, Ordering::Relaxed), now());
+        match request(&mut connection, number) {
+            Ok(origin) => records.iter().for_each(|acks| acks.add(Ack { number, sent, acked: now(), origin })),
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+            Err(_) => return,
+        }
+        kept = Some(connection);
+    })
+}
+
+fn local_client(site: Arc<Site>, node: &'static str, rows: Acks) -> Repeater {
+    // Asking first keeps the session, and the standby's log free of errors.
+    let request = |session: &mut Postgresql, number| match session.query("SELECT pg_is_in_recovery()")? == ["f"] {
+        true => insert(session, number),
+        false => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
+    };
+    client(LOCAL_INTERVAL, vec![rows], move || Postgresql::on(site.machine(node), COMMIT_TIMEOUT), request)
+}
+
+fn insert(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
+    let origin = "pg_read_file('/proc/sys/kernel/hostname'), pg_walfile_name(pg_current_wal_insert_lsn())";
+    let rows = session.query(&format!("INSERT INTO written VALUES ({number}) RETURNING {origin}"))?;
+    let (host, file) = rows[0].split_once('|').unwrap();
+    Ok(Some(Origin { timeline: u32::from_str_radix(&file[..8], 16).unwrap(), host: host.chars().next().unwrap() }))
+}

@@ -1,0 +1,253 @@
+//! A cluster with db (PostgreSQL), cache (Redis) and web (nginx), at hastmon's default timing, and its clients.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::clients::{Clients, PGBOUNCER_PORT, TABLE};
+use crate::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgresql_bin};
+use crate::protocols::{Postgresql, REDIS_SOCKET, tcp};
+use crate::settings::{Limits, Settings};
+use crate::site::{CLIENT_HOST, RESOURCES, Site, WITNESS, address};
+use crate::support::process;
+use crate::support::time::{WAIT_TIMEOUT, pause};
+use crate::waiting::{now, within};
+use crate::watch::Watch;
+
+pub(crate) const CONFIG: &str = "/var/lib/config/hastmon.conf";
+pub(crate) const DATA: &str = "/var/lib/postgresql/data";
+/// The pause between two runs of `hastmonctl cluster`.
+pub(crate) const ASK_INTERVAL: Duration = Duration::from_millis(300);
+/// The time limit for commands that only show something.
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+
+const POSTGRESQL_SETTINGS: &str = "listen_addresses = '*'\nunix_socket_directories = '/run/postgresql'
+shared_buffers = 16MB\nmax_wal_size = 32MB\nmin_wal_size = 4MB";
+const NGINX: &str = "daemon off; master_process off; pid /run/nginx.pid; events {}
+http {
+    access_log off;
+    client_body_temp_path /run; proxy_temp_path /run; fastcgi_temp_path /run; uwsgi_temp_path /run; scgi_temp_path /run;
+    server { listen 8080; location = / { return 200 $hostname; } }
+}";
+const PGBOUNCER: &str = "[pgbouncer]\nuser = postgres\nlisten_addr = *\nunix_socket_dir = /run/postgresql
+auth_type = trust\nauth_file = /var/lib/users.txt\nadmin_users = hastmon\npool_mode = transaction\nlog_stats = 0
+server_connect_timeout = 2\nserver_login_retry = 1
+tcp_keepidle = 5\ntcp_keepintvl = 1\ntcp_keepcnt = 5\ntcp_user_timeout = 10000";
+
+pub(crate) struct Cluster {
+    pub(crate) clients: Clients,
+    pub(crate) watch: Watch,
+    pub(crate) site: Arc<Site>,
+    pub(crate) settings: Settings,
+}
+
+impl Cluster {
+    /// Returns when the cluster is healthy and serves its clients; `None` if tests that need root are skipped.
+    pub(crate) fn start(settings: &Settings) -> Option<Self> {
+        let site = Arc::new(Site::create(&[settings.members, &[CLIENT_HOST]].concat())?);
+        for member in site.members() {
+            boot(member, settings);
+            install(member);
+        }
+        site.nodes().for_each(configure_servers);
+        create_database(site.machine("a"));
+        configure(&site, settings);
+        if settings.uses_pgbouncer {
+            start_pgbouncer(site.machine(CLIENT_HOST));
+        }
+        site.members().for_each(Machine::start_service);
+        let (clients, watch) = (Clients::start(&site, settings.uses_pgbouncer), Watch::start(&site));
+        let cluster = Self { clients, watch, site, settings: settings.clone() };
+        cluster.wait_until_healthy();
+        Some(cluster)
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_until_healthy(&self) {
+        let since = now();
+        let is_healthy = within(Limits::PATIENT.recovery, || {
+            pause(ASK_INTERVAL);
+            self.clients.unserved(since).is_empty() && self.view("a")["level"] == "ok"
+        });
+        assert!(is_healthy, "no answer from {:?}: {}", self.clients.unserved(since), self.summary());
+    }
+
+    /// Ends all faults. Returns whether a power loss has torn the append-only file of Redis.
+    pub(crate) fn mend(&self) -> bool {
+        let (on, off): (Vec<_>, Vec<_>) = self.site.members().partition(|member| member.is_on());
+        on.into_iter().for_each(Machine::mend);
+        self.site.heal();
+        let mut has_torn_log = false;
+        for member in off {
+            boot(member, &self.settings);
+            let files = fs::read_dir(member.path("/var/lib/redis/appendonlydir")).into_iter().flatten().flatten();
+            let mut logs = files.map(|file| file.path()).filter(|path| path.to_string_lossy().ends_with(".incr.aof"));
+            has_torn_log |= logs.any(|path| fs::read(path).unwrap().ends_with(&[0]));
+            member.start_service();
+        }
+        self.site.log("all faults are mended");
+        has_torn_log
+    }
+
+    pub(crate) fn daemon(&self, host: &str) -> Option<i32> {
+        self.site.machine(host).process_in("/run/hastmon.pid")
+    }
+
+    /// Starts hastmonctl, and returns when that program runs.
+    pub(crate) fn begin(&self, host: &str, words: &str) -> Job {
+        self.site.log(&format!("{host}# hastmonctl {words}"));
+        let job = self.site.machine(host).begin(&hastmonctl(words));
+        let runs = || process::title(job.pid).is_some_and(|title| title.starts_with("hastmonctl"));
+        within(WAIT_TIMEOUT, || (0..20).any(|_| job.wait(Duration::from_millis(2)).is_some() || runs()));
+        job
+    }
+
+    /// Waits for a command, and logs its output. Returns its exit code, or `None` if it still runs.
+    pub(crate) fn finish(&self, job: &Job, limit: Duration) -> Option<i32> {
+        let code = job.wait(limit);
+        let end = code.map_or("no end".to_owned(), |code| format!("exit {code}"));
+        self.site.log(&format!("{end}\n{}", job.output()));
+        code
+    }
+
+    /// Runs hastmonctl, and returns its exit code.
+    pub(crate) fn order(&self, host: &str, words: &str) -> Option<i32> {
+        self.finish(&self.begin(host, words), self.settings.limits.command)
+    }
+
+    fn ask(&self, host: &str, words: &str) -> String {
+        self.site.machine(host).run(&hastmonctl(words), ASK_TIMEOUT).1
+    }
+
+    /// The output of `cluster --json`; null if the daemon does not answer.
+    pub(crate) fn view(&self, host: &str) -> Value {
+        serde_json::from_str(&self.ask(host, "cluster --json")).unwrap_or_default()
+    }
+
+    /// The level and the problems that the first running host reports.
+    pub(crate) fn summary(&self) -> String {
+        let member = self.site.members().find(|member| member.is_running());
+        member.map_or("all hosts are off".to_owned(), |member| describe(&self.view(member.name)))
+    }
+
+    /// Runs a command of PgBouncer's console.
+    pub(crate) fn pgbouncer(&self, command: &str) -> std::io::Result<Vec<String>> {
+        let console = tcp(address(CLIENT_HOST), PGBOUNCER_PORT);
+        let open = || Postgresql::open(&console, "hastmon", "pgbouncer", WAIT_TIMEOUT);
+        self.site.hosts.inside(CLIENT_HOST, open)?.query(command)
+    }
+
+    /// Logs what each host uses, so that a leak shows in the course of a run.
+    pub(crate) fn log_usage(&self) {
+        for member in self.site.members() {
+            let all = member.processes();
+            let zombies = all.iter().filter(|pid| !process::alive(**pid)).count();
+            let daemon = self.daemon(member.name).unwrap_or_default();
+            let status = fs::read_to_string(format!("/proc/{daemon}/status")).unwrap_or_default();
+            let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap_or_default().trim();
+            let (name, count, files) = (member.name, all.len(), process::descriptors(daemon).len());
+            self.site.log(&format!("{name}: {count} processes, {zombies} zombies; daemon: {files} files, {memory}"));
+        }
+    }
+
+    /// Keeps the logs, and adds each host's state to them.
+    pub(crate) fn keep_evidence(&self) {
+        self.site.keep_logs();
+        for member in self.site.members().filter(|member| member.is_running()) {
+            let explanations = RESOURCES.map(|resource| format!("explain {resource}"));
+            let questions =
+                ["cluster", "status", "history -n 400"].into_iter().chain(explanations.iter().map(String::as_str));
+            member.save("/var/log/end.txt", &questions.map(|words| self.ask(member.name, words)).collect::<String>());
+            let script = "cd /var/log; ps -eo pid,ppid,stat,etime,args >processes.txt; ls -lR /var/lib/redis >redis.txt
+                 mkdir -p lib; tar -cC /var/lib --exclude='*kept' \
+                 hastmon config redis postgresql/data.hastmon | tar -xC lib";
+            member.run(&["sh", "-c", script], ASK_TIMEOUT);
+        }
+    }
+}
+
+/// The level and the problems of a `view`.
+pub(crate) fn describe(view: &Value) -> String {
+    let mut text = view["level"].as_str().unwrap_or("no answer").to_owned();
+    for problem in view["problems"].as_array().into_iter().flatten() {
+        text += &format!("; {} {} [{}]", problem["resources"], problem["text"], problem["command"]);
+    }
+    text
+}
+
+fn hastmonctl(words: &str) -> Vec<&str> {
+    ["hastmonctl", "-c", CONFIG].into_iter().chain(words.split_whitespace()).collect()
+}
+
+fn boot(member: &Machine, settings: &Settings) {
+    member.boot(&format!("hastmon -F -c {CONFIG}"), settings.has_groups);
+}
+
+fn install(member: &Machine) {
+    let built = Path::new(env!("CARGO_BIN_EXE_hastmon")).parent().unwrap();
+    let programs = std::env::var_os("HASTMON_TEST_PROGRAMS").map_or_else(|| built.to_owned(), PathBuf::from);
+    fs::create_dir(member.path(PROGRAMS)).unwrap();
+    for program in ["hastmon", "hastmonctl"] {
+        fs::copy(programs.join(program), member.path(PROGRAMS).join(program)).unwrap();
+    }
+}
+
+fn configure_servers(node: &Machine) {
+    node.shell("cd /var/lib; mkdir web; install -d -o nobody redis; install -d -o postgres -g postgres postgresql");
+    node.save("/var/lib/web/nginx.conf", NGINX);
+    let common = "bind *\nprotected-mode no\ndir /var/lib/redis\nappendonly yes\nrepl-diskless-sync-delay 0";
+    node.save("/var/lib/redis/redis.conf", &format!("{common}\nunixsocket {REDIS_SOCKET}\n"));
+}
+
+fn create_database(node: &Machine) {
+    node.shell(&format!(
+        "runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust {DATA}
+         echo \"{POSTGRESQL_SETTINGS}\" >>{DATA}/postgresql.conf
+         echo 'host all all samenet trust' >>{DATA}/pg_hba.conf
+         echo '{TABLE}' | runuser -u postgres -- postgres --single -D {DATA} postgres"
+    ));
+}
+
+fn configuration(settings: &Settings) -> String {
+    let mut text = "secret \"a secret only for these tests\"\nremote_apply on\n".to_owned();
+    for member in settings.members {
+        text += &format!("{} {member} {}\n", if *member == WITNESS { "witness" } else { "node" }, address(member));
+    }
+    let mut db = format!("postgresql {DATA} bin={}\n{}\n", postgresql_bin().display(), settings.line);
+    db += "pg_setting work_mem 4MB\npg_setting max_connections 40";
+    if settings.uses_pgbouncer {
+        db += &format!("\npgbouncer {} database=app password_file={CONFIG_DIRECTORY}/pgbouncer", address(CLIENT_HOST));
+    }
+    let cache = "redis /var/lib/redis/redis.conf";
+    let web = "process /usr/sbin/nginx -e stderr -c /var/lib/web/nginx.conf\ncheck http://127.0.0.1:8080/";
+    for (resource, lines) in RESOURCES.into_iter().zip([&db, cache, web]) {
+        text += &format!("resource {resource} {{\naddress {}/24\n{lines}\n}}\n", address(resource));
+    }
+    text
+}
+
+fn configure(site: &Site, settings: &Settings) {
+    let (first, key_file) = (site.machine("a"), format!("{CONFIG_DIRECTORY}/apply.key"));
+    first.save(CONFIG, &configuration(settings));
+    let output = first.shell(&format!("chmod 600 {CONFIG}; hastmonctl -c {CONFIG} apply --make-key"));
+    let key_line = output.lines().find(|line| line.starts_with("apply_key ")).expect("an apply key");
+    for node in site.nodes() {
+        node.save(&key_file, &first.read(&key_file));
+        node.save(&format!("{CONFIG_DIRECTORY}/pgbouncer"), "unused\n");
+    }
+    for member in site.members() {
+        member.save(CONFIG, &format!("{key_line}\n{}", configuration(settings)));
+        member.shell(&format!("cd {CONFIG_DIRECTORY}; chmod go= *; sync -f . /var/lib"));
+    }
+}
+
+fn start_pgbouncer(host: &Machine) {
+    host.boot("pgbouncer /var/lib/pgbouncer.ini", false);
+    let databases = format!("[databases]\napp = host={} dbname=postgres user=postgres", address("db"));
+    host.save("/var/lib/pgbouncer.ini", &format!("{databases}\n{PGBOUNCER}\n"));
+    host.save("/var/lib/users.txt", "\"hastmon\" \"unused\"\n\"postgres\" \"\"\n");
+    host.start_service();
+}

@@ -1,0 +1,154 @@
+//! The operator's commands. To add one, add an entry to `COMMANDS`.
+
+use std::ops::Range;
+
+use crate::cluster::{CONFIG, Cluster};
+use crate::random::Random;
+use crate::support::time::pause;
+
+/// A word that occurs only in a wrong configuration.
+pub(crate) const MISTAKE: &str = "mistake";
+
+pub(crate) struct Command {
+    pub(crate) name: &'static str,
+    /// How often it is chosen, relative to the others.
+    pub(crate) weight: usize,
+    /// About how long the command and its effects take. The fault strikes within this time.
+    pub(crate) span_ms: usize,
+    /// Completes the order, and does whatever must come before it.
+    pub(crate) prepare: fn(&mut Order, &mut Scene),
+}
+
+const fn command(name: &'static str, weight: usize, span_ms: usize, prepare: fn(&mut Order, &mut Scene)) -> Command {
+    Command { name, weight, span_ms, prepare }
+}
+
+pub(crate) const COMMANDS: &[Command] = &[
+    command("switchover", 4, 1000, |order, scene| {
+        let target = scene.standby(order.resource);
+        order.words = format!("switchover {} {}", order.resource, scene.random.pick(&["", target]));
+    }),
+    command("drain", 3, 2500, drain),
+    command("undrain", 1, 300, |order, scene| undo(drain, order, scene)),
+    command("stop", 2, 1000, stop),
+    command("start", 2, 1000, |order, scene| undo(stop, order, scene)),
+    command("pause", 2, 1000, pause_resource),
+    command("resume", 1, 500, |order, scene| undo(pause_resource, order, scene)),
+    command("restart", 3, 1500, |order, _| order.words = format!("restart {}", order.resource)),
+    command("drill", 2, 6000, |order, _| order.words = format!("drill --yes {}", order.resource)),
+    command("rebuild", 3, 3000, |order, scene| {
+        order.resource = scene.random.pick(&["db", "db", "db", "cache"]);
+        order.host = scene.standby(order.resource);
+        order.words = format!("replica --yes rebuild {}", order.resource);
+    }),
+    command("apply", 3, 4000, harmless_apply),
+    command("apply-restart", 4, 9000, |order, scene| change_number(order, scene, "max_connections ", 30..60)),
+    command("apply-mistake", 4, 7000, |order, scene| {
+        let web = ("web", "web/nginx.conf", format!("web/{MISTAKE}.conf"));
+        let db = ("db", "pg_setting", format!("pg_setting shared_preload_libraries {MISTAKE}\npg_setting"));
+        let (resource, old, new) = scene.random.pick(&[web, db]);
+        apply(order, scene, resource, |text| text.replacen(old, &new, 1));
+    }),
+    command("rollback", 2, 5000, |order, scene| {
+        harmless_apply(order, scene);
+        scene.cluster.order(order.host, &order.words);
+        order.words += " --rollback";
+        order.file_before = None;
+    }),
+    command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
+    command("daemon-stop-start", 1, 1500, |_, _| {}),
+];
+
+/// What the operator does in one round.
+#[derive(Default)]
+pub(crate) struct Order {
+    /// The resource at which the faults are aimed.
+    pub(crate) resource: &'static str,
+    pub(crate) host: &'static str,
+    /// The arguments of hastmonctl. Without any, the daemon gets SIGTERM instead.
+    pub(crate) words: String,
+    /// The arguments that the operator repeats after the fault, until they succeed.
+    pub(crate) undo: Option<String>,
+    /// The configuration before the operator's edit.
+    pub(crate) file_before: Option<String>,
+    /// The order is meant to cause an outage.
+    pub(crate) stops_service: bool,
+}
+
+/// The cluster, and the random choices of a round.
+pub(crate) struct Scene<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) random: Random,
+}
+
+impl Scene<'_> {
+    pub(crate) fn member(&mut self) -> &'static str {
+        self.random.pick(self.cluster.settings.members)
+    }
+
+    /// The node that runs a resource, or the first node if none does.
+    pub(crate) fn primary(&self, resource: &str) -> &'static str {
+        self.cluster.site.holder(resource).map_or("a", |node| node.name)
+    }
+
+    pub(crate) fn standby(&mut self, resource: &str) -> &'static str {
+        self.node_except(self.primary(resource))
+    }
+
+    pub(crate) fn node_except(&mut self, except: &str) -> &'static str {
+        let nodes: Vec<_> = self.cluster.site.nodes().map(|node| node.name).filter(|name| *name != except).collect();
+        self.random.pick(&nodes)
+    }
+}
+
+/// An order that lasts until the operator undoes it.
+fn lasting(order: &mut Order, command: &str, undo: &str, subject: &str) {
+    order.words = format!("{command} {subject}");
+    order.undo = Some(format!("{undo} {subject}"));
+}
+
+fn drain(order: &mut Order, scene: &mut Scene) {
+    let (primary, standby) = (scene.primary(order.resource), scene.standby(order.resource));
+    lasting(order, "drain", "undrain", scene.random.pick(&[primary, primary, standby]));
+}
+
+fn stop(order: &mut Order, scene: &mut Scene) {
+    order.stops_service = true;
+    lasting(order, "stop", "start", scene.random.pick(&[order.resource, order.resource, "all"]));
+}
+
+fn pause_resource(order: &mut Order, scene: &mut Scene) {
+    lasting(order, "pause", "resume", scene.random.pick(&[order.resource, order.resource, "all"]));
+}
+
+/// Gives a lasting order without a fault, and makes its undoing the order of the round.
+fn undo(prepare: fn(&mut Order, &mut Scene), order: &mut Order, scene: &mut Scene) {
+    prepare(order, scene);
+    scene.cluster.order(scene.member(), &order.words);
+    pause(scene.random.ms(0, 1000));
+    order.words = order.undo.clone().unwrap();
+}
+
+fn harmless_apply(order: &mut Order, scene: &mut Scene) {
+    change_number(order, scene, "work_mem ", 4..64);
+}
+
+/// Applies another value from `range` for the setting of db that follows `prefix`.
+fn change_number(order: &mut Order, scene: &mut Scene, prefix: &str, range: Range<usize>) {
+    let step = 1 + scene.random.below(range.len() - 1);
+    apply(order, scene, "db", |text| {
+        let (before, rest) = text.split_once(prefix).unwrap();
+        let (old, after) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit()).unwrap());
+        let new = range.start + (old.parse::<usize>().unwrap() - range.start + step) % range.len();
+        format!("{before}{prefix}{new}{after}")
+    });
+}
+
+/// Edits the file of a node, and applies it from there.
+fn apply(order: &mut Order, scene: &mut Scene, resource: &'static str, edit: impl FnOnce(&str) -> String) {
+    let node = scene.cluster.site.machine(scene.node_except(""));
+    let before = node.read(CONFIG);
+    node.save(CONFIG, &edit(&before));
+    *order =
+        Order { resource, host: node.name, words: "apply --yes".into(), file_before: Some(before), ..Order::default() };
+}

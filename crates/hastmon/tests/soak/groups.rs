@@ -1,0 +1,151 @@
+//! The control groups of one host, which limit its processor time and memory. Versions 1 and 2 both work.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::command::wrap_command;
+
+const ROOT: &str = "/sys/fs/cgroup";
+/// A fifth of the default period of 100 ms, in microseconds.
+const PROCESSOR_QUOTA: &str = "20000";
+/// What a host under memory pressure has left for its programs' code, its files and new processes. The code alone needs
+/// more, so it is read from the disk again and again.
+const SPARE_BYTES: u64 = 6 << 20;
+
+/// A limit's file, and the value that lifts it.
+struct Limit {
+    file: PathBuf,
+    unlimited: &'static str,
+}
+
+pub(crate) struct Groups {
+    /// The group of version 2, in which hastmon can create its own groups.
+    unified: Option<PathBuf>,
+    all: Vec<PathBuf>,
+    processor: Option<Limit>,
+    memory: Option<Limit>,
+}
+
+impl Groups {
+    /// Creates as many groups as this machine allows. All hosts of a cluster together get one processor share.
+    pub(crate) fn create(cluster: &str, host: &str) -> Self {
+        let unified = create_version_2(cluster, host);
+        let [cpu, memory] = ["cpu", "memory"].map(|controller| create_version_1(controller, cluster, host));
+        let limit = |group: &Option<PathBuf>, name, unlimited| {
+            Some(Limit { file: group.as_ref()?.join(name), unlimited }).filter(|limit| limit.file.exists())
+        };
+        Self {
+            processor: limit(&unified, "cpu.max", "max").or(limit(&cpu, "cpu.cfs_quota_us", "-1")),
+            memory: limit(&unified, "memory.high", "max").or(limit(&memory, "memory.limit_in_bytes", "-1")),
+            all: [unified.clone(), cpu, memory].into_iter().flatten().collect(),
+            unified,
+        }
+    }
+
+    pub(crate) fn has_version_2(&self) -> bool {
+        self.unified.is_some()
+    }
+
+    /// Makes a command join the groups before it runs.
+    pub(crate) fn wrap(&self, command: Command) -> Command {
+        let join = |group: &PathBuf| format!("echo 0 >'{}/cgroup.procs'\n", group.display());
+        let script = self.all.iter().map(join).collect::<String>() + "exec \"$@\"";
+        wrap_command(&["sh", "-ec", &script, "sh"], command)
+    }
+
+    /// Leaves the host a fifth of a processor. Returns false if this machine has no such controller.
+    pub(crate) fn limit_processor(&self) -> bool {
+        let Some(limit) = &self.processor else { return false };
+        fs::write(&limit.file, PROCESSOR_QUOTA).unwrap();
+        true
+    }
+
+    /// Leaves the host little more memory than it cannot free. If it needs more, version 2 slows it down, and version 1
+    /// kills its largest process. Returns false if this machine has no such controller.
+    pub(crate) fn limit_memory(&self) -> bool {
+        let Some(limit) = &self.memory else { return false };
+        let read = |name| fs::read_to_string(limit.file.with_file_name(name));
+        let used: u64 =
+            read("memory.current").or_else(|_| read("memory.usage_in_bytes")).unwrap().trim().parse().unwrap();
+        let cached = sum(&read("memory.stat").unwrap(), &["active_file", "inactive_file"]);
+        // Version 1 refuses a limit that it cannot reach at once, such as while pages are being written.
+        let is_set = |spare: u64| fs::write(&limit.file, (used.saturating_sub(cached) + spare).to_string()).is_ok();
+        assert!((0..10).any(|doublings| is_set(SPARE_BYTES << doublings)), "{} is refused", limit.file.display());
+        true
+    }
+
+    /// How often the host has had to wait for processor time.
+    pub(crate) fn times_throttled(&self) -> u64 {
+        sum(&read_beside(self.processor.as_ref(), "cpu.stat"), &["nr_throttled"])
+    }
+
+    /// How often the host has had to read a page again that was taken from it.
+    pub(crate) fn pages_read_again(&self) -> u64 {
+        sum(&read_beside(self.memory.as_ref(), "memory.stat"), &["workingset_refault", "workingset_refault_file"])
+    }
+
+    pub(crate) fn lift_limits(&self) {
+        for limit in [&self.processor, &self.memory].into_iter().flatten() {
+            let _ = fs::write(&limit.file, limit.unlimited);
+        }
+    }
+
+    /// Removes the groups that hastmon has created.
+    pub(crate) fn clear(&self) {
+        self.unified.iter().for_each(|group| remove_below(group));
+    }
+}
+
+impl Drop for Groups {
+    fn drop(&mut self) {
+        self.clear();
+        for group in &self.all {
+            // The parent goes with the last host.
+            group.ancestors().take(2).for_each(|group| _ = fs::remove_dir(group));
+        }
+    }
+}
+
+/// The group is at the top, because a group with processes, such as this test's, cannot pass controllers on.
+fn create_version_2(cluster: &str, host: &str) -> Option<PathBuf> {
+    let roots = [PathBuf::from(ROOT), Path::new(ROOT).join("unified")];
+    let root = roots.into_iter().find(|root| root.join("cgroup.controllers").exists())?;
+    let group = root.join(cluster).join(host);
+    fs::create_dir_all(&group).ok()?;
+    for parent in [root.clone(), root.join(cluster)] {
+        for controller in ["+cpu", "+memory"] {
+            let _ = fs::write(parent.join("cgroup.subtree_control"), controller);
+        }
+    }
+    Some(group)
+}
+
+/// The group is below this test's own, whose limits therefore still apply.
+fn create_version_1(controller: &str, cluster: &str, host: &str) -> Option<PathBuf> {
+    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mut entries = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+    let (_, path) = entries.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
+    let root = Path::new(ROOT).join(controller);
+    // In a container, the test's group is mounted as the root.
+    let parent = [root.join(path), root].into_iter().find(|parent| parent.join("cgroup.procs").exists())?;
+    let group = parent.join(cluster).join(host);
+    fs::create_dir_all(&group).ok().map(|()| group)
+}
+
+fn remove_below(group: &Path) {
+    for below in fs::read_dir(group).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
+        remove_below(&below.path());
+        let _ = fs::remove_dir(below.path());
+    }
+}
+
+fn read_beside(limit: Option<&Limit>, name: &str) -> String {
+    limit.and_then(|limit| fs::read_to_string(limit.file.with_file_name(name)).ok()).unwrap_or_default()
+}
+
+/// Adds up the values of these keys in a file of statistics.
+fn sum(text: &str, keys: &[&str]) -> u64 {
+    let entries = text.lines().filter_map(|line| line.split_once(' '));
+    entries.filter(|(key, _)| keys.contains(key)).map(|(_, value)| value.parse::<u64>().unwrap()).sum()
+}

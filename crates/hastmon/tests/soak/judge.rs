@@ -1,0 +1,193 @@
+//! The second half of a round: mends the faults, and judges what the clients got.
+
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::clients::{Ack, Acks};
+use crate::commands::{Order, Scene};
+use crate::machine::{Job, Machine};
+use crate::operator::Operator;
+use crate::protocols::{Postgresql, Redis};
+use crate::report::{Check, Finding, Report, seconds};
+use crate::settings::Limits;
+use crate::support::time::pause;
+use crate::waiting::{now, within};
+
+/// Redis acknowledges a write before its replica or its disk has it. Keys may be lost from this long before a fault.
+const KEYS_AT_RISK_BEFORE: Duration = Duration::from_secs(3);
+/// After a fault, the old primary accepts keys until its lease ends.
+const KEYS_AT_RISK_AFTER: Duration = Duration::from_secs(4);
+/// A paused service that is going to stop has done so within one lease.
+const LEASE: Duration = Duration::from_secs(3);
+
+/// What has happened in the first half of a round.
+pub(crate) struct Case {
+    pub(crate) began: Duration,
+    pub(crate) order: Order,
+    pub(crate) command: Option<Job>,
+    /// The periods in which a fault could begin a failover of Redis.
+    pub(crate) risks: Vec<Range<Duration>>,
+    /// The services are paused, and no fault was a reason for one to stop.
+    pub(crate) must_keep_running: bool,
+    /// The resource whose primary loses its power right after the OK.
+    pub(crate) power_loss: Option<&'static str>,
+    pub(crate) limits: Limits,
+}
+
+impl Case {
+    pub(crate) fn new(limits: Limits) -> Self {
+        let (order, risks) = (Order::default(), Vec::new());
+        Self { began: now(), order, command: None, risks, must_keep_running: false, power_loss: None, limits }
+    }
+}
+
+pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
+    let mut judge = Judge { scene, case, report: Report { title, ..Report::default() } };
+    let availability = judge.check_availability();
+    let findings = [availability, judge.check_hold(), judge.check_rows(), judge.check_keys()];
+    judge.report.findings.extend(findings.into_iter().filter_map(Result::err));
+    judge.check_sightings();
+    let Judge { scene, case, mut report } = judge;
+    report.notes.push(format!("took {}", seconds(now() - case.began)));
+    scene.cluster.log_usage();
+    scene.cluster.site.log(&report.to_string());
+    report
+}
+
+struct Judge<'a, 'b> {
+    scene: &'a mut Scene<'b>,
+    case: Case,
+    report: Report,
+}
+
+impl Judge<'_, '_> {
+    fn mend(&mut self) -> Duration {
+        self.report.has_torn_log |= self.scene.cluster.mend();
+        now()
+    }
+
+    /// The cluster must report OK without help, and the OK must be true.
+    fn check_availability(&mut self) -> Result<(), Finding> {
+        let (cluster, limits, mended) = (self.scene.cluster, self.case.limits, self.mend());
+        let mut code = None;
+        if let Some(command) = &self.case.command {
+            code = cluster.finish(command, limits.command);
+            let code = code.ok_or((Check::CommandHangs, "the command does not end".to_owned()))?;
+            self.report.notes.push(format!("exit {code}"));
+        }
+        // Check this before `resume`, which would hide it.
+        if self.case.must_keep_running {
+            pause((mended + LEASE).saturating_sub(now()));
+            self.await_service(limits.service, Check::PausedServiceStops, "paused")?;
+        }
+        let mut operator = Operator::new(&self.case.order, code);
+        let recovery = operator.recover(self.scene, mended, limits.recovery);
+        self.report.notes.extend(operator.notes);
+        recovery.map_err(|why| (Check::NoRecovery, why))?;
+        self.report.notes.push(format!("OK after {}", seconds(now() - mended)));
+        if self.case.power_loss.is_none() {
+            self.await_service(limits.service, Check::NoService, "OK")?;
+        }
+        self.report.outage = (!self.case.order.stops_service).then(|| cluster.clients.outage(self.case.began));
+        self.case.power_loss.map_or(Ok(()), |resource| self.check_failover(resource))
+    }
+
+    /// An OK also promises that the loss of a primary is survived.
+    fn check_failover(&mut self, resource: &str) -> Result<(), Finding> {
+        let (cluster, limits, off) = (self.scene.cluster, self.case.limits, now());
+        let primary = cluster.site.holder(resource);
+        let primary = primary.ok_or((Check::NoService, format!("OK, but no host has the address of {resource}")))?;
+        let context = format!("OK and then a power loss of {}", primary.name);
+        cluster.site.log(&context);
+        primary.power_off();
+        self.case.risks.push(off..now());
+        self.await_service(limits.failover, Check::NoFailover, &context)?;
+        self.report.has_survived_power_loss = true;
+        self.report.notes.push(format!("failover {}", seconds(now() - off)));
+        let mended = self.mend();
+        let recovery = Operator::new(&Order::default(), None).recover(self.scene, mended, limits.recovery);
+        recovery.map_err(|why| (Check::NoRecovery, format!("{context}: {why}")))?;
+        self.await_service(limits.service, Check::NoService, "OK after the power loss")
+    }
+
+    fn await_service(&self, limit: Duration, check: Check, context: &str) -> Result<(), Finding> {
+        let (cluster, since) = (self.scene.cluster, now());
+        if within(limit, || cluster.clients.unserved(since).is_empty()) {
+            return Ok(());
+        }
+        let silent = cluster.clients.unserved(since).join(", ");
+        Err((check, format!("{context}, but no answer from {silent} for {}: {}", seconds(limit), cluster.summary())))
+    }
+
+    fn check_hold(&self) -> Result<(), Finding> {
+        let cluster = self.scene.cluster;
+        // The last two columns are `paused` and `disabled`.
+        let is_open = |row: &String| row.starts_with("app|") && row.ends_with("|0|0");
+        let is_released = || cluster.pgbouncer("SHOW DATABASES").is_ok_and(|rows| rows.iter().any(is_open));
+        if !cluster.settings.uses_pgbouncer || within(self.case.limits.service, is_released) {
+            return Ok(());
+        }
+        Err((Check::ClientsHeld, "PgBouncer still holds its clients".to_owned()))
+    }
+
+    /// The acknowledged writes that the primary of a resource lacks.
+    fn missing(&self, resource: &str, acks: &Acks, read: Reader) -> Result<Vec<Ack>, Finding> {
+        let (limit, mut missing) = (self.case.limits.service, Err(String::new()));
+        within(limit, || {
+            let until = now();
+            let primary = self.scene.cluster.site.holder(resource).ok_or(io::Error::other("no host has its address"));
+            let stored = primary.and_then(|primary| read(primary, limit));
+            missing = stored.map(|stored| acks.take_missing(&stored, until)).map_err(|error| error.to_string());
+            missing.is_ok()
+        });
+        missing.map_err(|why| (Check::Unreadable, format!("the data of {resource} cannot be read: {why}")))
+    }
+
+    fn check_rows(&mut self) -> Result<(), Finding> {
+        let rows = &self.scene.cluster.clients.rows;
+        self.report.findings.extend(rows.two_primaries().map(|why| (Check::TwoPostgresql, why)));
+        let lost =
+            self.missing("db", rows, |node, limit| Postgresql::on(node, limit)?.query("SELECT id FROM written"))?;
+        if lost.is_empty() { Ok(()) } else { Err((Check::RowLost, self.describe_loss("rows", &lost))) }
+    }
+
+    fn check_keys(&mut self) -> Result<(), Finding> {
+        let keys = self.scene.cluster.clients.of("cache");
+        let mut lost = self.missing("cache", keys, |node, limit| Redis::on(node, limit)?.call("SMEMBERS written"))?;
+        if !lost.is_empty() {
+            self.report.notes.push(self.describe_loss("keys", &lost));
+        }
+        let covers =
+            |risk: &Range<Duration>, at| risk.start < at + KEYS_AT_RISK_BEFORE && at < risk.end + KEYS_AT_RISK_AFTER;
+        lost.retain(|key| !self.case.risks.iter().any(|risk| covers(risk, key.acked)));
+        if lost.is_empty() { Ok(()) } else { Err((Check::KeyLost, self.describe_loss("keys far from a fault", &lost))) }
+    }
+
+    fn describe_loss(&self, what: &str, lost: &[Ack]) -> String {
+        format!("{} {what} lost {}", lost.len(), self.period(lost[0].acked, lost[lost.len() - 1].acked))
+    }
+
+    /// Two times, counted from the first fault.
+    fn period(&self, first: Duration, last: Duration) -> String {
+        let fault = self.case.risks.first().map_or(self.case.began, |risk| risk.start).as_secs_f64();
+        format!("from {:+.2} to {:+.2} s", first.as_secs_f64() - fault, last.as_secs_f64() - fault)
+    }
+
+    fn check_sightings(&mut self) {
+        let mut seen = self.scene.cluster.watch.take();
+        self.report.stall = seen.stall;
+        if seen.sightings.iter().any(|sighting| sighting.is_excused) {
+            self.report.notes.push("on two hosts after a thaw".to_owned());
+        }
+        seen.sightings.retain(|sighting| !sighting.is_excused);
+        seen.sightings.sort_by(|one, other| one.what.cmp(&other.what));
+        for same in seen.sightings.chunk_by(|one, other| one.what == other.what) {
+            let period = self.period(same[0].at, same[same.len() - 1].at);
+            self.report.findings.push((same[0].check, format!("{} {period}", same[0].what)));
+        }
+    }
+}
+
+/// Reads all stored numbers from a node, within a time limit.
+type Reader = fn(&Machine, Duration) -> io::Result<Vec<String>>;

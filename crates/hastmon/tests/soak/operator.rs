@@ -1,0 +1,123 @@
+//! What an operator does after a fault without counting as a human's help: undo the own order, remove an edit that was
+//! not applied, and repeat `apply` if hastmon says so.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
+use crate::commands::{MISTAKE, Order, Scene};
+use crate::support::time::pause;
+use crate::waiting::now;
+
+/// An earlier OK may only mean that the last fault has not been noticed yet.
+const NOTICE_TIME: Duration = Duration::from_millis(1500);
+/// The operator leaves the nodes this long to finish or undo an apply by themselves.
+const APPLY_PATIENCE: Duration = Duration::from_secs(3);
+const MAX_REPEATS: usize = 3;
+/// The least time for the OK after a repeated apply.
+const AFTER_REPEAT: Duration = Duration::from_secs(15);
+/// The exit code of an apply that asks to be repeated.
+const TRY_AGAIN: i32 = 75;
+
+pub(crate) struct Operator<'a> {
+    order: &'a Order,
+    /// The exit code of the latest run of the order, and when it ended.
+    code: Option<i32>,
+    acted: Duration,
+    repeats: usize,
+    pub(crate) notes: Vec<String>,
+}
+
+impl<'a> Operator<'a> {
+    /// `code` is the exit code of the order.
+    pub(crate) fn new(order: &'a Order, code: Option<i32>) -> Self {
+        Self { order, code, acted: now(), repeats: 0, notes: Vec::new() }
+    }
+
+    /// Acts until `cluster` says OK and all hosts have the same, correct file. Otherwise returns the reason.
+    pub(crate) fn recover(&mut self, scene: &mut Scene, mended: Duration, limit: Duration) -> Result<(), String> {
+        let cluster = scene.cluster;
+        let mut end = (mended + limit).max(now() + limit / 2);
+        self.undo(scene, end)?;
+        pause((mended + NOTICE_TIME).saturating_sub(now()));
+        loop {
+            let is_late = now() > end;
+            let view = cluster.view(scene.member());
+            let (has_trial, obstacle) = (has_open_trial(cluster), file_obstacle(cluster, &view));
+            if view["level"] == "ok" && !has_trial && obstacle.is_none() {
+                return Ok(());
+            }
+            if is_late {
+                let trial = has_trial.then_some("; an apply is still open");
+                return Err([&describe(&view), obstacle.unwrap_or_default(), trial.unwrap_or_default()].concat());
+            }
+            let are_all_up = view["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node["up"] == true));
+            let is_due = self.order.words.starts_with("apply") && now() > self.acted + APPLY_PATIENCE;
+            if is_due && are_all_up && !has_trial && self.follow_up_apply(cluster, &view) {
+                end = end.max(now() + AFTER_REPEAT);
+            }
+            pause(ASK_INTERVAL);
+        }
+    }
+
+    fn undo(&mut self, scene: &mut Scene, end: Duration) -> Result<(), String> {
+        let Some(words) = &self.order.undo else { return Ok(()) };
+        let mut failures = 0;
+        while scene.cluster.order(scene.member(), words) != Some(0) {
+            if now() > end {
+                return Err(format!("`{words}` keeps failing: {}", scene.cluster.summary()));
+            }
+            failures += 1;
+            pause(ASK_INTERVAL * 2);
+        }
+        self.notes.extend((failures > 0).then(|| format!("{failures} retries")));
+        Ok(())
+    }
+
+    /// Removes an edit that no other node has taken, or repeats the apply. Returns whether it was repeated.
+    fn follow_up_apply(&mut self, cluster: &Cluster, view: &Value) -> bool {
+        let problems = view["problems"].as_array().into_iter().flatten();
+        let advice: Vec<&Value> = problems.filter(|problem| problem.to_string().contains("hastmonctl apply")).collect();
+        let was_asked = self.code == Some(TRY_AGAIN);
+        let host = cluster.site.machine(self.order.host);
+        if let Some(before) = &self.order.file_before {
+            let edited = cluster.site.members().filter(|member| member.read(CONFIG) != *before);
+            let is_only_here = edited.map(|member| member.name).eq([host.name]);
+            if is_only_here && (host.read(CONFIG).contains(MISTAKE) || advice.is_empty() && !was_asked) {
+                cluster.site.log(&format!("{}: the edit was not taken, and the operator removes it", host.name));
+                host.save(CONFIG, before);
+                self.notes.push("edit removed".to_owned());
+                return false;
+            }
+        }
+        let is_needed = !advice.is_empty() || was_asked && file_obstacle(cluster, view).is_some();
+        if !is_needed || self.repeats == MAX_REPEATS {
+            return false;
+        }
+        let commands = advice.iter().filter_map(|problem| problem["command"].as_str());
+        let words: Vec<&str> = commands.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric())).collect();
+        let named = words.windows(2).find_map(|pair| cluster.site.nodes().find(|node| pair == ["on", node.name]));
+        self.code = cluster.order(named.unwrap_or(host).name, "apply --yes");
+        self.acted = now();
+        self.repeats += 1;
+        self.notes.push("apply repeated".to_owned());
+        true
+    }
+}
+
+fn has_open_trial(cluster: &Cluster) -> bool {
+    cluster.site.members().any(|member| {
+        let trial = member.read("/var/lib/hastmon/config.trial");
+        ["trying", "confirmed", "undoing"].iter().any(|phase| trial.contains(&format!("\"phase\":\"{phase}\"")))
+    })
+}
+
+fn file_obstacle(cluster: &Cluster, view: &Value) -> Option<&'static str> {
+    let files: Vec<String> = cluster.site.members().map(|member| member.read(CONFIG)).collect();
+    let mut nodes = view["nodes"].as_array().into_iter().flatten();
+    if files.iter().any(|file| *file != files[0]) || nodes.any(|node| node["same_configuration"] == false) {
+        return Some("; the files differ");
+    }
+    files[0].contains(MISTAKE).then_some("; all files have the mistake")
+}

@@ -1,0 +1,134 @@
+//! The first half of a round: begins a command, and strikes with one or two faults.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::cluster::Cluster;
+use crate::commands::{COMMANDS, Command, Order, Scene};
+use crate::faults::{FAULTS, Fault, Harm, KILL_DAEMON, Target};
+use crate::judge::{Case, judge};
+use crate::random::Random;
+use crate::report::{Report, seconds};
+use crate::settings::{Choice, Settings};
+use crate::site::RESOURCES;
+use crate::support::process;
+use crate::support::time::{pause, wait_some};
+use crate::waiting::now;
+
+/// The longest time between two faults. It is shorter than a lease, so the cluster is still reacting to the first.
+const MAX_GAP_MS: usize = 2000;
+
+/// The choices that depend only on the settings and the round's number.
+pub(crate) struct Round {
+    name: String,
+    command: &'static Command,
+    /// Each fault, with the pause before it.
+    faults: Vec<(&'static Fault, Duration)>,
+    power_loss: Option<&'static str>,
+    random: Random,
+}
+
+impl Round {
+    pub(crate) fn draw(settings: &Settings, number: u32) -> Self {
+        let mut random = Random::new(u64::from(settings.seed) << 32 | u64::from(number));
+        let command = Choice::new(COMMANDS, &settings.commands, |it| (it.name, it.weight)).pick(&mut random);
+        let choice = Choice::new(FAULTS, &settings.faults, |it| (it.name, it.weight));
+        let (first, second) = (choice.pick(&mut random), choice.pick(&mut random));
+        // The command itself ends before its effects do. Early moments are preferred, because most steps are early.
+        let span_ms = if first.harm == Harm::Command { command.span_ms / 2 } else { command.span_ms * 11 / 10 };
+        let delay = random.ms(0, span_ms).min(random.ms(0, span_ms));
+        let mut faults = vec![(first, delay), (second, random.ms(0, MAX_GAP_MS))];
+        if random.below(100) >= settings.two_faults_percent {
+            faults.pop();
+        }
+        let power_loss =
+            Some(random.pick(&["db", "db", "cache"])).filter(|_| random.below(100) < settings.power_loss_percent);
+        Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, random }
+    }
+
+    pub(crate) fn play(&self, cluster: &Cluster) -> Report {
+        let mut scene = Scene { cluster, random: self.random.clone() };
+        let places = RESOURCES.map(|resource| format!("{resource} on {}", scene.primary(resource))).join(", ");
+        cluster.site.log(&format!("===== round {} ({places})", self.name));
+        let mut case = Case { power_loss: self.power_loss, ..Case::new(cluster.settings.limits) };
+        let resource = scene.random.pick(&["db", "db", "cache", "web"]);
+        case.order = Order { resource, host: scene.member(), ..Order::default() };
+        (self.command.prepare)(&mut case.order, &mut scene);
+
+        let Order { resource, host, ref words, .. } = case.order;
+        let primary = scene.primary(resource);
+        let typed = if words.is_empty() { "SIGTERM" } else { words.trim_end() };
+        let mut title = format!("{} {} ({host}# {typed}; {resource} on {primary})", self.name, self.command.name);
+        if words.is_empty() {
+            cluster.site.log(&format!("{host}# SIGTERM"));
+            process::signal(wait_some("the daemon runs", || cluster.daemon(host)), Signal::TERM);
+        } else {
+            case.command = Some(cluster.begin(host, words));
+        }
+        title += &self.strike_all(&mut scene, &mut case, primary);
+        judge(&mut scene, case, title)
+    }
+
+    /// Returns when the faults have lasted for their time, and describes them.
+    fn strike_all(&self, scene: &mut Scene, case: &mut Case, primary: &'static str) -> String {
+        let (began, mut end) = (now(), now());
+        let (mut text, mut struck) = (String::new(), Vec::new());
+        for (fault, delay) in &self.faults {
+            let target = aim(scene, case, fault, primary);
+            let length = Duration::from_millis(scene.random.pick(fault.lengths_ms));
+            pause(*delay);
+            let at = now();
+            let (fault, hit) = strike(fault, target);
+            let entry = format!(" + {} {hit} at {:.2} s", fault.name, (at - began).as_secs_f64());
+            scene.cluster.site.log(&format!("FAULT{entry}, which began {} ago", seconds(now() - at)));
+            text += &entry;
+            end = end.max(now() + length);
+            struck.push((fault.harm, at));
+        }
+        pause(end.saturating_sub(now()));
+        case.must_keep_running =
+            self.command.name == "pause" && matches!(struck[..], [(Harm::Command | Harm::Hastmon, _)]);
+        for (harm, at) in &struck {
+            match harm {
+                Harm::Command => {}
+                Harm::Speed | Harm::SpeedOfPrimary => case.risks.push(*at..now()),
+                Harm::Hastmon | Harm::Server | Harm::Host => case.risks.push(*at..*at),
+            }
+        }
+        format!("{text}, mended at {}", seconds(now() - began))
+    }
+}
+
+fn aim<'a, 'b: 'a>(scene: &mut Scene<'b>, case: &'a Case, fault: &Fault, primary: &'static str) -> Target<'a> {
+    let (cluster, standby, any) = (scene.cluster, scene.node_except(primary), scene.member());
+    let host = match fault.harm {
+        Harm::SpeedOfPrimary => primary,
+        Harm::Server => scene.random.pick(&[primary, standby]),
+        _ => scene.random.pick(&[primary, primary, standby, standby, case.order.host, any]),
+    };
+    let others: Vec<_> = cluster.settings.members.iter().copied().filter(|member| *member != host).collect();
+    Target {
+        cluster,
+        host: cluster.site.machine(host),
+        other: scene.random.pick(&others),
+        resource: case.order.resource,
+        command: case.command.as_ref(),
+        lot: scene.random.below(1 << 16),
+    }
+}
+
+/// Returns the fault that has struck, and what it hit. If there is nothing to hit, a daemon is killed instead.
+fn strike(fault: &'static Fault, mut target: Target) -> (&'static Fault, String) {
+    if let Some(hit) = (fault.strike)(&target) {
+        return (fault, hit);
+    }
+    let hosts: Vec<_> = [target.host].into_iter().chain(target.cluster.site.members()).collect();
+    let hit = wait_some("a daemon runs", || {
+        hosts.iter().find_map(|host| {
+            target.host = host;
+            (KILL_DAEMON.strike)(&target)
+        })
+    });
+    (&KILL_DAEMON, hit)
+}

@@ -1,0 +1,227 @@
+//! Shows that each check can fail, and that each fault of the hosts has its effect.
+//!
+//! A sabotage takes the place of a round's first half. It shortens only the limits that it is certain to exceed.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::cluster::{CONFIG, Cluster};
+use crate::commands::Scene;
+use crate::faults::program;
+use crate::judge::{Case, judge};
+use crate::machine::{Machine, START_DELAY, Shortage};
+use crate::protocols::{Postgresql, Redis};
+use crate::random::Random;
+use crate::report::Check;
+use crate::settings::{Limits, Settings};
+use crate::site::{CLIENT_HOST, Site, address};
+use crate::support::process;
+use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+use crate::waiting::now;
+
+const SHORT: Duration = Duration::from_secs(1);
+
+/// Judges the cluster after `damage`, and expects these checks to fail.
+#[track_caller]
+fn expect(cluster: &Cluster, checks: &[Check], damage: impl FnOnce(&mut Case)) {
+    let mut case = Case::new(Limits::PATIENT);
+    damage(&mut case);
+    let report = judge(&mut Scene { cluster, random: Random::new(0) }, case, format!("sabotage for {checks:?}"));
+    println!("{report}");
+    for check in checks {
+        assert!(report.findings.iter().any(|(found, _)| found == check), "{check:?} has not failed");
+    }
+}
+
+/// The primary and the standby of a resource.
+fn roles<'a>(cluster: &'a Cluster, resource: &str) -> (&'a Machine, &'a Machine) {
+    let primary = wait_some("the resource runs", || cluster.site.holder(resource));
+    (primary, cluster.site.nodes().find(|node| node.name != primary.name).unwrap())
+}
+
+fn sql(node: &Machine, statement: &str) {
+    wait_for(statement, || Postgresql::on(node, WAIT_TIMEOUT).and_then(|mut session| session.query(statement)).is_ok());
+}
+
+fn redis(node: &Machine, command: &str) {
+    wait_for(command, || Redis::on(node, WAIT_TIMEOUT).and_then(|mut redis| redis.call(command)).is_ok());
+}
+
+fn succeed(cluster: &Cluster, host: &str, words: &str) {
+    wait_for(words, || cluster.order(host, words) == Some(0));
+}
+
+fn block_clients(node: &Machine, port: u16) {
+    node.shell(&format!("iptables -w -A INPUT -s {} -p tcp --dport {port} -j DROP", address(CLIENT_HOST)));
+}
+
+fn remove_data_and_copy_an_address(cluster: &Cluster) {
+    expect(cluster, &[Check::RowLost, Check::KeyLost, Check::TwoAddresses], |_| {
+        let [row, key] = ["db", "cache"].map(|resource| cluster.clients.of(resource).first().unwrap().number);
+        sql(roles(cluster, "db").0, &format!("DELETE FROM written WHERE id = {row}"));
+        redis(roles(cluster, "cache").0, &format!("SREM written {key}"));
+        let (standby, address) = (roles(cluster, "web").1, address("web"));
+        wait_for("the address is seen twice", || {
+            standby.shell(&format!("ip address replace {address}/32 dev lo"));
+            cluster.watch.has_seen(Check::TwoAddresses)
+        });
+        standby.shell(&format!("ip address flush dev lo to {address}"));
+    });
+}
+
+fn run_an_endless_command(cluster: &Cluster) {
+    expect(cluster, &[Check::CommandHangs], |case| {
+        case.command = Some(cluster.begin("a", "history --follow"));
+        case.limits.command = SHORT;
+    });
+}
+
+fn edit_one_file(cluster: &Cluster) {
+    let node = cluster.site.machine("b");
+    let before = node.read(CONFIG);
+    expect(cluster, &[Check::NoRecovery], |case| {
+        node.save(CONFIG, &format!("{before}# only here\n"));
+        case.limits.recovery = SHORT;
+    });
+    node.save(CONFIG, &before);
+}
+
+fn stop_a_resource(cluster: &Cluster) {
+    expect(cluster, &[Check::NoRecovery, Check::Unreadable], |case| {
+        succeed(cluster, "a", "stop cache");
+        wait_for("the address is gone", || cluster.site.holder("cache").is_none());
+        case.limits = Limits { recovery: SHORT, service: SHORT, ..case.limits };
+    });
+    succeed(cluster, "a", "start cache");
+}
+
+fn hold_the_clients(cluster: &Cluster) {
+    expect(cluster, &[Check::ClientsHeld], |case| {
+        wait_for("PgBouncer is paused", || cluster.pgbouncer("PAUSE app").is_ok());
+        case.limits = Limits { recovery: SHORT, service: SHORT, ..case.limits };
+    });
+    cluster.pgbouncer("RESUME app").unwrap();
+}
+
+fn kill_a_paused_service(cluster: &Cluster) {
+    expect(cluster, &[Check::PausedServiceStops], |case| {
+        succeed(cluster, "a", "pause web");
+        let servers = cluster.site.nodes().flat_map(|node| node.titled(|title| program(title).starts_with("nginx")));
+        servers.for_each(|(_, pid)| process::signal(pid, Signal::KILL));
+        case.must_keep_running = true;
+        case.limits.service = SHORT;
+    });
+    succeed(cluster, "a", "resume web");
+}
+
+/// hastmon cannot see that a firewall keeps the clients from web, so its OK is false.
+fn block_web(cluster: &Cluster) {
+    expect(cluster, &[Check::NoService], |case| {
+        cluster.site.nodes().for_each(|node| block_clients(node, 8080));
+        case.limits.service = SHORT;
+    });
+    cluster.site.hosts.heal();
+}
+
+/// The clients reach the primary of db, but would not reach the standby.
+fn block_the_standby(cluster: &Cluster) {
+    expect(cluster, &[Check::NoFailover], |case| {
+        block_clients(roles(cluster, "db").1, 5432);
+        case.power_loss = Some("db");
+        // A failover takes about half of this time.
+        case.limits = Limits { failover: Duration::from_secs(8), service: SHORT, ..case.limits };
+    });
+    cluster.site.hosts.heal();
+    cluster.mend();
+}
+
+/// Suspends hastmon on all hosts, so that nothing is demoted, and promotes the standbys by hand.
+fn promote_the_standbys(cluster: &Cluster) {
+    // Commits must not wait for a standby.
+    let default = "set_config('synchronous_commit', 'local', true)";
+    sql(roles(cluster, "db").0, &format!("ALTER TABLE written ADD COLUMN mode text DEFAULT {default}"));
+    cluster.site.nodes().for_each(|node| sql(node, "SELECT mode FROM written LIMIT 0"));
+    expect(cluster, &[Check::TwoPostgresql, Check::TwoRedis], |case| {
+        let of_hastmon = |node: &Machine| node.titled(|title| program(title).starts_with("hastmon"));
+        process::signal_all(|| cluster.site.nodes().flat_map(of_hastmon).map(|(_, pid)| pid).collect(), Signal::STOP);
+        for node in cluster.site.nodes() {
+            sql(node, "SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() END");
+            redis(node, "REPLICAOF NO ONE");
+        }
+        wait_for("two servers acknowledge rows", || cluster.clients.rows.two_primaries().is_some());
+        wait_for("two servers accept keys", || cluster.watch.has_seen(Check::TwoRedis));
+        // The judge must not wait for the suspended daemons.
+        case.command = Some(cluster.site.machine("a").begin(&["sleep", "600"]));
+        case.limits = Limits { command: Duration::ZERO, service: SHORT, ..case.limits };
+    });
+}
+
+#[test]
+fn each_check_fails_after_its_sabotage() {
+    let settings = Settings { uses_pgbouncer: true, limits: Limits::PATIENT, ..Settings::from_environment() };
+    let Some(cluster) = Cluster::start(&Settings { members: &["a", "b", "w"], ..settings }) else { return };
+    let sabotages = [
+        remove_data_and_copy_an_address,
+        run_an_endless_command,
+        edit_one_file,
+        hold_the_clients,
+        block_web,
+        stop_a_resource,
+        kill_a_paused_service,
+        block_the_standby,
+        promote_the_standbys,
+    ];
+    for sabotage in sabotages {
+        cluster.wait_until_healthy();
+        sabotage(&cluster);
+    }
+}
+
+#[test]
+fn power_loss_drops_only_unsynced_data() {
+    let Some(site) = Site::create(&["a"]) else { return };
+    let host = site.machine("a");
+    host.boot("sleep 600", false);
+    host.save("/var/lib/synced", "text");
+    // Any process on this machine may sync all file systems in between, so a second file may be needed.
+    let mut attempts = 0..;
+    wait_for("an unsynced file is lost", || {
+        let file = format!("/var/lib/unsynced-{}", attempts.next().unwrap());
+        std::fs::write(host.path(&file), "text").unwrap();
+        host.power_off();
+        host.boot("sleep 600", false);
+        host.read(&file) != "text"
+    });
+    assert_eq!(host.read("/var/lib/synced"), "text");
+}
+
+#[test]
+fn shortages_starve_a_host() {
+    let Some(site) = Site::create(&["a"]) else { return };
+    let host = site.machine("a");
+    host.boot("sh /var/lib/service", false);
+    host.save("/var/lib/service", "echo started >/run/started; exec sleep 600");
+    host.starve(Shortage::ProgramStarts);
+    let began = now();
+    host.start_service();
+    wait_for("the service has started", || !host.read("/run/started").is_empty());
+    assert!(now() - began >= START_DELAY);
+    host.mend();
+
+    if host.starve(Shortage::Processor) {
+        let _busy = host.begin(&["sh", "-c", "while :; do :; done"]);
+        wait_for("the host waits for processor time", || host.groups.times_throttled() > 0);
+    }
+    host.mend();
+
+    let write = host.begin(&["dd", "if=/dev/zero", "of=/var/lib/large", "bs=1M", "count=32", "conv=fsync"]);
+    assert_eq!(write.wait(WAIT_TIMEOUT), Some(0));
+    if host.starve(Shortage::Memory) {
+        wait_for("the file no longer fits into memory", || {
+            host.begin(&["dd", "if=/var/lib/large", "of=/dev/null", "bs=64k"]).wait(WAIT_TIMEOUT);
+            pause(SHORT / 10);
+            host.groups.pages_read_again() > 0
+        });
+    }
+}

@@ -1,0 +1,88 @@
+//! The settings of a run. main.rs lists their variables.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::random::Random;
+
+/// How long each check waits before the round is bad.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    /// For the operator's command to end, after the faults have.
+    pub(crate) command: Duration,
+    /// For the OK.
+    pub(crate) recovery: Duration,
+    /// For the clients to be served after an OK. They may first have to give up a request.
+    pub(crate) service: Duration,
+    /// For the clients to be served after the power loss that follows an OK.
+    pub(crate) failover: Duration,
+}
+
+impl Limits {
+    /// For a machine that is busy with other tests: only a cluster that is stuck exceeds these.
+    pub(crate) const PATIENT: Self = {
+        let limit = Duration::from_secs(120);
+        Self { command: limit, recovery: limit, service: limit, failover: limit }
+    };
+}
+
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) seed: u32,
+    pub(crate) members: &'static [&'static str],
+    pub(crate) uses_pgbouncer: bool,
+    pub(crate) has_groups: bool,
+    /// A further line for the resource db.
+    pub(crate) line: String,
+    /// The names to choose from, separated by commas; empty for all.
+    pub(crate) commands: String,
+    pub(crate) faults: String,
+    pub(crate) two_faults_percent: usize,
+    pub(crate) power_loss_percent: usize,
+    pub(crate) limits: Limits,
+}
+
+impl Settings {
+    pub(crate) fn from_environment() -> Self {
+        let limit = Duration::from_secs(variable("HASTMON_SOAK_LIMIT").unwrap_or(60));
+        Self {
+            seed: variable("HASTMON_TEST_SEED").unwrap_or(1),
+            members: if variable("HASTMON_TEST_COPIES") == Some(3) { &["a", "b", "c"] } else { &["a", "b", "w"] },
+            uses_pgbouncer: variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
+            has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
+            line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
+            commands: variable("HASTMON_SOAK_COMMANDS").unwrap_or_default(),
+            faults: variable("HASTMON_SOAK_FAULTS").unwrap_or_default(),
+            two_faults_percent: variable("HASTMON_SOAK_TWO_FAULTS").unwrap_or(25),
+            power_loss_percent: variable("HASTMON_SOAK_POWER_LOSS").unwrap_or(20),
+            limits: Limits {
+                command: limit,
+                recovery: limit,
+                service: Duration::from_secs(6),
+                failover: Duration::from_secs(25),
+            },
+        }
+    }
+}
+
+pub(crate) fn variable<T: FromStr>(name: &str) -> Option<T> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} has the invalid value {text:?}")))
+}
+
+/// The entries of a table that a list of `names` allows. `entry` returns an entry's name and weight.
+pub(crate) struct Choice<T: 'static>(Vec<&'static T>);
+
+impl<T> Choice<T> {
+    pub(crate) fn new(table: &'static [T], names: &str, entry: fn(&T) -> (&str, usize)) -> Self {
+        let known: Vec<&str> = table.iter().map(|it| entry(it).0).collect();
+        let wanted: Vec<&str> = names.split_terminator(',').collect();
+        assert!(wanted.iter().all(|name| known.contains(name)), "{names}: the names are {}", known.join(","));
+        let allowed = table.iter().filter(|it| wanted.is_empty() || wanted.contains(&entry(it).0));
+        Self(allowed.flat_map(|it| std::iter::repeat_n(it, entry(it).1)).collect())
+    }
+
+    pub(crate) fn pick(&self, random: &mut Random) -> &'static T {
+        random.pick(&self.0)
+    }
+}
