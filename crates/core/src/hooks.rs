@@ -28,6 +28,12 @@ pub const TERM_GRACE: Duration = Duration::from_secs(2);
 pub const KILL_GRACE: Duration = Duration::from_secs(2);
 /// A hook that runs longer than this is reported, as hastmon 0.3 did.
 pub const SLOW_HOOK_THRESHOLD: Duration = Duration::from_secs(30);
+/// A `kill`, or a `stop` at the end of the lease, is terminated only this long after its limit. On a host that is short
+/// of processor time or memory, a new attempt would take as long again, and the resource would run meanwhile.
+pub const OVERTIME: Duration = Duration::from_secs(5);
+/// A failed `stop` or `kill` is repeated with twice the time that it took, but at most this limit. One that needs longer
+/// probably hangs, and a new attempt is then more useful than more time.
+pub const MAX_RETRY_LIMIT: Duration = Duration::from_secs(60);
 /// The queue length at which notifications are dropped. A longer queue means that hooks take longer than the events
 /// that cause them, and outdated notifications are useless.
 pub const MAX_WAITING: usize = 64;
@@ -146,12 +152,6 @@ impl HookTimeouts {
         let last = self.kill.as_mut().or(self.defaults.kill.as_mut()).unwrap_or(&mut self.stop);
         *last = budget.max(MIN_STOP_TIMEOUT).min(*last);
         self
-    }
-
-    /// When a call is ended from outside. Where agents advise their own limits, the parts process enforces those.
-    fn cutoff(&self, hook: Hook) -> Duration {
-        let is_advised = hook == Hook::Stop && self.defaults.least_for_agent.is_some();
-        if is_advised { LONGEST_ADVISED_STOP } else { self.for_hook(hook) }
     }
 
     /// The timeout of `hook`.
@@ -291,8 +291,9 @@ pub enum HookAction {
     Kill(u64),
     /// This hook has finished.
     Finished(FinishedHook),
-    /// This hook has been running for [`SLOW_HOOK_THRESHOLD`].
-    Slow(Hook),
+    /// This hook has been running for this long, and may continue: [`SLOW_HOOK_THRESHOLD`], or its limit if it gets
+    /// [`OVERTIME`].
+    Slow(Hook, Duration),
     /// This hook will not run, because the queue is full.
     Dropped(Hook),
 }
@@ -301,9 +302,22 @@ pub enum HookAction {
 struct RunningHook {
     run: HookRun,
     since: Instant,
+    /// The time that the hook was given.
+    limit: Duration,
+    /// When the hook is terminated, counted from its start.
     timeout: Duration,
     stage: SignalStage,
-    reported_slow: bool,
+    /// When to report the hook as slow, counted from its start. `None` once that is done.
+    slow_after: Option<Duration>,
+}
+
+impl RunningHook {
+    fn grant_overtime(&mut self) {
+        if self.timeout == self.limit && self.stage == SignalStage::NotSignalled {
+            self.timeout = self.limit + OVERTIME;
+            self.slow_after = self.slow_after.map(|after| after.min(self.limit));
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -326,6 +340,10 @@ pub struct HookQueue {
     /// Notifications are held back in the queue, so that all other hooks pass them.
     holds_notifications: bool,
     unreaped: Vec<u64>,
+    /// The least limit of the next `stop`, because the last one has failed.
+    stop_retry_limit: Duration,
+    /// The same for `kill`.
+    kill_retry_limit: Duration,
 }
 
 impl HookQueue {
@@ -342,6 +360,28 @@ impl HookQueue {
     /// The timeouts for hooks that start now.
     pub(crate) const fn timeouts(&self) -> HookTimeouts {
         self.timeouts
+    }
+
+    /// The time limit of a hook that starts now. A retry gets more time than the attempt that has failed.
+    pub(crate) fn limit(&self, hook: Hook) -> Duration {
+        let configured = self.timeouts.for_hook(hook);
+        match hook {
+            Hook::Stop => configured.max(self.stop_retry_limit),
+            Hook::Kill => configured.max(self.kill_retry_limit),
+            _ => configured,
+        }
+    }
+
+    /// Gives the next `stop` and `kill` their configured limits again.
+    pub(crate) const fn reset_limits(&mut self) {
+        (self.stop_retry_limit, self.kill_retry_limit) = (Duration::ZERO, Duration::ZERO);
+    }
+
+    /// Lets a running `stop` exceed its limit by [`OVERTIME`], because the lease is over.
+    pub(crate) fn grant_overtime(&mut self) {
+        if let Some(running) = self.running.as_mut().filter(|running| running.run.hook == Hook::Stop) {
+            running.grant_overtime();
+        }
     }
 
     /// Whether no hook is running or queued.
@@ -461,9 +501,23 @@ impl HookQueue {
                 SignalStage::NotSignalled => HookOutcome::Ended(exit),
                 SignalStage::Terminated { outcome, .. } | SignalStage::Killed { outcome, .. } => outcome,
             };
-            out.push(finished(&running.run, outcome, now.since(running.since)));
+            let took = now.since(running.since);
+            self.adjust_limits(running.run.hook, &outcome, took.min(running.timeout));
+            out.push(finished(&running.run, outcome, took));
         }
         self.run_next(now, out);
+    }
+
+    /// Makes sure that a `stop` or `kill` which has run out of time is not repeated with the same limit. Scripts and parts
+    /// also give up by themselves near their limit, so the duration counts, and not the kind of failure.
+    fn adjust_limits(&mut self, hook: Hook, outcome: &HookOutcome, took: Duration) {
+        let next = took.saturating_mul(2).min(MAX_RETRY_LIMIT);
+        match hook {
+            Hook::Stop | Hook::Kill if outcome.is_success() => self.reset_limits(),
+            Hook::Stop => self.stop_retry_limit = self.stop_retry_limit.max(next),
+            Hook::Kill => self.kill_retry_limit = self.kill_retry_limit.max(next),
+            _ => {}
+        }
     }
 
     /// When [`on_timer`](Self::on_timer) must be called next.
@@ -471,9 +525,7 @@ impl HookQueue {
         let running = self.running.as_ref()?;
         Some(match &running.stage {
             SignalStage::NotSignalled => {
-                let end = running.since + running.timeout;
-                let report = running.since + SLOW_HOOK_THRESHOLD;
-                if running.reported_slow || report > end { end } else { report }
+                running.since + running.slow_after.map_or(running.timeout, |after| after.min(running.timeout))
             }
             SignalStage::Terminated { until, .. } | SignalStage::Killed { until, .. } => *until,
         })
@@ -488,9 +540,9 @@ impl HookQueue {
                 running.stage = SignalStage::Terminated { until: now + TERM_GRACE, outcome };
                 out.push(HookAction::Terminate(running.run.id));
             }
-            SignalStage::NotSignalled if now >= running.since + SLOW_HOOK_THRESHOLD && !running.reported_slow => {
-                running.reported_slow = true;
-                out.push(HookAction::Slow(running.run.hook));
+            SignalStage::NotSignalled => {
+                let slow_after = running.slow_after.take_if(|after| now >= running.since + *after);
+                out.extend(slow_after.map(|after| HookAction::Slow(running.run.hook, after)));
             }
             SignalStage::Terminated { until, outcome } if now >= *until => {
                 running.stage = SignalStage::Killed { until: now + KILL_GRACE, outcome: outcome.clone() };
@@ -502,7 +554,7 @@ impl HookQueue {
                 self.running = None;
                 self.run_next(now, out);
             }
-            SignalStage::NotSignalled | SignalStage::Terminated { .. } | SignalStage::Killed { .. } => {}
+            SignalStage::Terminated { .. } | SignalStage::Killed { .. } => {}
         }
     }
 
@@ -531,9 +583,21 @@ impl HookQueue {
                 continue;
             }
             out.push(HookAction::Run(run.clone()));
-            let timeout = self.timeouts.cutoff(run.hook);
-            self.running =
-                Some(RunningHook { run, since: now, timeout, stage: SignalStage::NotSignalled, reported_slow: false });
+            let (hook, limit) = (run.hook, self.limit(run.hook));
+            // Where agents advise their own limits, the parts process enforces those.
+            let is_advised = hook == Hook::Stop && self.timeouts.defaults.least_for_agent.is_some();
+            let mut running = RunningHook {
+                run,
+                since: now,
+                limit,
+                timeout: if is_advised { LONGEST_ADVISED_STOP } else { limit },
+                stage: SignalStage::NotSignalled,
+                slow_after: Some(SLOW_HOOK_THRESHOLD),
+            };
+            if hook == Hook::Kill {
+                running.grant_overtime();
+            }
+            self.running = Some(running);
         }
     }
 }

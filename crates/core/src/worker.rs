@@ -13,7 +13,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-pub use io::{Action, Input};
+pub use io::{Action, CutOff, Input};
 pub use protocol::{
     LeaseSnapshot, OrphanPolicy, PartRestart, Permit, WaitingWorker, WorkerActivity, WorkerCommand, WorkerEvent,
     WorkerReport, WorkerRequest,
@@ -21,12 +21,12 @@ pub use protocol::{
 use runner::{Runner, RunnerStep};
 pub use setup::{OrderlyExit, WorkerSetup};
 
-use crate::config::{AddressChange, Resource, StopDefaults, StopFailure};
+use crate::config::{AddressChange, Program, Resource, StopDefaults, StopFailure};
 use crate::event::Event;
 use crate::fence::hardware_watchdog::{self, StopDeadline};
 use crate::hooks::failures::part_faults;
 use crate::hooks::started_by::StartedBy;
-use crate::hooks::{Exit, FinishedHook, Hook, HookAction, SLOW_HOOK_THRESHOLD};
+use crate::hooks::{Exit, FinishedHook, Hook, HookAction};
 use crate::lease::timing;
 use crate::lease::two_node::is_fenced_pair;
 use crate::lease::{AssumedVote, FOREVER};
@@ -212,9 +212,9 @@ impl Worker {
     }
 
     /// The timeout of a hook that starts now, to be passed to the script. It may be shorter than the configured one if
-    /// the voters have promised less time.
+    /// the voters have promised less time, and longer for a retry.
     pub fn hook_timeout(&self, hook: Hook) -> Duration {
-        self.runner.hooks().timeouts().for_hook(hook)
+        self.runner.hooks().limit(hook)
     }
 
     /// The defaults that apply to a `stop` or `kill` that begins now.
@@ -355,9 +355,12 @@ impl Worker {
                 RunnerStep::Hook(HookAction::Run(call)) => self.out.push(Action::RunHook(call)),
                 RunnerStep::Hook(HookAction::Terminate(id)) => self.out.push(Action::TerminateHook(id)),
                 RunnerStep::Hook(HookAction::Kill(id)) => self.out.push(Action::KillHook(id)),
-                RunnerStep::Hook(HookAction::Slow(hook)) => {
-                    self.event(Event::HookSlow { hook, running_for: SLOW_HOOK_THRESHOLD })
+                RunnerStep::Hook(HookAction::Slow(hook, running_for)) => {
+                    self.event(Event::HookSlow { hook, running_for })
                 }
+                // Only a script knows what it has started.
+                RunnerStep::CutOff(_) if matches!(self.resource().exec, Program::Script(_)) => {}
+                RunnerStep::CutOff(how) => self.out.push(Action::CutOff(how)),
                 RunnerStep::Hook(HookAction::Dropped(hook)) => self.event(Event::HookDropped(hook)),
                 RunnerStep::Hook(HookAction::Finished(finished)) => {
                     self.on_finished(finished, core::mem::take(&mut output))

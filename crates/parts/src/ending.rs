@@ -39,6 +39,23 @@ pub fn end(parts: &[Named], within: Duration, how: Ending) -> Result<(), Vec<Str
     while_unblocking(parts, || end_in_order(parts, within, how))
 }
 
+/// [Cuts off](crate::Part::cut_off) all addresses, and with `servers` also the servers that [`end`] would begin with.
+pub fn cut_off(parts: &[Named], servers: bool, is_late: bool) {
+    parts.iter().rev().filter(|named| named.part.stops_instantly()).for_each(|named| named.part.cut_off(is_late));
+    for (at, named) in parts.iter().enumerate() {
+        if servers && ends_first(parts, at) {
+            named.part.cut_off(is_late);
+        }
+    }
+}
+
+/// Whether the part at this index is a server that need not wait for later parts. A server before a file system or an
+/// agent may provide its disk.
+fn ends_first(parts: &[Named], at: usize) -> bool {
+    parts.get(at).is_some_and(|named| named.part.is_server())
+        && !parts.iter().skip(at + 1).any(|later| later.part.has_dependents())
+}
+
 /// Runs `end` beside the [`unblock`](crate::Part::unblock) calls of the parts that need them.
 pub(crate) fn while_unblocking<T>(parts: &[Named], end: impl FnOnce() -> T) -> T {
     thread::scope(|scope| {
@@ -66,9 +83,7 @@ fn end_in_order(parts: &[Named], within: Duration, how: Ending) -> Result<(), Ve
         let mut calls: Vec<Option<Call>> = parts.iter().map(|_| None).collect();
         if how != Ending::Planned {
             for (at, (named, call)) in parts.iter().zip(&mut calls).enumerate() {
-                // A server before a file system or an agent may provide its disk.
-                let is_needed = parts.iter().skip(at + 1).any(|later| later.part.has_dependents());
-                *call = (named.part.is_server() && !is_needed).then(|| begin(scope, named, limit(at), how));
+                *call = ends_first(parts, at).then(|| begin(scope, named, limit(at), how));
             }
             for (named, call) in parts.iter().zip(&mut calls).rev().filter(|(named, _)| named.part.stops_instantly()) {
                 *call = Some(begin(scope, named, left(), how));
@@ -160,6 +175,9 @@ mod tests {
         fn status(&self) -> PartState {
             PartState::Running
         }
+        fn cut_off(&self, _: bool) {
+            self.calls.0.lock().unwrap().push(self.name);
+        }
         fn can_block(&self) -> bool {
             self.name == "frozen disk"
         }
@@ -178,13 +196,17 @@ mod tests {
     }
 
     fn calls(names: &[&'static str], awaited: usize, within: Duration, how: Ending) -> Vec<&'static str> {
+        calls_of(names, awaited, |parts| assert_eq!(end(parts, within, how), Ok(()), "{names:?}, {how:?}"))
+    }
+
+    fn calls_of(names: &[&'static str], awaited: usize, act: impl FnOnce(&[Named])) -> Vec<&'static str> {
         let calls = Arc::default();
         let named = |name: &&'static str| Named {
             name: (*name).to_owned(),
             part: Box::new(Fake { name, awaited, calls: Arc::clone(&calls) }),
             journal: Journal::default(),
         };
-        assert_eq!(end(&names.iter().map(named).collect::<Vec<_>>(), within, how), Ok(()), "{names:?}, {how:?}");
+        act(&names.iter().map(named).collect::<Vec<_>>());
         calls.0.lock().unwrap().clone()
     }
 
@@ -205,6 +227,13 @@ mod tests {
     fn storage_ends_after_its_users_and_before_its_provider() {
         let order = calls(&["address", "iscsi server", "disk", "script"], 0, LONG, Ending::Kill);
         assert_eq!(order, ["address", "script", "disk", "iscsi server"]);
+    }
+
+    #[test]
+    fn addresses_are_cut_off_first_and_the_provider_of_a_disk_never() {
+        let names = ["iscsi server", "disk", "server", "script", "address"];
+        assert_eq!(calls_of(&names, 0, |parts| cut_off(parts, true, true)), ["address", "server"]);
+        assert_eq!(calls_of(&names, 0, |parts| cut_off(parts, false, false)), ["address"]);
     }
 
     #[test]

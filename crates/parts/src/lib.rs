@@ -2,8 +2,8 @@
 //! a script. This crate starts, stops and checks them. It knows nothing about leases, roles, other nodes or hastmon's
 //! configuration.
 //!
-//! Calls block. They run in a separate process, which is killed if it takes too long. So a call may be
-//! interrupted at any point, and the next call must find out the actual state.
+//! Calls block. Except for [`Part::watch`] and [`Part::cut_off`], they run in a separate process, which is killed if it
+//! takes too long. So a call may be interrupted at any point, and the next call must find out the actual state.
 
 use std::time::Duration;
 
@@ -134,6 +134,12 @@ pub trait Part: Sync {
     fn kill(&self, within: Duration) -> Result<(), String> {
         self.stop(within)
     }
+
+    /// Takes the part away from its clients, in the worker's own process, while [`kill`](Self::kill) or `stop` may still
+    /// be starting. This must not start a program, wait, or touch a disk. Parts that only a program can end do nothing.
+    ///
+    /// `is_late`: the hook has had its chance, so a harsher way than that of `kill` is justified.
+    fn cut_off(&self, _is_late: bool) {}
 
     /// Whether later parts can hang in their stop until [`unblock`](Self::unblock) is called.
     fn can_block(&self) -> bool {

@@ -83,8 +83,8 @@ impl WorkerProcess {
                 Action::FenceSelf | Action::Reboot => {
                     unreachable!("no host of the simulator does anything when `stop` fails")
                 }
-                // The simulation has only scripts, so there is no process to monitor.
-                Action::Monitor { .. } => {}
+                // The simulation has only scripts, so there is no process to monitor or cut off.
+                Action::Monitor { .. } | Action::CutOff(_) => {}
                 Action::Event(event) => kernel.log(self.host, &self.log_name, || event.to_string()),
                 Action::Exit => return ProcessStatus::Exited,
             }

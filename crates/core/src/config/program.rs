@@ -102,7 +102,7 @@ pub enum Part {
 
 impl Program {
     /// Whether the resource can be killed at once, without its cooperation.
-    pub(super) fn can_kill_at_once(&self) -> bool {
+    pub fn can_kill_at_once(&self) -> bool {
         matches!(self, Self::Parts(parts) if parts.iter().all(|part| part.properties().is_killable))
     }
 

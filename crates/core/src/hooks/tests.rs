@@ -224,7 +224,7 @@ fn slow_hook_is_reported_once_and_keeps_running() {
     harness.push(Hook::Start);
     harness.take();
     harness.wait(SLOW_HOOK_THRESHOLD);
-    assert_eq!(harness.take(), [HookAction::Slow(Hook::Start)]);
+    assert_eq!(harness.take(), [HookAction::Slow(Hook::Start, SLOW_HOOK_THRESHOLD)]);
     harness.wait(s(60) - SLOW_HOOK_THRESHOLD - ms(1));
     assert_eq!(harness.take(), []);
 }
@@ -406,7 +406,7 @@ proptest! {
                     // The queue abandons a running `status` when a `stop` must run.
                     HookAction::Kill(id) if running == Some(id) && harness.queue.running() != Some(id) => running = None,
                     HookAction::Kill(id) | HookAction::Terminate(id) => prop_assert!(ids.contains(&id)),
-                    HookAction::Slow(_) | HookAction::Dropped(_) => {}
+                    HookAction::Slow(..) | HookAction::Dropped(_) => {}
                 }
             }
             prop_assert_eq!(harness.queue.running(), running);

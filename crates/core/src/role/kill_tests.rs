@@ -231,6 +231,10 @@ fn stop_is_limited_to_the_budget_promised_before_the_times_changed() {
     );
     assert!(!cluster.events().contains(&Event::MayStillRun));
     cluster.wait(ms(2));
-    assert_eq!(cluster.count(|action| matches!(action, Action::TerminateHook(_))), 1);
+    assert!(cluster.events().contains(&Event::HookSlow { hook: Hook::Stop, running_for: s(1) }));
     assert!(cluster.events().contains(&Event::MayStillRun), "another node may start it now");
+    let terminated = |cluster: &Cluster| cluster.count(|action| matches!(action, Action::TerminateHook(_)));
+    assert_eq!(terminated(&cluster), 0);
+    cluster.wait(crate::hooks::OVERTIME);
+    assert_eq!(terminated(&cluster), 1);
 }

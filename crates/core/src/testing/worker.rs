@@ -186,6 +186,7 @@ impl RoleAndWorker {
                 worker::Action::TerminateHook(id) => self.out.push(Action::TerminateHook(id)),
                 worker::Action::KillHook(id) => self.out.push(Action::KillHook(id)),
                 worker::Action::Monitor { runs } => self.out.push(Action::Watch { runs }),
+                worker::Action::CutOff(_) => {}
                 worker::Action::FenceSelf => self.out.push(Action::FenceMyself),
                 worker::Action::Reboot => self.out.push(Action::Reboot),
                 worker::Action::Event(event) => self.out.push(Action::Event(event)),

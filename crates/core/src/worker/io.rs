@@ -39,9 +39,23 @@ pub enum Input {
     ChangeDetected,
 }
 
+/// How much of a resource the worker ends itself, without starting a program or reading a disk. Each step includes the
+/// ones before it. A hook still follows, and only its result counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CutOff {
+    /// The floating addresses. A clean `stop` has time for the servers.
+    Addresses,
+    /// The servers that `kill` would only send SIGKILL.
+    AsKill,
+    /// All servers, including those that the hook would end more gently. The hook is late.
+    Everything,
+}
+
 /// An action that the worker's process must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
+    /// End the built-in parts directly, before any other action of this step.
+    CutOff(CutOff),
     /// Start the script, and report its exit with [`Input::HookExited`].
     RunHook(HookRun),
     /// Send TERM to the process group of a hook run.

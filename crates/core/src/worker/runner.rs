@@ -11,9 +11,13 @@
 //!           When the resource has stopped, or no attempt is left: Closed.
 //! Closed    Starts nothing any more. On `close`: Stopping.
 //! ```
+//!
+//! A hook needs a new process, which a starved host may start too late. Without a lease, the worker therefore also
+//! [cuts the resource off](CutOff) itself.
 
 use alloc::vec::Vec;
 
+use super::io::CutOff;
 use super::protocol::{Permit, WorkerActivity};
 use crate::config::Resource;
 use crate::hooks::{Exit, FinishedHook, Hook, HookAction, HookOutcome, HookQueue, HookTimeouts, Reason};
@@ -24,12 +28,16 @@ use crate::time::{Duration, Instant};
 pub(crate) const MAX_STOP_ATTEMPTS: u32 = 3;
 /// The delay between `stop` attempts, so that a brief shortage of processes or memory can pass.
 pub(crate) const STOP_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The hook gets this percentage of its limit before the worker ends the servers itself. A clean stop of the parts
+/// kills them a little earlier. With the default `kill_timeout`, 100 ms remain.
+const HOOK_SHARE_PERCENT: u32 = 70;
 const EXPIRED: &str = "the lease is over";
 
 /// An output of the runner, for the worker to carry out or report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RunnerStep {
     Hook(HookAction),
+    CutOff(CutOff),
     /// The resource is being stopped.
     Stopping,
     /// The resource has stopped.
@@ -77,6 +85,8 @@ pub(crate) struct Runner {
     has_failed: bool,
     /// The last attempt to end the resource was a `kill`, and it failed.
     kill_failed: bool,
+    /// When to cut off everything, unless a hook has stopped the resource by then.
+    cut_off_at: Option<Instant>,
     steps: Vec<RunnerStep>,
 }
 
@@ -150,6 +160,7 @@ impl Runner {
         self.check_expiry(now);
         let would_delay_stop = self.is_stopping() && !hook.is_notification();
         if !would_delay_stop && (self.is_open() || hook != Hook::Start) {
+            self.cut_off_at.take_if(|_| hook == Hook::Start);
             self.with_queue(now, |hooks, out| hooks.push(now, hook, reason, out));
         }
     }
@@ -163,6 +174,8 @@ impl Runner {
     /// Records that the resource is known not to run.
     pub(crate) const fn mark_stopped(&mut self) {
         (self.is_urgent, self.has_failed, self.kill_failed) = (false, false, false);
+        self.cut_off_at = None;
+        self.hooks.reset_limits();
     }
 
     /// Runs `stop` (or `kill`) once, interrupting any other hook.
@@ -175,12 +188,27 @@ impl Runner {
         // `stop` can succeed.
         let needs_time = self.kill_failed && self.timeouts.defaults.kill.is_some();
         let hook = if self.is_urgent && self.may_kill() && !needs_time { Hook::Kill } else { Hook::Stop };
+        if is_late || (self.is_urgent && self.permit.is_none()) {
+            self.cut_off(now, hook);
+        }
         self.with_queue(now, |hooks, out| {
             hooks.push_urgent_stop(now, hook, reason, out);
             if is_late {
                 hooks.preempt_for_stop(now, out);
             }
         });
+    }
+
+    /// Does the part of `hook` that needs no process, because another node may start the resource soon.
+    fn cut_off(&mut self, now: Instant, hook: Hook) {
+        let at = self.expired(now).unwrap_or(now) + self.hooks.timeouts().for_hook(hook) * HOOK_SHARE_PERCENT / 100;
+        let at = self.cut_off_at.map_or(at, |earlier| earlier.min(at));
+        self.cut_off_at = (now < at).then_some(at);
+        self.steps.push(RunnerStep::CutOff(match hook {
+            _ if now >= at => CutOff::Everything,
+            Hook::Kill => CutOff::AsKill,
+            _ => CutOff::Addresses,
+        }));
     }
 
     /// Whether `kill` may be used. A reload may have removed `kill_timeout` while the voters still wait only for that
@@ -222,10 +250,12 @@ impl Runner {
         match &mut self.stage {
             RunnerStage::Open => {
                 self.kill_failed = false;
+                self.hooks.reset_limits();
                 self.close(now, EXPIRED.into());
             }
             RunnerStage::Stopping(attempts) if attempts.expired != Some(until) => {
                 (attempts.expired, attempts.retry_at, self.kill_failed) = (Some(until), None, false);
+                self.hooks.reset_limits();
                 if self.permit.is_some_and(|permit| now >= until + permit.budget.span) {
                     // This process was frozen. The `stop` may have succeeded in the meantime, so there is no reason to
                     // reboot yet.
@@ -242,6 +272,9 @@ impl Runner {
     /// Acts on all deadlines that have passed.
     pub(crate) fn on_timer(&mut self, now: Instant) {
         self.check_expiry(now);
+        if self.cut_off_at.take_if(|at| now >= *at).is_some() {
+            self.steps.push(RunnerStep::CutOff(CutOff::Everything));
+        }
         self.with_queue(now, |hooks, out| hooks.on_timer(now, out));
         if self.budget_end().is_some_and(|end| now >= end) {
             self.fail();
@@ -266,7 +299,7 @@ impl Runner {
     /// When [`on_timer`](Self::on_timer) must be called next, apart from the expiry of the permit.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let retry_at = if let RunnerStage::Stopping(attempts) = &self.stage { attempts.retry_at } else { None };
-        [retry_at, self.budget_end(), self.hooks.next_deadline()].into_iter().flatten().min()
+        [retry_at, self.cut_off_at, self.budget_end(), self.hooks.next_deadline()].into_iter().flatten().min()
     }
 
     /// When the stop budget runs out, so that another node may start the resource that this node is still stopping.
@@ -286,10 +319,14 @@ impl Runner {
     fn with_queue(&mut self, now: Instant, operation: impl FnOnce(&mut HookQueue, &mut Vec<HookAction>)) {
         let (mut actions, mut ended) = (Vec::new(), Vec::new());
         operation(&mut self.hooks, &mut actions);
+        if self.expired(now).is_some() {
+            self.hooks.grant_overtime();
+        }
         for action in actions {
             if let HookAction::Finished(finished) = &action {
                 if finished.hook.is_stop() {
                     self.kill_failed = finished.hook == Hook::Kill && !finished.outcome.is_success();
+                    self.cut_off_at.take_if(|_| finished.outcome.is_success());
                 }
                 ended.extend(self.is_stopping().then(|| finished.clone()));
             }
@@ -325,6 +362,7 @@ impl Runner {
             return;
         }
         self.stage = RunnerStage::Closed;
+        self.cut_off_at.take_if(|_| is_stopped);
         self.with_queue(now, |hooks, out| hooks.release_notifications(now, out));
         if is_stopped { self.steps.push(RunnerStep::Closed) } else { self.fail() }
     }

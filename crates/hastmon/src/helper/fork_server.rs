@@ -3,7 +3,7 @@
 //!
 //! It has one thread when it forks, and a worker inherits only what `worker::prepare` sets up. It exits when the
 //! daemon is gone, but first restarts a dead daemon unless a service manager does. It kills a daemon that hangs
-//! (`daemon/keepalive.rs`).
+//! (`daemon/keepalive.rs`), and keeps the program's code in memory.
 
 use std::ffi::OsString;
 use std::io;
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ipc::{BlockingChannel, take_stdin};
 use crate::os::title::{self, Title};
-use crate::os::{background, clock, log, sysexits};
+use crate::os::{background, clock, log, realtime, sysexits};
 use crate::script::exit_of;
 use crate::worker;
 
@@ -176,6 +176,7 @@ fn serve() -> io::Result<ServeEnd> {
     title.set(TITLE);
     let daemon = BlockingChannel::new(take_stdin()?);
     worker::prepare();
+    realtime::lock_program();
     let (parent, mut keepalive_due) = (getppid(), None);
     loop {
         if keepalive_due.is_some_and(|due| hangs(&daemon, due)) && kill(&daemon, parent) {

@@ -18,7 +18,8 @@ use std::time::Duration;
 use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
-use hastmon_parts::ending::{Ending, end};
+use hastmon_core::worker::CutOff;
+use hastmon_parts::ending::{self, Ending, end};
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
@@ -138,6 +139,13 @@ pub fn main() -> ExitCode {
             ExitCode::from(STATUS_UNKNOWN)
         }
     }
+}
+
+/// Ends what can be ended in the calling process, without a program or a disk.
+pub(crate) fn cut_off(parts: &[Part], node: &str, resource: &str, how: CutOff) {
+    // The hook reports a part that cannot be built, and such a part has never been started.
+    let Ok(named) = named(parts, node, &[resource.to_owned()]) else { return };
+    ending::cut_off(&options::merge_addresses(parts, named), how >= CutOff::AsKill, how == CutOff::Everything);
 }
 
 /// The resources in `args` with a program that has no space for its output, or soon will not.

@@ -76,6 +76,22 @@ fn lock_all() -> rustix::io::Result<()> {
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)
 }
 
+/// Keeps this program's code in memory for as long as this process lives. All processes of hastmon share those pages,
+/// so none of them has to read its code from a disk when memory is short. Does nothing without the permission.
+pub fn lock_program() {
+    let _ = mlockall(MlockAllFlags::CURRENT);
+}
+
+/// Keeps the pages that this process uses from being swapped out, without making others resident. Does nothing without
+/// the permission, or on systems that cannot do that.
+pub fn lock_used_memory() {
+    // A realtime process has locked its future memory too, and this call would undo that.
+    #[cfg(target_os = "linux")]
+    if !matches!(thread_priority::thread_schedule_policy(), Ok(ThreadSchedulePolicy::Realtime(_))) {
+        let _ = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT);
+    }
+}
+
 /// The raised nice value. It leaves a few higher levels for the administrator.
 #[cfg(target_os = "linux")]
 const RAISED_NICE: i32 = -15;

@@ -23,10 +23,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_core::config::Program;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
 use hastmon_core::time::Instant;
-use hastmon_core::worker::{Action, Input, OrderlyExit, Worker, WorkerSetup};
+use hastmon_core::worker::{Action, CutOff, Input, OrderlyExit, Worker, WorkerSetup};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -44,6 +45,7 @@ use self::sigterm::Sigterm;
 use self::sleep::Sleeper;
 use self::to_daemon::{DaemonChannel, Received};
 use self::watchdog_deadline::PromiseSender;
+use crate::helper::parts;
 use crate::ipc::adoption_socket::AdoptionSocket;
 use crate::ipc::{Channel, FromWorker, ToWorker};
 use crate::log_event;
@@ -113,6 +115,7 @@ fn boxed_step<'a, F: Future + 'a>(step: impl FnOnce() -> F) -> Pin<Box<dyn Futur
 /// The I/O side of a running worker.
 struct WorkerShell {
     worker: Box<Worker>,
+    node: String,
     daemon: DaemonChannel,
     sleeper: Sleeper,
     term: Sigterm,
@@ -174,6 +177,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<WorkerShell>>> {
         ),
         promises: PromiseSender::new(setup.feeder, &worker),
         worker,
+        node: worker_setup.node.clone(),
         daemon,
         sleeper,
         aborted_starts: aborted,
@@ -234,6 +238,16 @@ fn open_run_file(path: &Path, resource: &str) -> Option<HookRunFile> {
         .ok()
 }
 
+/// Ends the built-in parts in this process, which gets the daemon's priority for the rest of its life.
+#[inline(never)]
+fn cut_off(worker: &Worker, node: &str, how: CutOff) {
+    let resource = worker.resource();
+    let Program::Parts(all) = &resource.exec else { return };
+    // The daemon has already logged a missing permission.
+    let _ = realtime::raise_priority();
+    parts::cut_off(all, node, &resource.name, how);
+}
+
 /// Accepts the next connection on the adoption socket, which is open only while there is no daemon.
 async fn accept_daemon(door: Option<&AdoptionSocket>) -> Channel {
     match door {
@@ -274,6 +288,10 @@ impl WorkerShell {
             let may_sleep = self.worker.stop_deadline().is_some() || self.worker.has_stopped();
             if may_sleep && deadline.is_some() && self.worker.next_deadline().is_none() {
                 heap::trim();
+                // A worker that has been swapped out would be late at the end of the lease.
+                if self.worker.stop_deadline().is_some() {
+                    realtime::lock_used_memory();
+                }
             }
             log::retry();
         }
@@ -372,10 +390,15 @@ impl WorkerShell {
     /// Executes the actions. Callees with a large stack frame are `#[inline(never)]`, see [`boxed_step`].
     fn execute(&mut self, actions: Vec<Action>) {
         let worker = &self.worker;
+        // Everything else may have to wait for a disk.
+        let cut_offs =
+            actions.iter().filter_map(|action| if let Action::CutOff(how) = action { Some(*how) } else { None });
+        cut_offs.max().into_iter().for_each(|how| cut_off(worker, &self.node, how));
         self.files.save_state(worker);
         let resource = worker.resource();
         for action in actions {
             match action {
+                Action::CutOff(_) => {}
                 Action::RunHook(call) => {
                     if call.hook == Hook::Start || call.hook.is_stop() {
                         self.watcher.end();

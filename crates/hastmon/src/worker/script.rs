@@ -15,14 +15,15 @@ use hastmon_core::types::Role;
 use hastmon_core::worker::{Input, Worker};
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::InputSender;
 use super::aborted_start::AbortedStarts;
 use super::orphan::{HookRunFile, MARK};
 use crate::helper::parts::{StopOptions, addresses};
-use crate::os::realtime::Starter;
-use crate::os::{heap, process, reboot};
+use crate::os::realtime::{self, Starter};
+use crate::os::{heap, process, reboot, thread};
 use crate::script::fence;
 use crate::script::output::HookOutput;
 use crate::script::{exit_of_wait, group_of, prepare, why_not_started};
@@ -81,18 +82,32 @@ impl Group {
 /// The interval for checking whether pending processes have been started.
 const START_POLL: Duration = Duration::from_millis(5);
 
-/// A process that has been started, or will be by another thread.
-enum Spawn {
-    Now(io::Result<Child>),
-    Soon(Rc<Starter>, Box<Command>),
+/// A process that another thread will start. A start blocks its thread until the program is loaded, and the loop must
+/// not miss the end of the lease meanwhile.
+struct Spawn {
+    command: Box<Command>,
+    /// Set if this process has realtime priority.
+    starter: Option<Rc<Starter>>,
+    /// The process ends built-in parts and starts no service, so it gets the daemon's priority.
+    is_urgent: bool,
 }
 
 impl Spawn {
     async fn child(self) -> io::Result<Child> {
-        match self {
-            Self::Now(child) => child,
-            Self::Soon(starter, command) => starter.start(*command).await,
+        let Self { mut command, starter, is_urgent } = self;
+        if let Some(starter) = starter {
+            return starter.start(*command).await;
         }
+        let runtime = Handle::current();
+        // Each start has its own thread, so that a `kill` does not wait for a slow start of another hook.
+        let start = move || {
+            if !is_urgent || realtime::raise_priority().is_err() {
+                realtime::restore_priority();
+            }
+            let _entered = runtime.enter();
+            command.spawn()
+        };
+        thread::run("starter", start).await?
     }
 }
 
@@ -137,18 +152,15 @@ impl HookProcesses {
                     });
                     (output, task)
                 });
-                (self.spawn(command), output)
+                (Ok(self.spawn(command, call.hook == Hook::Kill && resource.exec.can_kill_at_once())), output)
             }
-            Err(error) => (Spawn::Now(Err(error)), None),
+            Err(error) => (Err(error), None),
         };
-        if let Spawn::Now(Ok(child)) = &begun {
-            note_start(&self.running, id, child);
-        }
         let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
         let (to_loop, running, run_file) = (self.to_loop.clone(), Rc::clone(&self.running), self.run_file.clone());
         let aborted = Rc::clone(&self.aborted_starts);
         tokio::task::spawn_local(async move {
-            let started = begun.child().await;
+            let started = async { begun?.child().await }.await;
             if let Ok(child) = &started {
                 note_start(&running, id, child);
             }
@@ -204,13 +216,9 @@ impl HookProcesses {
         }
     }
 
-    /// Starts a process directly, or through a normal thread if this process has realtime priority.
-    fn spawn(&self, mut command: Command) -> Spawn {
+    fn spawn(&self, mut command: Command, is_urgent: bool) -> Spawn {
         heap::with_default_heap(command.as_std_mut());
-        match &self.starter {
-            None => Spawn::Now(command.spawn()),
-            Some(starter) => Spawn::Soon(Rc::clone(starter), Box::new(command)),
-        }
+        Spawn { command: Box::new(command), starter: self.starter.clone(), is_urgent }
     }
 
     /// Creates the pipe for a hook's output, or uses `/dev/null` if too many are open.
@@ -236,7 +244,7 @@ impl HookProcesses {
     #[inline(never)]
     pub(super) fn fence(&self, resource: &Resource) {
         let Some(path) = resource.fence.clone() else { return };
-        let begun = self.spawn(fence::command(&path, resource, &self.node, resource.own_name(&self.node)));
+        let begun = self.spawn(fence::command(&path, resource, &self.node, resource.own_name(&self.node)), false);
         let (resource, to_loop) = (resource.clone(), self.to_loop.clone());
         tokio::task::spawn_local(async move {
             let (exit, output) = fence::wait(&path, &resource, begun.child().await, oneshot::channel().1).await;
@@ -326,7 +334,7 @@ pub(super) fn reboot(resource: &str) {
             log::error!(target: &resource, "cannot reboot this host: {error}");
         }
     };
-    if crate::os::thread::spawn("reboot", act.clone()).is_err() {
+    if thread::spawn("reboot", act.clone()).is_err() {
         act();
     }
 }

@@ -22,6 +22,7 @@ mod support {
     pub(crate) mod hosts;
     pub(crate) mod process;
     pub(crate) mod released;
+    pub(crate) mod slow_starts;
     pub(crate) mod time;
 }
 mod applications;
@@ -127,6 +128,21 @@ fn assert_safe(db: &Database, skipped: usize) {
 fn two_copies_lose_no_row() {
     let mut faults = named("switchover,postmaster_killed,standby_cut_then_power_loss").into_iter();
     prove(TWO_COPIES, |_| faults.next());
+}
+
+#[test]
+fn primary_that_cannot_start_programs_still_ends_its_server() {
+    let Some(db) = Database::start(&TWO_COPIES, "", "") else { return };
+    let old = db.settle();
+    let postmaster = db.pid(old, "disk/data/postmaster.pid");
+    let stalled = support::slow_starts::StalledStarts::of_workers(db.hosts.pids(old));
+    db.hosts.isolate(old);
+    wait_for("the server has ended", || !support::process::alive(postmaster));
+    db.await_write(|server| server != old);
+    drop(stalled);
+    db.hosts.heal();
+    db.settle();
+    assert_safe(&db, 0);
 }
 
 #[test]

@@ -91,6 +91,9 @@ mod shutdown;
 #[cfg(test)]
 mod start_queue;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
+mod starved;
+#[cfg(test)]
 mod watch;
 #[cfg(test)]
 mod workers;

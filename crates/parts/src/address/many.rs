@@ -92,6 +92,12 @@ impl Part for ManyAddresses {
         Ok(())
     }
 
+    /// Other systems need a program for this. The hook reports a failure.
+    #[cfg(target_os = "linux")]
+    fn cut_off(&self, _is_late: bool) {
+        let _ = self.stop(Duration::ZERO);
+    }
+
     fn stops_instantly(&self) -> bool {
         true
     }

@@ -177,6 +177,12 @@ impl Part for Postgresql {
         if has_ended || self.is_absent() { Ok(()) } else { self.act(|instance| hooks::kill(instance, within)) }
     }
 
+    /// On other systems, acting as the server's user would affect the whole worker.
+    #[cfg(target_os = "linux")]
+    fn cut_off(&self, _is_late: bool) {
+        Writer::is_noted_and(&self.directory, Writer::cut_off);
+    }
+
     fn status(&self) -> PartState {
         if Writer::is_noted_and(&self.directory, Writer::is_stuck) || self.is_absent() {
             return PartState::Stopped;

@@ -93,6 +93,13 @@ impl Writer {
         self.has_ended()
     }
 
+    /// Kills the server without waiting, and returns whether it was running. A backend that is missed exits as
+    /// soon as it waits for anything, and `kill` searches for it.
+    #[cfg(target_os = "linux")]
+    pub(super) fn cut_off(&self) -> bool {
+        self.live_postmaster().map(processes::kill_with_children).is_some()
+    }
+
     fn live_postmaster(&self) -> Option<Pid> {
         Pid::from_raw(self.postmaster.max(0)).filter(|pid| self.server.has(*pid) && !processes::is_killed(*pid))
     }

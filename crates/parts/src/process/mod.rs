@@ -279,6 +279,18 @@ impl Part for Process {
         self.kill_all(&record, now() + within - within / REPORT_DIVISOR)
     }
 
+    /// Other systems need a program to identify the process.
+    #[cfg(target_os = "linux")]
+    fn cut_off(&self, _is_late: bool) {
+        if let Ok(Some(record)) = self.record_file.read()
+            && record.runs()
+        {
+            // Without a control group, the search for other descendants is left to the hook.
+            let _ = rustix::process::kill_process_group(record.main, Signal::KILL);
+            record.kill(&[record.main]);
+        }
+    }
+
     /// Also limits the log file and restores a missing record.
     fn status(&self) -> PartState {
         let record = match self.record_file.find() {

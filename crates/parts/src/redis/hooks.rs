@@ -201,6 +201,15 @@ impl Part for Redis {
         self.end_writes(within, Duration::ZERO)
     }
 
+    /// Only `kill` can demote the server, because its socket may be on a disk. A suspended server keeps its memory too.
+    fn cut_off(&self, is_late: bool) {
+        if is_late && self.0.has(PROMOTED) {
+            self.0.server.suspend();
+            // Without the mark, `kill` finds that the server does not answer, and suspends it again.
+            let _ = self.0.write(SUSPENDED, "");
+        }
+    }
+
     fn status(&self) -> PartState {
         match self.0.server.main() {
             Ok(Some(_)) if !self.0.has(SUSPENDED) => {}

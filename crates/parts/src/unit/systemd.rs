@@ -250,6 +250,18 @@ impl Part for Systemd {
         ended.and(killed).and(forbidden)
     }
 
+    /// The permission must go first, or systemd would restart the unit. The saved control groups go with it, and
+    /// `kill` then depends on systemd. So this waits until `kill` is late.
+    fn cut_off(&self, is_late: bool) {
+        let Some(guard) = self.guard().ok().filter(|_| is_late) else { return };
+        let groups = guard.groups();
+        if !groups.is_empty() {
+            guard.set_pending_cleanup(&recorded_containers(&guard).lines());
+            let _ = guard.forbid();
+            groups.iter().for_each(|group| control_group::kill_all_of(group));
+        }
+    }
+
     /// Also saves the run state. If systemd has restarted a crashed unit since the last check, that is reported once.
     /// Otherwise a unit that keeps crashing would look healthy to periodic checks.
     fn status(&self) -> PartState {

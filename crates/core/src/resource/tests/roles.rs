@@ -89,9 +89,9 @@ fn worker_that_does_not_exit_is_killed_after_the_maximum_exit_time() {
     let mut bench = DaemonBench::new("").late().in_role(Role::Primary);
     bench.set_role(Role::Init);
     let id = bench.worker();
-    // Three times stop (10 s) and status (5 s) with 4 s of grace each and a pause of 1 s, then two hooks of 20 s with 4
-    // s.
-    let budget = s(3 * (10 + 5 + 8 + 1) + 2 * 24);
+    // Three times the longest retry of stop (60 s and 5 s of overtime) and status (5 s), with 4 s of grace each and a
+    // pause of 1 s. Then two hooks of 20 s with 4 s.
+    let budget = s(3 * (65 + 5 + 8 + 1) + 2 * 24);
     bench.wait(budget - ms(1));
     let killed =
         |bench: &DaemonBench| bench.actions.iter().any(|action| matches!(action, Action::KillWorker(of) if *of == id));

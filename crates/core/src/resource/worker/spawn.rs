@@ -8,7 +8,7 @@ use alloc::string::{String, ToString};
 use crate::config::Resource;
 use crate::event::Event;
 use crate::hooks::started_by::StartedBy;
-use crate::hooks::{KILL_GRACE, TERM_GRACE};
+use crate::hooks::{KILL_GRACE, MAX_RETRY_LIMIT, OVERTIME, TERM_GRACE};
 use crate::io::ids::WorkerId;
 use crate::lease::AssumedVote;
 use crate::resource::{Context, CurrentWorker, Supervisor, WorkerProcess};
@@ -212,6 +212,7 @@ impl Supervisor {
 /// How long a worker may take to exit: all attempts of `stop` with their `status` checks, then the notification hooks.
 pub(super) fn max_exit_time(settings: &Resource) -> Duration {
     let grace = TERM_GRACE + KILL_GRACE;
-    let stop = settings.longest_stop() + settings.status_timeout + grace * 2 + STOP_RETRY_DELAY;
+    let longest = settings.longest_stop().max(MAX_RETRY_LIMIT) + OVERTIME;
+    let stop = longest + settings.status_timeout + grace * 2 + STOP_RETRY_DELAY;
     stop * MAX_STOP_ATTEMPTS + (settings.hook_timeout + grace) * 2
 }

@@ -429,8 +429,8 @@ fn longer_stop_budget_applies_only_once_a_lease_is_won_with_it() {
         cluster.log.iter().find(|(_, action)| wanted(action)).map(|(at, _)| *at)
     };
     let stop = at(&cluster, |action| matches!(action, Action::RunHook(call) if call.hook == Hook::Stop));
-    let cut = at(&cluster, |action| matches!(action, Action::TerminateHook(_)));
-    assert_eq!(stop.map(|at| at + s(1)), cut, "the voters wait no longer");
+    let late = at(&cluster, |action| matches!(action, Action::Event(Event::HookSlow { hook: Hook::Stop, .. })));
+    assert_eq!(stop.map(|at| at + s(1)), late, "the voters wait no longer");
     assert!(stop.is_some());
 }
 

@@ -168,6 +168,7 @@ impl DaemonBench {
                         });
                     }
                 }
+                worker::Action::CutOff(_) => {}
                 worker::Action::Monitor { .. } => worker.unread.push_back(worker::Input::Monitoring(s(0))),
                 worker::Action::Event(event) => {
                     self.actions.push(Action::Event(Some(worker.setup.resource.name.clone()), event))

@@ -208,6 +208,7 @@ impl Net {
                     let died = worker::Input::HookExited { id, exit: Exit::Signal(9), output: Vec::new() };
                     self.after(s(0), move |net| net.send_to_worker(at, &name, died));
                 }
+                worker::Action::CutOff(_) => {}
                 worker::Action::Monitor { .. } => {
                     let span = host.watches;
                     self.after(s(0), move |net| net.send_to_worker(at, &name, worker::Input::Monitoring(span)));

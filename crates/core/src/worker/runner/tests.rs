@@ -37,6 +37,8 @@ struct RunnerHarness {
     running: Option<HookRun>,
     /// When the runner first reported that the resource has stopped, or could not be stopped.
     reported_at: Option<Instant>,
+    /// The cut-offs so far, with their delay after the end of the permit.
+    cut_offs: Vec<(Duration, CutOff)>,
 }
 
 impl RunnerHarness {
@@ -44,7 +46,8 @@ impl RunnerHarness {
         let mut resource = crate::testing::resource("");
         (resource.stop_timeout, resource.kill_timeout) = (BUDGET * 30, supports_kill.then_some(BUDGET));
         let now = Instant::default();
-        let mut harness = Self { runner: Runner::new(&resource), now, until: now, running: None, reported_at: None };
+        let runner = Runner::new(&resource);
+        let mut harness = Self { runner, now, until: now, running: None, reported_at: None, cut_offs: Vec::new() };
         harness.renew();
         harness
     }
@@ -102,6 +105,7 @@ impl RunnerHarness {
                 }
                 RunnerStep::Hook(HookAction::Kill(id)) => killed.extend(self.running.take_if(|call| call.id == id)),
                 RunnerStep::Closed | RunnerStep::Failed { .. } => _ = self.reported_at.get_or_insert(self.now),
+                RunnerStep::CutOff(how) => self.cut_offs.push((self.now.since(self.until), how)),
                 RunnerStep::Hook(_) | RunnerStep::Stopping => {}
             }
         }
@@ -178,4 +182,71 @@ fn parts_that_outlast_the_default_kill_get_a_full_stop_next() {
     assert_eq!(harness.running.as_ref().map(|call| call.hook), Some(Hook::Kill));
     [TestStep::Exit(1), TestStep::Exit(2), TestStep::WaitMs(1000)].into_iter().for_each(|step| harness.apply(step));
     assert_eq!(harness.running.map(|call| call.hook), Some(Hook::Stop));
+}
+
+#[test]
+fn resource_is_cut_off_within_the_budget_whatever_the_hook_does() {
+    for (supports_kill, first) in [(true, CutOff::AsKill), (false, CutOff::Addresses)] {
+        for exit in [None, Some(0), Some(1)] {
+            let mut harness = RunnerHarness::new(supports_kill);
+            // A running `start` delays the hook.
+            harness.apply(TestStep::Run(Hook::Start));
+            harness.apply(TestStep::WaitMs(3000));
+            assert_eq!(harness.cut_offs, [(Duration::ZERO, first)]);
+            exit.into_iter().for_each(|code| harness.apply(TestStep::Exit(code)));
+            harness.wait_until(harness.until + BUDGET);
+            let late = (exit != Some(0)).then_some((BUDGET * 7 / 10, CutOff::Everything));
+            assert_eq!(harness.cut_offs.get(1).copied(), late, "{supports_kill}, {exit:?}");
+        }
+    }
+}
+
+#[test]
+fn planned_stop_cuts_nothing_off() {
+    let mut harness = RunnerHarness::new(true);
+    [TestStep::Close, TestStep::Exit(1), TestStep::Exit(0)].into_iter().for_each(|step| harness.apply(step));
+    harness.apply(TestStep::WaitMs(2900));
+    assert_eq!((harness.running.map(|call| call.hook), harness.cut_offs), (Some(Hook::Kill), Vec::new()));
+}
+
+#[test]
+fn late_hook_at_the_end_of_the_lease_is_reported_and_may_finish() {
+    for supports_kill in [true, false] {
+        let mut harness = RunnerHarness::new(supports_kill);
+        harness.wait_until(harness.until);
+        let first = harness.running.clone();
+        harness.wait_until(harness.until + BUDGET * 3);
+        assert_eq!((&harness.running, harness.reported_at), (&first, Some(harness.until + BUDGET)));
+        harness.runner.on_exit(harness.now, first.unwrap().id, Exit::Code(0));
+        assert_eq!(harness.runner.take_steps().last(), Some(&RunnerStep::Closed));
+    }
+}
+
+#[test]
+fn hook_that_needs_far_more_than_its_limit_finishes_in_a_later_attempt() {
+    const NEEDED: Duration = Duration::from_secs(30);
+    for (supports_kill, has_lease) in [(true, true), (false, true), (true, false), (false, false)] {
+        let mut harness = RunnerHarness::new(supports_kill);
+        let resource = Resource { stop_timeout: BUDGET, ..crate::testing::resource("") };
+        harness.runner.reconfigure(&Resource { kill_timeout: supports_kill.then_some(BUDGET), ..resource });
+        let (mut current, mut since) = (None, harness.now);
+        let has_finished = (0..3000).any(|_| {
+            if has_lease {
+                harness.renew();
+            }
+            harness.apply(TestStep::Close);
+            // `wait_until` would also check which hook runs at the end of the permit.
+            harness.now = harness.now + Duration::from_millis(100);
+            harness.runner.on_timer(harness.now);
+            harness.act();
+            if harness.running.as_ref().is_some_and(|call| call.hook == Hook::Status) {
+                harness.apply(TestStep::Exit(0));
+            }
+            if current != harness.running {
+                (current, since) = (harness.running.clone(), harness.now);
+            }
+            current.is_some() && harness.now.since(since) >= NEEDED
+        });
+        assert!(has_finished, "{supports_kill}, {has_lease}");
+    }
 }

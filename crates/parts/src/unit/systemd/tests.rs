@@ -47,6 +47,19 @@ fn unkillable_unit_is_reported_in_time_and_stays_forbidden() {
 }
 
 #[test]
+fn late_cut_off_forbids_a_restart_without_calling_systemd() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+    let nginx = nginx(&programs);
+    nginx.guard().unwrap().permit(&["/no-such-group".to_owned()]).unwrap();
+    nginx.cut_off(false);
+    assert!(permission(&programs).exists(), "`kill` needs the saved control groups");
+    nginx.cut_off(true);
+    assert_eq!((permission(&programs).exists(), programs.log().as_str()), (false, ""));
+    programs.put("shown", INACTIVE);
+    assert_eq!(nginx.kill(Duration::from_secs(60)), Ok(()));
+}
+
+#[test]
 fn unreachable_systemd_gives_unclear_state_with_its_error() {
     let programs = MockPrograms::new("systemctl", "echo 'Failed to connect to bus: Connection refused' >&2; exit 1");
     let nginx = nginx(&programs);

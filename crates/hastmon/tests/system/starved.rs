@@ -1,0 +1,46 @@
+//! A primary that is cut off and cannot start its `kill` hook must still let go of the resource.
+
+#[path = "../support/slow_starts.rs"]
+mod slow_starts;
+
+use std::fs;
+
+use slow_starts::StalledStarts;
+
+use crate::support::command::run;
+use crate::support::process;
+use crate::support::redis::{self, call};
+use crate::support::time::{wait_for, wait_some};
+
+const FLOATING: &str = "10.77.0.100";
+
+#[test]
+fn address_process_and_redis_end_without_a_program_start() {
+    let lines = format!("lease 5\naddress {FLOATING}/24\nprocess /bin/sleep 4711");
+    let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", &lines) else { return };
+    let lab = &cluster.lab;
+    lab.start_all();
+    let old = cluster.wait_in_sync();
+    let has_address = |node| run(lab.hosts().command(node, "ip").arg("addr")).stdout.contains(FLOATING);
+    let find = |name: &str| {
+        let is_named =
+            |pid: &i32| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm.contains(name));
+        wait_some(name, || lab.hosts().pids(old).into_iter().find(is_named))
+    };
+    let (program, server) = (find("sleep"), find("-server"));
+    wait_for("the resource runs", || has_address(old) && cluster.ctl(old, &["status"]).contains("  state: run"));
+
+    let stalled = StalledStarts::of_workers(lab.hosts().pids(old));
+    lab.hosts().isolate(old);
+    wait_for("the address is gone", || !has_address(old));
+    wait_for("the program has ended", || !process::alive(program));
+    // A frozen control group shows no stopped process, so only the missing answer is certain.
+    wait_for("the server is suspended", || !call(cluster, old, "PING").contains("PONG"));
+    assert!(process::alive(server), "its memory is kept");
+    wait_for("the late kill is reported", || lab.log_text(old).contains("kill has been running for"));
+
+    drop(stalled);
+    lab.hosts().heal();
+    wait_for("the other node has the address", || has_address(cluster.other(old)));
+    assert_eq!(cluster.wait_in_sync(), cluster.other(old));
+}
