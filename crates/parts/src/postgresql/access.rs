@@ -13,6 +13,7 @@ use super::connection::{Connection, QueryError};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
+use super::side::Entry;
 use crate::program::{now, sleep};
 
 /// Ends each line that admits hastmon or another node.
@@ -113,7 +114,7 @@ pub(super) fn update(
         own.iter().chain(rules).map(Vec::as_slice).chain(theirs).collect::<Vec<_>>().concat()
     };
     let rules: Vec<_> = instance.access_rules().map(|rule| format!("{rule} {RULE_MARK}\n").into_bytes()).collect();
-    let (new, rejected) = (with(&rules), instance.side.join("pg_hba.rejected"));
+    let (new, rejected) = (with(&rules), instance.path(Entry::RejectedRules));
     let (fallback, digest) = (with(&marked(&old, RULE_MARK)), format!("{:02x?} ", Sha256::digest(&new).to_vec()));
     if let Some(why) = files::text(&rejected).strip_prefix(&digest).filter(|_| !is_first && old == fallback) {
         return Ok(Some(why.to_owned()));

@@ -7,8 +7,8 @@ mod upgrade;
 
 use std::process::{Command, Stdio};
 
-pub(super) use self::detach::mark as detached_mark;
 use super::instance::Instance;
+use super::side::Entry;
 use super::{Postgresql, files, processes};
 
 /// A task that ends the present history of the database.
@@ -87,7 +87,7 @@ fn run(what: &str, command: &mut Command) -> Result<(), String> {
 /// The arguments for a server that runs beside the real one. Only its user can reach it, it waits for no standby, and it
 /// touches neither the archive nor a publisher.
 fn private_settings(real: &Instance, major: Option<u32>) -> Result<Vec<String>, String> {
-    let rules = real.side.join("private_hba.conf");
+    let rules = real.path(Entry::PrivateRules);
     files::replace_unsynced(&rules, "local all all trust\n")?;
     let fixed = [
         "--listen_addresses=",
@@ -101,11 +101,10 @@ fn private_settings(real: &Instance, major: Option<u32>) -> Result<Vec<String>, 
         "--ssl=off",
         if major > Some(14) { "--archive_library=" } else { "--stats_temp_directory=pg_stat_tmp" },
     ];
-    let side = real.side.display();
     let paths = [
         format!("--hba_file={}", rules.display()),
-        format!("--unix_socket_directories={side}"),
-        format!("--external_pid_file={side}/private.pid"),
+        format!("--unix_socket_directories={}", real.side.display()),
+        format!("--external_pid_file={}", real.path(Entry::PrivatePid).display()),
     ];
     // The data may need these, such as `shared_preload_libraries`. Later arguments override them.
     let shared =

@@ -40,7 +40,8 @@ pub(super) fn contents(instance: &Instance) -> Result<(), String> {
     if fs::metadata(&instance.data).is_ok_and(|directory| directory.uid() != instance.account.uid) {
         return Err(format!("{data} does not belong to the user {user}: run chown {user}: {data}"));
     }
-    if files::is_empty(&instance.data) || instance.rebuilding_mark().exists() || Control::read(instance).is_some() {
+    if files::is_empty(&instance.data) || instance.marks().rebuilding.is_present() || Control::read(instance).is_some()
+    {
         return Ok(());
     }
     Err(format!(
@@ -212,7 +213,7 @@ pub(super) fn end_automatic_start(instance: &Instance) -> Result<(), String> {
 }
 
 fn has_data(instance: &Instance) -> bool {
-    Control::read(instance).is_some() && !instance.rebuilding_mark().exists()
+    Control::read(instance).is_some() && instance.marks().rebuilding.is_absent()
 }
 
 /// The major and minor version of the programs, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.

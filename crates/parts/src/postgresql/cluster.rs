@@ -3,6 +3,7 @@
 use hastmon_replica::{CopyId, Upstream};
 
 use super::instance::Instance;
+use super::side::Entry;
 
 /// The database role that standbys log in as.
 pub(super) const ROLE: &str = "hastmon_replication";
@@ -55,7 +56,7 @@ pub(super) fn conninfo(instance: &Instance, primary: &Upstream) -> String {
     let pair = |name: &str, value: &str| format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'"));
     let mut pairs = vec![pair("host", &primary.hosts.join(","))];
     pairs.extend(primary.port.map(|port| format!("port={port}")));
-    pairs.push(pair("passfile", &instance.side.join("pgpass").to_string_lossy()));
+    pairs.push(pair("passfile", &instance.path(Entry::Password).to_string_lossy()));
     pairs.extend(["sslmode", "sslrootcert"].iter().filter_map(|name| Some(pair(name, instance.option(name)?))));
     format!("{} user={ROLE} dbname=postgres {TIMEOUTS}", pairs.join(" "))
 }

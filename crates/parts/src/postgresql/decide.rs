@@ -1,9 +1,10 @@
-//! Chooses the next step for this node's copy. No I/O.
+//! Chooses the next step for this node's copy: a takeover, a start, a stop or a rebuild. No I/O.
 
 use hastmon_replica::{Act, Approval, Evidence, Facts, Goal, Refusal, Relation, authorize};
 
-use super::need::Method;
+use super::need::{Method, Need};
 use super::processes::Phase;
+use super::rebuild::Mark;
 
 /// The server's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,21 +20,66 @@ pub(super) enum Server {
     ForeignPrimary,
 }
 
+/// Whether the server may be started as a standby. A running server is taken over only if it may.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Clearance {
+    /// What the copy waits for.
+    Pending(&'static str),
+    /// The obstacle, with its remedy.
+    Blocked(String),
+    Given {
+        /// The start would empty unlogged tables that hastmon has never managed.
+        loses_rows: bool,
+    },
+}
+
 /// The state of a copy that is not being rebuilt.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Observed {
     pub(super) server: Server,
     pub(super) has_data: bool,
+    /// hastmon has never managed a server in this directory.
+    pub(super) is_new: bool,
+    pub(super) clearance: Clearance,
+    /// The delay after a failed start is over.
+    pub(super) is_start_due: bool,
     /// The rebuild that the copy needs, if it could begin now.
     pub(super) planned: Option<Method>,
     pub(super) facts: Facts,
 }
 
+impl Observed {
+    /// A copy of which only the processes are known.
+    pub(super) fn new(server: Server) -> Self {
+        Self {
+            server,
+            has_data: false,
+            is_new: false,
+            clearance: Clearance::Pending("examining the server"),
+            is_start_due: false,
+            planned: None,
+            facts: Facts::default(),
+        }
+    }
+
+    /// Whether a server runs that is not part of the resource yet.
+    pub(super) const fn awaits_takeover(&self) -> bool {
+        self.is_new && matches!(self.server, Server::ForeignPrimary | Server::ForeignStandby)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Makes a running server part of the resource, so that it can be stopped.
+    TakeOver,
+    /// Leaves the server running or stopped, because it has no clearance.
+    AwaitClearance,
+    /// Leaves the server running or stopped, because the gate protects its unlogged tables.
+    KeepUnlogged(Refusal),
     RunPrimary,
     RunStandby,
-    Start,
+    Start(Approval),
+    AwaitRetry,
     Stop,
     /// Stops a standby that lacks hastmon's settings.
     StopForeign,
@@ -56,7 +102,12 @@ pub(super) const fn may_act(goal: &Goal) -> bool {
 
 /// The next step, and why the gate refuses a rebuild that is needed.
 pub(super) fn decide(goal: &Goal, seen: &Observed, evidence: &Evidence) -> (Step, Option<Refusal>) {
-    let usual = without_rebuild(goal, seen);
+    if seen.awaits_takeover() && may_act(goal) {
+        // Beside a primary of the cluster, the server must stop in any case.
+        let step = if *goal == Goal::Standby { cleared(seen, evidence).err() } else { None };
+        return (step.unwrap_or(Step::TakeOver), None);
+    }
+    let usual = without_rebuild(goal, seen, evidence);
     if !matches!(goal, Goal::Follow { .. }) || matches!(seen.server, Server::Primary(_) | Server::ForeignPrimary) {
         return (usual, None);
     }
@@ -72,7 +123,7 @@ pub(super) fn decide(goal: &Goal, seen: &Observed, evidence: &Evidence) -> (Step
     }
 }
 
-fn without_rebuild(goal: &Goal, seen: &Observed) -> Step {
+fn without_rebuild(goal: &Goal, seen: &Observed, evidence: &Evidence) -> Step {
     match seen.server {
         Server::Primary(Phase::Ready) => Step::RunPrimary,
         Server::Primary(_) => Step::AwaitShutdown,
@@ -87,8 +138,25 @@ fn without_rebuild(goal: &Goal, seen: &Observed) -> Step {
         Server::Standby(Phase::Stopping) => Step::AwaitShutdown,
         _ if !may_act(goal) => Step::ReportDown,
         Server::Launched => Step::AwaitStart,
-        Server::Down => Step::Start,
+        Server::Down => match cleared(seen, evidence) {
+            Ok(approval) if seen.is_start_due => Step::Start(approval),
+            Ok(_) => Step::AwaitRetry,
+            Err(step) => step,
+        },
     }
+}
+
+/// The approval for a start as a standby, or else the step to take.
+fn cleared(seen: &Observed, evidence: &Evidence) -> Result<Approval, Step> {
+    let Clearance::Given { loses_rows } = seen.clearance else { return Err(Step::AwaitClearance) };
+    let facts = Facts { is_empty: !loses_rows, ..Facts::default() };
+    authorize(Act::DropUnreplicated, &facts, evidence).map_err(Step::KeepUnlogged)
+}
+
+/// The rebuild for a copy whose server keeps exiting. `rebuilt` is the last rebuild, if the copy has not worked since.
+pub(super) fn after_failed_starts(rebuilt: Option<&Mark>) -> Option<Need> {
+    // Most causes, such as a wrong setting, are no reason to touch the data.
+    rebuilt.filter(|mark| mark.is_doubtful()).map(|_| (Method::Clone, "it does not start after its rebuild"))
 }
 
 #[cfg(test)]
@@ -105,6 +173,35 @@ mod tests {
         Goal::Follow { primary, rebuild: Rebuild::IfNeeded }
     }
 
+    fn startable(server: Server) -> Observed {
+        let clearance = Clearance::Given { loses_rows: false };
+        Observed { has_data: true, clearance, is_start_due: true, ..Observed::new(server) }
+    }
+
+    fn start() -> Step {
+        Step::Start(cleared(&startable(Server::Down), &Evidence::default()).unwrap())
+    }
+
+    #[test]
+    fn takeover_and_start_need_clearance_unless_another_node_is_primary() {
+        let keep = Step::KeepUnlogged(Refusal::OnlyCopy(Act::DropUnreplicated));
+        for (clearance, running, stopped) in [
+            (Clearance::Pending(""), Step::AwaitClearance, Step::AwaitClearance),
+            (Clearance::Blocked(String::new()), Step::AwaitClearance, Step::AwaitClearance),
+            (Clearance::Given { loses_rows: true }, keep, keep),
+            (Clearance::Given { loses_rows: false }, Step::TakeOver, start()),
+        ] {
+            let step = |goal: Goal, server| {
+                let seen = Observed { is_new: true, clearance: clearance.clone(), ..startable(server) };
+                decide(&goal, &seen, &Evidence::default()).0
+            };
+            assert_eq!(step(Goal::Standby, Server::ForeignPrimary), running, "{clearance:?}");
+            assert_eq!([Goal::Standby, follow()].map(|goal| step(goal, Server::Down)), [stopped; 2], "{clearance:?}");
+            assert_eq!(step(follow(), Server::ForeignPrimary), Step::TakeOver);
+            assert_eq!(step(Goal::Observe, Server::ForeignPrimary), Step::ReportForeign);
+        }
+    }
+
     #[test]
     fn order_replaces_only_a_standby_that_follows() {
         let facts = Facts { has_left_set: true, is_ordered: true, ..Facts::default() };
@@ -113,14 +210,14 @@ mod tests {
             (follow(), READY, rebuild),
             (follow(), Server::Primary(Phase::Ready), Step::RunPrimary),
             (follow(), Server::ForeignPrimary, Step::ReportForeign),
-            (Goal::Standby, Server::Down, Step::Start),
+            (Goal::Standby, Server::Down, start()),
             (Goal::Standby, Server::Standby(Phase::Starting), Step::AwaitRecovery),
             (Goal::Observe, Server::Down, Step::ReportDown),
             (Goal::Lead { epoch: 1, wait_for: None }, Server::Down, Step::ReportDown),
             (Goal::Stop, READY, Step::Stop),
             (Goal::Stop, Server::ForeignStandby, Step::ReportForeign),
         ] {
-            let seen = Observed { server, has_data: true, planned: Some(Method::Clone), facts };
+            let seen = Observed { planned: Some(Method::Clone), facts, ..startable(server) };
             assert_eq!(decide(&goal, &seen, &Evidence::default()), (step, None), "{goal:?} {server:?}");
         }
     }
@@ -133,7 +230,7 @@ mod tests {
             (Relation::Unrelated, true, None, Step::Reject, Refusal::Unrelated),
         ] {
             let facts = Facts { relation, has_left_set: true, has_room: true, ..Facts::default() };
-            let seen = Observed { server: READY, has_data, planned, facts };
+            let seen = Observed { has_data, planned, facts, ..startable(READY) };
             assert_eq!(decide(&follow(), &seen, &Evidence::default()), (step, Some(refusal)));
         }
     }

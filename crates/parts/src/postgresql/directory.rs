@@ -7,7 +7,8 @@ use super::instance::Instance;
 use super::need::End;
 use super::origin::LastRole;
 use super::rebuild::{Contents, Mark, Plan};
-use super::{check, mounts};
+use super::side::Marks;
+use super::{check, files, mounts};
 
 /// A complete copy of some database.
 #[derive(Clone, Copy)]
@@ -32,18 +33,31 @@ pub(super) enum Directory {
 }
 
 impl Directory {
-    /// Data without a copy ID gets one, if `may_assign`.
-    pub(super) fn read(instance: &Instance, node: &str, may_assign: bool) -> Result<Self, String> {
+    /// Reads hastmon's marks and the directory. Data without a copy ID gets one, if `may_assign`.
+    pub(super) fn read(instance: &Instance, node: &str, may_assign: bool) -> (Marks, Result<Self, String>) {
+        // A promotion creates its mark before it removes the signal, so this order misses neither.
+        let signal = files::read(&instance.standby_signal()).map(Option::unwrap_or_default);
+        let marks = instance.marks();
+        let found = signal.and_then(|signal| Self::examine(instance, (&signal, &marks), node, may_assign));
+        (marks, found)
+    }
+
+    fn examine(
+        instance: &Instance,
+        (signal, marks): (&[u8], &Marks),
+        node: &str,
+        may_assign: bool,
+    ) -> Result<Self, String> {
         let control = Control::load(instance)?;
         if control.is_none() {
-            mounts::check(instance).and_then(|()| check::contents(instance))?;
+            mounts::check(instance, marks).and_then(|()| check::contents(instance))?;
         }
-        Ok(match (Mark::unfinished(instance)?, control) {
+        Ok(match (Mark::unfinished(instance, marks)?, control) {
             (Some(mark), _) => Self::Remains(mark),
             (None, None) => Self::Empty,
             (None, Some(control)) => {
                 let copy = control::copy_id(instance, node, may_assign)?;
-                let role = LastRole::find(instance, control, copy, Mark::unproven(instance).is_some())?;
+                let role = LastRole::find(instance, (signal, marks), control, copy, Mark::unproven(marks).is_some())?;
                 Self::Data(Data { control, copy, role })
             }
         })

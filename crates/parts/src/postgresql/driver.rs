@@ -9,7 +9,7 @@ use hastmon_replica::{
 use super::archive::backlog::{self, Archiver};
 use super::checkpoint::EarlyCheckpoint;
 use super::cluster::Cluster;
-use super::decide::{Observed, Server, Step, decide, may_act};
+use super::decide::{Clearance, Observed, Server, Step, after_failed_starts, decide, may_act};
 use super::directory::{Data, Directory};
 use super::disk::DiskWatch;
 use super::follow::Follower;
@@ -22,9 +22,10 @@ use super::processes::{self, Postmaster};
 use super::rebuild::{self, Mark, Rebuilder};
 use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
+use super::side::{Entry, Marks};
 use super::slots::{self, Slots};
-use super::takeover::Takeover;
-use super::{admin, check, control, debian, files, mounts, promotion, unlogged};
+use super::takeover::{self, Takeover};
+use super::{check, control, debian, files, mounts, promotion, unlogged};
 use crate::kept::KeptData;
 use crate::unchanged::Unchanged;
 
@@ -80,7 +81,7 @@ impl Driver {
     /// Takes one step as the server's user.
     pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
-        let mark = admin::detached_mark(&self.instance);
+        let mark = self.instance.path(Entry::Detached);
         if mark.exists() {
             return Err(format!("the server is detached; to manage it again, remove {}", mark.display()));
         }
@@ -118,10 +119,9 @@ impl Driver {
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
         self.disk.set_running(&self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
-        let directory =
+        let (marks, directory) =
             Directory::read(&self.instance, &self.cluster.node, !matches!(goal, Goal::Observe | Goal::Stop));
-        let server = classify(&self.instance, postmaster.as_ref(), is_launched);
-        let mut seen = Observed { server, has_data: false, planned: None, facts: Facts::default() };
+        let mut seen = Observed::new(classify(&self.instance, postmaster.as_ref(), is_launched));
         let directory = match directory {
             Err(why) if decide(goal, &seen, evidence).0 == Step::Stop => {
                 return self.launcher.stop(&self.instance, postmaster.as_ref()).and(Err(why));
@@ -134,10 +134,11 @@ impl Driver {
             return Ok(report(CopyState::Preparing, "finishing the rebuild"));
         }
         self.data = directory.data();
-        seen.has_data = self.data.is_some();
-        self.observe_primary(goal, &directory, &mut seen)?;
+        (seen.has_data, seen.is_new) = (self.data.is_some(), marks.managed.get()?.is_none());
+        self.observe_clearance(goal, postmaster.as_ref(), &mut seen);
+        self.observe_primary(goal, (&directory, &marks), &mut seen)?;
         let (step, refused) = decide(goal, &seen, evidence);
-        let mut report = self.act(step, goal, evidence, postmaster.as_ref()).unwrap_or_else(failed);
+        let mut report = self.act(step, goal, (&seen, &marks), postmaster.as_ref()).unwrap_or_else(failed);
         if self.data.is_some() && !matches!(goal, Goal::Observe | Goal::Stop) {
             self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
             report.detail = report.detail.or_else(|| self.archiver.problem());
@@ -155,8 +156,37 @@ impl Driver {
         Ok(report)
     }
 
+    /// Adds whether a running server may be taken over, or a stopped one started.
+    fn observe_clearance(&mut self, goal: &Goal, postmaster: Option<&Postmaster>, seen: &mut Observed) {
+        seen.clearance = match (postmaster, self.data) {
+            _ if !may_act(goal) => return,
+            (Some(found), _) if seen.awaits_takeover() => self.takeover.of_running(&self.instance, found, goal),
+            (None, Some(data)) if seen.server == Server::Down => {
+                self.clearance_to_start(data, seen.is_new).unwrap_or_else(Clearance::Blocked)
+            }
+            _ => return,
+        };
+        seen.is_start_due = self.launcher.is_due();
+    }
+
+    fn clearance_to_start(&mut self, data: Data, is_new: bool) -> Result<Clearance, String> {
+        check::startable(&self.instance)?;
+        if is_new && data.role.is_writer() && !self.takeover.may_start(&self.instance)? {
+            return Ok(Clearance::Pending("examining the stopped server"));
+        }
+        // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
+        let is_takeover = matches!(data.role, LastRole::OutsidePrimary | LastRole::FileCopy)
+            && self.approved_start != data.control.final_position();
+        Ok(Clearance::Given { loses_rows: is_takeover && unlogged::survive_restart(&self.instance, data.control) })
+    }
+
     /// Tracks the goal's primary, and adds what the comparison with it has found.
-    fn observe_primary(&mut self, goal: &Goal, directory: &Directory, seen: &mut Observed) -> Result<(), String> {
+    fn observe_primary(
+        &mut self,
+        goal: &Goal,
+        (directory, marks): (&Directory, &Marks),
+        seen: &mut Observed,
+    ) -> Result<(), String> {
         let (instance, data, mut known) = (&self.instance, self.data, self.follower.take());
         let Goal::Follow { primary, rebuild } = goal else { return Ok(()) };
         if matches!(seen.server, Server::Primary(_) | Server::ForeignPrimary) {
@@ -166,7 +196,7 @@ impl Driver {
         let (has_left_set, is_ordered) =
             (*rebuild != Rebuild::Forbidden, directory.id().map(Rebuild::Replace) == Some(*rebuild));
         let known = known.take_if(|known| known.continues(primary, data, is_ordered));
-        let new = || Follower::new(instance, &self.cluster.node, primary, data, is_ordered);
+        let new = || Follower::new(marks, &self.cluster.node, primary, data, is_ordered);
         let follower = self.follower.insert(known.unwrap_or_else(new));
         let need = match directory {
             _ if !has_left_set || !self.rebuilder.is_due() => None,
@@ -177,7 +207,9 @@ impl Driver {
             }
             Directory::Data(_) => None,
         };
-        if need.is_some() {
+        let keeps_exiting = data.is_some() && seen.server == Server::Down && self.launcher.has_failed();
+        if need.is_some() || keeps_exiting {
+            let need = need.or_else(|| after_failed_starts(Mark::unproven(marks).as_ref()));
             follower.examine(instance, || data.map(|data| data.least_end(instance)), need);
         }
         let plan = follower.plan.as_ref().filter(|_| self.rebuilder.is_due());
@@ -191,27 +223,31 @@ impl Driver {
         &mut self,
         step: Step,
         goal: &Goal,
-        evidence: &Evidence,
+        (seen, marks): (&Observed, &Marks),
         postmaster: Option<&Postmaster>,
     ) -> Result<Report, String> {
         let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
-        if let Some(postmaster) = postmaster.filter(|found| found.is_foreign && may_act(goal) && self.instance.is_new())
-            && let Some(report) = self.takeover.step((&self.instance, postmaster), &self.cluster, goal, evidence)?
-        {
-            return Ok(report);
-        }
+        let down = self.data.filter(|_| seen.server == Server::Down).map(|data| self.on_down(data));
         match (step, self.data, postmaster) {
-            (Step::RunPrimary, _, Some(postmaster)) => self.run_primary(goal, postmaster),
+            (Step::TakeOver, ..) => takeover::carry_out(&self.instance).and_then(|()| on_foreign(goal)),
+            (Step::AwaitClearance, ..) => match &seen.clearance {
+                Clearance::Blocked(why) => Err(why.clone()),
+                Clearance::Pending(what) if down.is_none() => waiting(what),
+                _ => Ok(down.unwrap_or_default()),
+            },
+            (Step::KeepUnlogged(refusal), ..) => Ok(unlogged::refused(refusal, &self.cluster, down.is_none())),
+            (Step::AwaitRetry, ..) => self.launcher.failure(&self.instance).map_or(Ok(down.unwrap_or_default()), Err),
+            (Step::RunPrimary, _, Some(postmaster)) => self.run_primary(goal, marks, postmaster),
             (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
-            (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(goal, data, postmaster),
-            (Step::Start, Some(data), _) => self.start(data, evidence),
+            (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(goal, (data, marks), postmaster),
+            (Step::Start(approval), Some(data), _) => self.start(data, marks, approval),
             (Step::Rebuild(approval), ..) => self.rebuild(approval, postmaster),
             (Step::Stop, ..) => {
                 if *goal == Goal::Stop {
                     self.rebuilder.forget_failures();
                 }
                 let is_down = self.launcher.stop(&self.instance, postmaster)? && postmaster.is_none();
-                if is_down { self.act(Step::ReportDown, goal, evidence, None) } else { waiting("shutting down") }
+                if is_down { self.act(Step::ReportDown, goal, (seen, marks), None) } else { waiting("shutting down") }
             }
             (Step::StopForeign, ..) => self.launcher.stop(&self.instance, postmaster).and_then(|_| on_foreign(goal)),
             (Step::Reject, ..) => self
@@ -223,7 +259,7 @@ impl Driver {
             (Step::AwaitShutdown, ..) => waiting("shutting down"),
             (Step::ReportForeign, ..) => on_foreign(goal),
             (_, Some(data), _) => Ok(self.on_down(data)),
-            (_, None, _) => self.on_empty(goal),
+            (_, None, _) => self.on_empty(goal, marks),
         }
     }
 
@@ -274,12 +310,12 @@ impl Driver {
         Ok(report)
     }
 
-    fn on_empty(&mut self, goal: &Goal) -> Result<Report, String> {
+    fn on_empty(&mut self, goal: &Goal, marks: &Marks) -> Result<Report, String> {
         // The directory may have been emptied under a running server.
         if self.running.take().is_some() && may_act(goal) {
             launch::kill_remains(&self.instance)?;
         }
-        let failure = || self.instance.rebuilding_mark().exists().then(|| rebuild::failure(&self.instance));
+        let failure = || marks.rebuilding.is_present().then(|| rebuild::failure(&self.instance));
         let detail = self.follower.as_ref().and_then(|follower| follower.problem.clone()).or_else(failure);
         Ok(Report { state: CopyState::Empty, detail, ..Report::default() })
     }
@@ -289,32 +325,14 @@ impl Driver {
         Report { state: CopyState::Down, position: data.control.final_position(), ..Report::default() }
     }
 
-    fn start(&mut self, mut data: Data, evidence: &Evidence) -> Result<Report, String> {
+    fn start(&mut self, mut data: Data, marks: &Marks, approval: Approval) -> Result<Report, String> {
         let (down, instance) = (self.on_down(data), &self.instance);
-        check::startable(instance)?;
-        if instance.is_new() && data.role.is_writer() && !self.takeover.may_start(instance)? {
-            return Ok(down);
-        }
-        // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
-        let is_takeover =
-            matches!(data.role, LastRole::OutsidePrimary | LastRole::FileCopy) && self.approved_start != down.position;
-        let loses_rows = is_takeover && unlogged::survive_restart(instance, data.control);
-        let approval = match unlogged::authorize_start(loses_rows, evidence) {
-            Ok(approval) => approval,
-            Err(refusal) => return Ok(unlogged::refused(refusal, &self.cluster, false)),
-        };
         let failure = self.launcher.failure(instance);
-        if let Some(follower) = self.follower.as_mut().filter(|_| failure.is_some()) {
-            // Most causes, such as a wrong setting, are no reason to touch the data.
-            let rewound = Mark::unproven(instance).filter(Mark::is_doubtful);
-            let otherwise = rewound.map(|_| (Method::Clone, "it does not start after its rebuild"));
-            follower.examine(instance, || Some(data.least_end(instance)), otherwise);
-        }
-        if !self.launcher.is_due() || !launch::kill_remains(instance)? {
+        if !launch::kill_remains(instance)? {
             return failure.map_or(Ok(down), Err);
         }
         // A backup that was restored over the old files has brought back the old ID.
-        if failure.is_none() && instance.data.join("backup_label").exists() && Mark::unproven(instance).is_none() {
+        if failure.is_none() && instance.data.join("backup_label").exists() && Mark::unproven(marks).is_none() {
             files::remove(&control::copy_file(instance))?;
             (data.copy, data.role) = (control::copy_id(instance, &self.cluster.node, true)?, LastRole::OutsideStandby);
             (self.data, self.follower) = (Some(data), None);
@@ -330,7 +348,7 @@ impl Driver {
         Ok(Report { approved, ..failure.map_or(starting, failed) })
     }
 
-    fn run_primary(&mut self, goal: &Goal, postmaster: &Postmaster) -> Result<Report, String> {
+    fn run_primary(&mut self, goal: &Goal, marks: &Marks, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(true);
         let running = running(&mut self.running, postmaster, true);
         let mut report = running.as_primary((&self.instance, postmaster), goal, &self.last)?;
@@ -345,7 +363,7 @@ impl Driver {
             }
             // This waits for the disk, so it comes after the report that clients wait for.
             let is_settled = self.last.leader.as_ref().is_some_and(|leader| leader.waits_since.is_some());
-            if is_settled && self.instance.promoted_mark().exists() {
+            if is_settled && marks.promoted.is_present() {
                 report.detail = report.detail.or(self.on_working(LastRole::Primary, copy).err());
             }
         }
@@ -382,7 +400,12 @@ impl Driver {
     }
 
     /// Recovery may take any time, as long as it makes progress.
-    fn await_recovery(&mut self, goal: &Goal, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
+    fn await_recovery(
+        &mut self,
+        goal: &Goal,
+        (data, marks): (Data, &Marks),
+        postmaster: &Postmaster,
+    ) -> Result<Report, String> {
         let instance = &self.instance;
         let (running, follower) = (running(&mut self.running, postmaster, false), self.follower.as_mut());
         if let Some(report) =
@@ -395,7 +418,7 @@ impl Driver {
         }
         let segment = processes::recovering_segment(instance);
         let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL
-            && (segment.is_some() || Mark::unproven(instance).is_some_and(|mark| mark.is_from_backup()));
+            && (segment.is_some() || Mark::unproven(marks).is_some_and(|mark| mark.is_from_backup()));
         if let Some(follower) = &mut self.follower {
             Replication::standby(follower.source(instance), is_stalled).apply(instance, postmaster, true)?;
             if is_stalled {

@@ -13,6 +13,7 @@ use super::need::{End, Method, Need};
 use super::origin::LastRole;
 use super::rebuild::{Mark, Plan};
 use super::settings::Source;
+use super::side::Marks;
 use super::standby::Sample;
 use super::task::Task;
 use super::torn_record::TornRecord;
@@ -52,13 +53,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(
-        instance: &Instance,
-        node: &str,
-        primary: &Upstream,
-        data: Option<Data>,
-        is_ordered: bool,
-    ) -> Self {
+    pub(super) fn new(marks: &Marks, node: &str, primary: &Upstream, data: Option<Data>, is_ordered: bool) -> Self {
         let role = data.map(|data| data.role);
         Self {
             primary: primary.clone(),
@@ -71,7 +66,7 @@ impl Follower {
             delay: MIN_DELAY,
             // A rebuilt copy may need more WAL from its source before it accepts connections.
             may_attach: role == Some(LastRole::Standby)
-                && Mark::unproven(instance).is_some_and(|mark| mark.source == primary.member.copy),
+                && Mark::unproven(marks).is_some_and(|mark| mark.source == primary.member.copy),
             is_diverged: false,
             plan: None,
             problem: None,
@@ -147,14 +142,15 @@ impl Follower {
                     found => found?,
                 };
                 found.need = found.need.filter(|_| !is_ordered).or(otherwise);
-                let is_standby = local.is_some_and(|end| !end.is_own) && Mark::unproven(&instance).is_none();
+                let marks = instance.marks();
+                let is_standby = local.is_some_and(|end| !end.is_own) && Mark::unproven(&marks).is_none();
                 if let Some((_, why)) = found.need.filter(|_| is_standby && !is_ordered)
                     && instance.configured("recovery_min_apply_delay").is_ok_and(|delay| delay != "0")
                 {
                     let obstacle = "that would end its delay, so it waits for hastmonctl replica rebuild";
                     return Ok(Finding::NeedsRebuild(why, Err(obstacle.to_owned())));
                 }
-                conclude(&instance, &primary, found, local, earlier)
+                conclude((&instance, &marks), &primary, found, local, earlier)
             }));
             wait = COMPARISON_WAIT;
         }
@@ -179,7 +175,7 @@ impl Follower {
 
 /// Plans the rebuild that a comparison calls for.
 fn conclude(
-    instance: &Instance,
+    (instance, marks): (&Instance, &Marks),
     primary: &Upstream,
     found: Comparison,
     local: Option<End>,
@@ -187,7 +183,7 @@ fn conclude(
 ) -> Result<Finding, String> {
     let Some((method, why)) = found.need else { return Ok(Finding::CanStream(found)) };
     // A second rewind would fail like the first, and a backup that does not fit is not worth one.
-    let is_repeat = Mark::unproven(instance).is_some_and(|mark| mark.is_doubtful());
+    let is_repeat = Mark::unproven(marks).is_some_and(|mark| mark.is_doubtful());
     let method = if is_repeat { Method::Clone } else { method };
     if method == Method::Rewind && !found.can_rewind {
         return Ok(Finding::NeedsRebuild(
@@ -198,7 +194,7 @@ fn conclude(
     let fork = match (found.relation, local) {
         (Relation::Diverged(fork), _) => fork,
         (_, Some(end)) => end.position,
-        (_, None) => Mark::unfinished(instance)?.map(|mark| mark.fork).unwrap_or_default(),
+        (_, None) => Mark::unfinished(instance, marks)?.map(|mark| mark.fork).unwrap_or_default(),
     };
     Ok(Finding::NeedsRebuild(why, Plan::new((instance, primary), method, found, fork, earlier)))
 }

@@ -14,6 +14,7 @@ use super::rebuild::Mark;
 use super::replay::END_READERS;
 use super::session::HANG_TIMEOUT;
 use super::settings::BLOCKED;
+use super::side::Entry;
 use super::slots::{self, Consumers};
 use super::{access, checkpoint, files, limits, promotion, takeover, unlogged};
 use crate::PartState;
@@ -48,7 +49,7 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     // Nobody can run ALTER SYSTEM on a server that accepts no connections.
     let is_standby = connection.as_mut().map_or(Ok(true), check_standby)?;
     Mark::prove(instance)?;
-    files::open(&instance.promoted_mark())?;
+    files::open(&instance.path(Entry::Promoted))?;
     // A fault of the archive must not prevent a failover.
     let mut reservations = Reservations::default();
     if is_standby {
@@ -144,7 +145,7 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
     // Before a takeover, the signal would make even a start by hand empty the unlogged tables, or fail.
     let would_fail = || instance.is_new() && control::has_minimal_wal(instance);
     if !instance.standby_signal().exists()
-        && !instance.rebuilding_mark().exists()
+        && !instance.path(Entry::Rebuilding).exists()
         && !would_fail()
         && Control::read(instance).is_some_and(|control| !unlogged::survive_restart(instance, control))
     {

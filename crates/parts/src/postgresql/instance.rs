@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::files;
+use super::side::{self, Entry, Marks};
 use crate::account::Account;
 use crate::kept::KeptData;
 use crate::program::{PATH, run};
@@ -16,8 +17,6 @@ use crate::program::{PATH, run};
 pub(super) const DEBIAN_CONFIG: &str = "/etc/postgresql";
 /// The user that distributions create for PostgreSQL.
 const DEFAULT_USER: &str = "postgres";
-/// Added to the name of the data directory, this names the directory of hastmon's own files.
-const SIDE_SUFFIX: &str = ".hastmon";
 /// The oldest supported major version.
 pub(super) const OLDEST_MAJOR: u32 = 14;
 /// The highest major version whose programs are searched for.
@@ -43,7 +42,7 @@ impl Instance {
     pub(super) fn new(directory: &Path, options: &[(String, String)]) -> Result<Self, String> {
         let data = resolve(directory);
         let mut side = data.clone().into_os_string();
-        side.push(SIDE_SUFFIX);
+        side.push(side::SUFFIX);
         let user = options.iter().find(|(name, _)| name == "user").map(|(_, value)| value.as_str());
         let account = find_account(user, directory)?;
         Ok(Self { account, data, side: side.into(), directory: directory.to_owned(), options: options.to_vec() })
@@ -55,7 +54,7 @@ impl Instance {
         if directory.is_symlink() && !directory.exists() {
             return Err(format!("the target of the link {} is missing: mount or create it", directory.display()));
         }
-        self.account.create_directory_beside(directory, SIDE_SUFFIX)?;
+        self.account.create_directory_beside(directory, side::SUFFIX)?;
         if with_data { self.account.create_directory(directory) } else { Ok(()) }
     }
 
@@ -90,7 +89,7 @@ impl Instance {
 
     /// Whether hastmon has never managed a server in this directory.
     pub(super) fn is_new(&self) -> bool {
-        matches!(self.server_input().try_exists(), Ok(false))
+        matches!(self.path(Entry::ServerInput).try_exists(), Ok(false))
     }
 
     /// Makes any start of the server a start as a standby. It is put back right after a promotion.
@@ -98,24 +97,18 @@ impl Instance {
         self.data.join("standby.signal")
     }
 
-    /// Exists from just before a promotion until the next start of the server.
-    pub(super) fn promoted_mark(&self) -> PathBuf {
-        self.side.join("promoted")
+    /// The path of one of hastmon's own files.
+    pub(super) fn path(&self, entry: Entry) -> PathBuf {
+        self.side.join(entry.name())
     }
 
-    /// Exists while the data is unusable because a rewind or clone has not finished.
-    pub(super) fn rebuilding_mark(&self) -> PathBuf {
-        self.side.join("rebuilding")
+    pub(super) fn marks(&self) -> Marks {
+        Marks::read(&self.side)
     }
 
     /// The data that rewinds and clones have set aside.
     pub(super) fn kept(&self) -> KeptData {
-        KeptData::new(self.side.join("kept"))
-    }
-
-    /// The standard input of a server that hastmon has started. It identifies the server's processes.
-    pub(super) fn server_input(&self) -> PathBuf {
-        self.side.join("server.input")
+        KeptData::new(self.path(Entry::Kept))
     }
 
     /// The directory of this server's configuration, if it has Debian's layout.
@@ -140,16 +133,12 @@ impl Instance {
         self.option("config").map_or_else(usual, PathBuf::from)
     }
 
-    /// Debian's log file for this server, which logrotate knows, or else [`own_log`](Self::own_log).
+    /// Debian's log file for this server, which logrotate knows, or else hastmon's own.
     pub(super) fn log_file(&self) -> PathBuf {
         let debian = self.debian_name().map(|name| PathBuf::from(format!("/var/log/postgresql/postgresql-{name}.log")));
         debian
             .filter(|path| accessat(CWD, path, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS).is_ok())
-            .unwrap_or_else(|| self.own_log())
-    }
-
-    pub(super) fn own_log(&self) -> PathBuf {
-        self.side.join("server.log")
+            .unwrap_or_else(|| self.path(Entry::ServerLog))
     }
 
     /// The major version of the data.

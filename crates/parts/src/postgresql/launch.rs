@@ -14,6 +14,7 @@ use super::instance::Instance;
 use super::limits::{self, Limits};
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
+use super::side::Entry;
 use super::{control, files, slots};
 use crate::program::now;
 
@@ -52,9 +53,14 @@ impl Launcher {
         }
     }
 
+    /// Whether the server, which does not run, keeps exiting.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.attempts >= QUICK_ATTEMPTS
+    }
+
     /// Why the server, which does not run, keeps exiting.
     pub(super) fn failure(&self, instance: &Instance) -> Option<String> {
-        (self.attempts >= QUICK_ATTEMPTS).then(|| {
+        self.has_failed().then(|| {
             let (reason, log) = start_error::read(&instance.data, instance.log_file(), self.log_offset);
             let reason = if reason.is_empty() { "it logs no error, so something may be killing it" } else { &reason };
             format!("the server keeps exiting: {reason}; see {}", log.display())
@@ -69,7 +75,7 @@ impl Launcher {
     pub(super) fn start(&mut self, instance: &Instance, source: Source, _: Approval) -> Result<(), String> {
         let restore_command = restore::prepare(instance)?;
         files::create(&instance.standby_signal())?;
-        files::remove(&instance.promoted_mark())?;
+        files::remove(&instance.path(Entry::Promoted))?;
         processes::remove_stale_locks(instance)?;
         Replication::standby(source, false).write(instance)?;
         slots::prepare_start(instance)?;
@@ -119,7 +125,7 @@ pub(super) fn spawn(instance: &Instance, restore_command: &str, raised: &Limits)
         _ => &mut command,
     };
     let log = instance.log_file();
-    command.args(limits::arguments(raised)).stdin(files::open(&instance.server_input())?);
+    command.args(limits::arguments(raised)).stdin(files::open(&instance.path(Entry::ServerInput))?);
     command.stdout(files::open(&log)?).stderr(files::open(&log)?);
     command.process_group(0).spawn().map_err(|error| format!("cannot start postgres: {error}"))
 }
@@ -128,7 +134,7 @@ pub(super) fn spawn(instance: &Instance, restore_command: &str, raised: &Limits)
 pub(super) fn kill_remains(instance: &Instance) -> Result<bool, String> {
     let left = processes::of_server(instance)?;
     if !left.is_empty() {
-        processes::signal(&processes::reading(&instance.server_input())?, Signal::KILL);
+        processes::signal(&processes::reading(&instance.path(Entry::ServerInput))?, Signal::KILL);
     }
     Ok(left.is_empty())
 }

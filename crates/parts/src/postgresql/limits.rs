@@ -4,20 +4,14 @@
 //! A value counts as lowered if it is a `pg_setting`, or if this node's own files had a higher one before. A standby
 //! whose files merely missed a raise keeps the primary's value when it is promoted.
 
-use std::path::PathBuf;
-
 use super::connection::Connection;
 use super::control::{self, LIMITS};
 use super::files;
 use super::instance::Instance;
+use super::side::Entry;
 
 /// Settings and their values.
 pub(super) type Limits = Vec<(&'static str, u32)>;
-
-/// Has the last value of each limit that came from this node's configuration.
-fn own_file(instance: &Instance) -> PathBuf {
-    instance.side.join("limits")
-}
 
 /// Finds the first `--NAME=VALUE` of each limit.
 fn parse(text: &str) -> Limits {
@@ -39,14 +33,14 @@ pub(super) fn record(instance: &Instance, connection: &mut Connection) -> Result
     let live = connection.query(
         "SELECT format('--%s=%s', name, setting) FROM pg_settings WHERE name ~ '^max_' AND source <> 'command line'",
     )?;
-    let own = parse(&(live.concat().join("\n") + "\n" + &files::text(&own_file(instance))));
-    files::replace(&own_file(instance), arguments(&own).map(|line| line + "\n").collect::<String>()).map(drop)
+    let own = parse(&(live.concat().join("\n") + "\n" + &files::text(&instance.path(Entry::Limits))));
+    files::replace(&instance.path(Entry::Limits), arguments(&own).map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
 /// The raised limits that the administrator has lowered.
 pub(super) fn lowered(instance: &Instance) -> Limits {
     let is_lowered = |(name, live): &(&str, u32)| {
-        let own = parse(&files::text(&own_file(instance))).into_iter().find(|own| own.0 == *name);
+        let own = parse(&files::text(&instance.path(Entry::Limits))).into_iter().find(|own| own.0 == *name);
         let before = instance.setting(name).map(|_| *live).or(own.map(|own| own.1));
         let wanted = || instance.configured(name).ok()?.parse::<u32>().ok();
         before.is_some_and(|before| wanted().is_some_and(|wanted| wanted < before.min(*live)))

@@ -9,7 +9,7 @@
 //! - `disk`, `replay`, `checkpoint`: when a primary must give way, and what would delay that
 //! - `closed`, `records`: a standby that accepts no connections
 //! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
-//! - `instance`, `processes`, `control`, `wal`: the server's files, user and processes
+//! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server is ready for the primary's clients
@@ -25,6 +25,7 @@ use self::cluster::Cluster;
 pub use self::disk::DiskWatch;
 use self::driver::Driver;
 use self::instance::Instance;
+use self::side::Entry;
 pub use self::unused::Contents;
 use self::writer::Writer;
 use crate::audit::Auditor;
@@ -69,6 +70,7 @@ mod replay;
 mod running;
 mod session;
 mod settings;
+mod side;
 mod slots;
 mod stand_in;
 mod standby;
@@ -129,7 +131,7 @@ impl Postgresql {
 
     /// Whether this node has neither data nor a user to run a server, or the server is detached.
     fn is_absent(&self) -> bool {
-        self.instance().map_or_else(|_| files::is_empty(&self.directory), |found| admin::detached_mark(&found).exists())
+        self.instance().map_or_else(|_| files::is_empty(&self.directory), |found| found.path(Entry::Detached).exists())
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::files;
 use super::instance::Instance;
+use super::side::{Entry, Marks};
 
 /// The mount point that holds `path`, according to a table in the format of fstab(5).
 fn mount_point(table: &str, path: &Path) -> PathBuf {
@@ -20,20 +21,19 @@ pub(super) fn is_mount_point(path: &Path) -> bool {
     mounted(path) == path
 }
 
-/// Exists if the data was last seen on a file system of its own.
-fn mark(instance: &Instance) -> PathBuf {
-    instance.side.join("mounted")
-}
-
 /// Records where the data is.
 pub(super) fn remember(instance: &Instance) -> Result<(), String> {
-    if is_mount_point(&instance.data) { files::create(&mark(instance)) } else { files::remove(&mark(instance)) }
+    if is_mount_point(&instance.data) {
+        files::create(&instance.path(Entry::Mounted))
+    } else {
+        files::remove(&instance.path(Entry::Mounted))
+    }
 }
 
 /// Fails if the data may be on a disk that is not mounted. Call it for a directory without data.
-pub(super) fn check(instance: &Instance) -> Result<(), String> {
-    let (fstab, mark, actual) = (Path::new("/etc/fstab"), mark(instance), mounted(&instance.data));
-    let (expected, record) = if mark.exists() {
+pub(super) fn check(instance: &Instance, marks: &Marks) -> Result<(), String> {
+    let (fstab, mark, actual) = (Path::new("/etc/fstab"), instance.path(Entry::Mounted), mounted(&instance.data));
+    let (expected, record) = if marks.mounted.get()?.is_some() {
         (instance.data.clone(), mark.display().to_string())
     } else {
         (mount_point(&files::text(fstab), &instance.data), format!("its line in {}", fstab.display()))

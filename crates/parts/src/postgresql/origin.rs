@@ -11,6 +11,7 @@ use hastmon_replica::{CopyId, Origin};
 use super::control::{self, Control};
 use super::files;
 use super::instance::Instance;
+use super::side::Marks;
 
 /// How the copy got the end of its WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,14 +60,15 @@ struct Traces {
 impl LastRole {
     const ALL: [Self; 5] = [Self::Primary, Self::Standby, Self::OutsidePrimary, Self::OutsideStandby, Self::FileCopy];
 
+    /// `text` is that of standby.signal.
     pub(super) fn find(
         instance: &Instance,
+        (text, marks): (&[u8], &Marks),
         control: Control,
         copy: Option<CopyId>,
         is_rebuilt: bool,
     ) -> Result<Self, String> {
         let (signal, options) = (instance.standby_signal(), instance.data.join("postmaster.opts"));
-        let text = files::read(&signal)?.unwrap_or_default();
         let recorded = copy.and_then(|copy| Self::ALL.into_iter().find(|role| role.line(copy).as_bytes() == text));
         let other = if text.is_empty() { Record::Missing } else { Record::OfOtherCopy };
         let changed = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
@@ -75,7 +77,7 @@ impl LastRole {
             None => Start::Never,
             Some(line) if is_foreign(instance, &line) => Start::ByHand,
             // `pg_ctl restart` repeats hastmon's options.
-            Some(_) if changed(&instance.promoted_mark()) >= changed(&options) => Start::Promoted,
+            Some(_) if marks.promoted.get()?.copied() >= changed(&options) => Start::Promoted,
             Some(_) => Start::Managed,
         };
         let is_primary = control.was_writable() || (control.is_in_crash_recovery() && !signal.exists());

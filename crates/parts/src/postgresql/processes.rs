@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
+use super::side::Entry;
 use super::wal::segment_start;
 
 /// The phase of the postmaster, from postmaster.pid.
@@ -51,7 +52,7 @@ impl Postmaster {
             Some("stopping") => Phase::Stopping,
             _ => Phase::Starting,
         };
-        Some(Self { pid, port, socket, phase, is_foreign: !links_to(pid, "fd/0", &instance.server_input()) })
+        Some(Self { pid, port, socket, phase, is_foreign: !links_to(pid, "fd/0", &instance.path(Entry::ServerInput)) })
     }
 
     pub(super) fn reload(&self) {
@@ -72,10 +73,10 @@ impl Postmaster {
 /// Whether the server's processes, if there are any, may accept writes now or soon. Does not need their cooperation.
 pub(super) fn may_write(instance: &Instance) -> bool {
     let postmaster = Postmaster::find(instance);
-    if postmaster.is_none() && instance.rebuilding_mark().exists() {
+    if postmaster.is_none() && instance.path(Entry::Rebuilding).exists() {
         return false;
     }
-    instance.promoted_mark().exists()
+    instance.path(Entry::Promoted).exists()
         || !instance.standby_signal().exists()
         || (postmaster.is_some_and(|postmaster| postmaster.phase == Phase::Ready)
             && Control::read(instance).is_some_and(Control::is_in_production))
@@ -158,7 +159,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn of(instance: &Instance) -> Self {
-        Self { uid: instance.account.uid, data: instance.data.clone(), input: instance.server_input() }
+        Self { uid: instance.account.uid, data: instance.data.clone(), input: instance.path(Entry::ServerInput) }
     }
 
     pub(super) fn has(&self, pid: Pid) -> bool {

@@ -1,7 +1,6 @@
 //! The steps of a promotion during which the server accepts no connections.
 
 use std::fs::File;
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{FlockOperation, OFlags, flock};
@@ -10,6 +9,7 @@ use rustix::process::Signal;
 use super::instance::Instance;
 use super::limits::{self, Limits};
 use super::processes::{self, Phase, Postmaster};
+use super::side::Entry;
 use super::slots::Consumers;
 use super::{files, launch};
 use crate::program::sleep;
@@ -19,19 +19,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A new server writes postmaster.opts within this time.
 const START_TIME: Duration = Duration::from_secs(60);
 
-fn lock_file(instance: &Instance) -> PathBuf {
-    instance.side.join("promoting")
-}
-
 /// While the result is open, the replica repeats its last report. Otherwise the daemon would take the server for lost.
 pub(super) fn announce(instance: &Instance) -> Result<File, String> {
-    let (path, file) = (lock_file(instance), files::open(&lock_file(instance))?);
+    let (path, file) = (instance.path(Entry::Promoting), files::open(&instance.path(Entry::Promoting))?);
     flock(&file, FlockOperation::LockExclusive).map_err(|error| files::cannot("lock", &path)(error.into()))?;
     Ok(file)
 }
 
 pub(super) fn is_announced(instance: &Instance) -> bool {
-    crate::files::open(&lock_file(instance), OFlags::RDONLY)
+    crate::files::open(&instance.path(Entry::Promoting), OFlags::RDONLY)
         .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared) == Err(rustix::io::Errno::WOULDBLOCK))
 }
 
@@ -66,7 +62,7 @@ pub(super) fn lower_limits((instance, postmaster): (&Instance, &Postmaster), low
 /// Returns whether the server accepts connections.
 fn start(instance: &Instance, raised: &Limits) -> Result<bool, String> {
     // A mark that is older than the start would mean that somebody else has made the server writable.
-    let mark = instance.promoted_mark();
+    let mark = instance.path(Entry::Promoted);
     let date =
         |ahead| files::open(&mark)?.set_modified(SystemTime::now() + ahead).map_err(files::cannot("date", &mark));
     date(START_TIME)?;

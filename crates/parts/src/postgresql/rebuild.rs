@@ -12,7 +12,7 @@ mod steps;
 mod tests;
 mod tree;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -32,6 +32,7 @@ use super::archive::shell::quote;
 use super::cluster::{conninfo, slot_name};
 use super::instance::Instance;
 use super::need::Method;
+use super::side::Entry;
 use super::{control, files, processes};
 use crate::names::file_name;
 use crate::program::{last_lines, now};
@@ -55,14 +56,15 @@ impl Rebuilder {
     /// The progress of the rebuild that is running, if any.
     pub(super) fn progress(&mut self, instance: &Instance) -> Result<Option<String>, String> {
         // Opening the file for writing would fail on a read-only disk, and wait on a frozen one.
-        let path = lock_file(instance);
+        let path = instance.path(Entry::RebuildLock);
         let lock = crate::files::open(&path, OFlags::RDONLY).or_else(|_| files::open(&path))?;
         if flock(lock, FlockOperation::NonBlockingLockShared).is_ok() {
             return Ok(None);
         }
         self.last_active = now();
-        let line = last_lines(files::tail(&log_file(instance), 0).lines().next_back().unwrap_or("starting"));
-        let mark = Mark::read(&instance.rebuilding_mark())?;
+        let line =
+            last_lines(files::tail(&instance.path(Entry::RebuildLog), 0).lines().next_back().unwrap_or("starting"));
+        let mark = Mark::intact(&instance.marks().rebuilding);
         // A backup tool may print nothing for hours.
         if mark.as_ref().is_some_and(Mark::is_from_backup) {
             return Ok(Some(format!("cloning from the backup: {line}")));
@@ -115,9 +117,8 @@ impl Rebuilder {
             fork,
             control_file: control::file_identity(instance).unwrap_or_default(),
         };
-        let log = log_file(instance);
         // There is no log before the first rebuild.
-        let _ = fs::rename(&log, log.with_extension("log.1"));
+        let _ = fs::rename(instance.path(Entry::RebuildLog), instance.path(Entry::EarlierRebuildLog));
         self.spawn(instance, mark, Some(order))
     }
 
@@ -130,7 +131,8 @@ impl Rebuilder {
     }
 
     fn spawn(&mut self, instance: &Instance, mark: Mark, order: Option<Order>) -> Result<(), String> {
-        let (lock, log) = (files::open(&lock_file(instance))?, files::open(&log_file(instance))?);
+        let (lock, log) =
+            (files::open(&instance.path(Entry::RebuildLock))?, files::open(&instance.path(Entry::RebuildLog))?);
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| "another rebuild is running".to_owned())?;
         self.retry_delay = (self.retry_delay * 2).clamp(Duration::from_secs(1), MAX_RETRY_DELAY);
         (self.cancel, self.output, self.last_active) = (Arc::default(), Unchanged::default(), now());
@@ -171,12 +173,13 @@ pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -
         fork: Position::default(),
         control_file: control::file_identity(instance).unwrap_or_default(),
     };
-    let (lock, log) = (files::open(&lock_file(instance))?, files::open(&log_file(instance))?);
+    let (lock, log) =
+        (files::open(&instance.path(Entry::RebuildLock))?, files::open(&instance.path(Entry::RebuildLog))?);
     // A helper that finds the lock taken in the role init would kill the tools that read it. So they read another file.
     flock(&lock, FlockOperation::LockExclusive).map_err(|error| format!("cannot lock the data: {error}"))?;
-    let input = files::open(&instance.side.join("restore.input"))?;
+    let input = files::open(&instance.path(Entry::RestoreInput))?;
     Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(Some(&order));
-    let is_done = !instance.rebuilding_mark().exists() && restored.major().is_none();
+    let is_done = instance.marks().rebuilding.is_absent() && restored.major().is_none();
     if is_done { Ok(()) } else { Err(failure(instance)) }
 }
 
@@ -186,22 +189,13 @@ pub(super) fn remove_unused(path: &Path) -> Result<(), String> {
 }
 
 fn kill_tools(instance: &Instance) -> Result<(), String> {
-    processes::reading(&lock_file(instance)).map(|all| processes::signal(&all, Signal::KILL))
+    processes::reading(&instance.path(Entry::RebuildLock)).map(|all| processes::signal(&all, Signal::KILL))
 }
 
 /// Why the last rebuild did not finish.
 pub(super) fn failure(instance: &Instance) -> String {
-    let log = log_file(instance);
+    let log = instance.path(Entry::RebuildLog);
     let tail = files::tail(&log, 0);
     let error = tail.lines().find(|line| line.contains("error:")).unwrap_or(&tail);
     format!("the last rebuild did not finish ({}); see {}", last_lines(error), log.display())
-}
-
-/// The standard input of the rebuild's processes, locked as long as one of them or the job runs.
-fn lock_file(instance: &Instance) -> PathBuf {
-    instance.side.join("rebuild.lock")
-}
-
-fn log_file(instance: &Instance) -> PathBuf {
-    instance.side.join("rebuild.log")
 }

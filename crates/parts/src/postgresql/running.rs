@@ -14,6 +14,7 @@ use super::processes::Postmaster;
 use super::replay::END_READERS;
 use super::session::{HANG_TIMEOUT, Session};
 use super::settings::{Replication, Source};
+use super::side::Entry;
 use super::standby::{Sample, Standby};
 use super::upkeep::Upkeep;
 use super::{files, launch, limits};
@@ -68,7 +69,7 @@ impl Running {
             return Err(hang_message());
         }
         // The hook that promoted the server may have been killed before it did this.
-        if self.leader.is_some() && wait_for.is_some() && server.0.promoted_mark().exists() {
+        if self.leader.is_some() && wait_for.is_some() && server.0.path(Entry::Promoted).exists() {
             let _ = files::create(&server.0.standby_signal());
         }
         // A server that refuses the connection, for example because it has too many, still serves its clients.

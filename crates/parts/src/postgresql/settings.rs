@@ -7,6 +7,7 @@ use super::cluster::ROLE;
 use super::files;
 use super::instance::{Instance, output};
 use super::processes::Postmaster;
+use super::side::Entry;
 
 /// A value of `synchronous_standby_names` that no standby matches, so that no commit is acknowledged.
 pub(super) const BLOCKED: &str = "hastmon_blocks_commits";
@@ -51,7 +52,7 @@ pub(super) struct Source {
 impl Source {
     /// The source in the server's files.
     pub(super) fn written(instance: &Instance) -> Self {
-        let text = files::text(&instance.side.join("replication.conf"));
+        let text = files::text(&instance.path(Entry::ReplicationConfig));
         let value = |name: &str| {
             let quoted =
                 text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" = '")?.strip_suffix('\''));
@@ -84,7 +85,7 @@ impl<'a> Replication<'a> {
         let values = [self.names, &self.source.conninfo, &self.source.slot, retry, "1s"];
         let lines: Vec<_> =
             MANAGED.iter().zip(values).map(|(name, value)| format!("{name} = {}\n", quote(value))).collect();
-        let has_changed = files::replace_unsynced(&instance.side.join("replication.conf"), &lines.concat())?;
+        let has_changed = files::replace_unsynced(&instance.path(Entry::ReplicationConfig), &lines.concat())?;
         Ok(remove_overrides(instance)? || has_changed)
     }
 
@@ -141,20 +142,10 @@ pub(super) fn validate(instance: &Instance) -> Result<(), String> {
 
 /// Writes the `pg_setting` lines, and returns whether they have changed. If they are invalid, the old ones stay.
 pub(super) fn write_cluster(instance: &Instance) -> Result<bool, String> {
-    let path = cluster_file(instance);
+    let path = instance.path(Entry::ClusterConfig);
     let text =
         instance.settings().map(|(name, value)| format!("{name} = {}\n", quote(value))).collect::<Vec<_>>().concat();
     if files::text(&path) == text { Ok(false) } else { validate(instance).and_then(|()| files::replace(&path, text)) }
-}
-
-/// Has the `pg_setting` lines.
-pub(super) fn cluster_file(instance: &Instance) -> PathBuf {
-    instance.side.join("cluster.conf")
-}
-
-/// Has the settings that users' replication slots need.
-pub(super) fn slots_file(instance: &Instance) -> PathBuf {
-    instance.side.join("slots.conf")
 }
 
 /// The default of `max_slot_wal_keep_size`.
@@ -180,15 +171,15 @@ pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
         quote(&instance.config_file().to_string_lossy()),
     );
     // The server logs each missing file at each reload.
-    files::open(&cluster_file(instance))?;
-    files::open(&slots_file(instance))?;
-    let path = instance.side.join("postgresql.conf");
+    files::open(&instance.path(Entry::ClusterConfig))?;
+    files::open(&instance.path(Entry::SlotsConfig))?;
+    let path = instance.path(Entry::MainConfig);
     files::replace_unsynced(&path, &text).map(|_| path)
 }
 
 /// Writes the password file that the server and the tools use to log in to the primary.
 pub(super) fn write_password(instance: &Instance, password: &str) -> Result<(), String> {
-    let path = instance.side.join("pgpass");
+    let path = instance.path(Entry::Password);
     // libpq ignores a file that is not private. The replacement keeps this mode.
     files::open(&path)?;
     let password = password.replace('\\', r"\\").replace(':', r"\:");

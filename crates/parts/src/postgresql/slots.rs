@@ -1,7 +1,6 @@
 //! Makes users' replication slots survive a failover. Each standby keeps a mirror of every slot of the primary, at or
 //! before the consumer's position. `plan` decides, and `mirror` acts.
 
-use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_replica::{CopyId, Member, Upstream};
@@ -13,6 +12,7 @@ use super::connection::{Connection, QueryError};
 use super::control::{Control, birth_time};
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
+use super::side::Entry;
 use super::task::Task;
 use super::{files, settings};
 use crate::program::now;
@@ -44,13 +44,9 @@ fn are_local(instance: &Instance) -> bool {
     instance.option("slots") == Some("local")
 }
 
-fn problem_file(instance: &Instance) -> PathBuf {
-    instance.side.join("slots.problem")
-}
-
 /// The last result of [`Slots::step`], for the readiness verdict.
 pub(super) fn problem(instance: &Instance) -> Option<String> {
-    let why = Some(files::text(&problem_file(instance))).filter(|text| !text.is_empty())?;
+    let why = Some(files::text(&instance.path(Entry::SlotsProblem))).filter(|text| !text.is_empty())?;
     processes::titled(instance, "walreceiver").map(|_| why)
 }
 
@@ -68,8 +64,8 @@ pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
     if Control::read(instance).is_some_and(Control::was_writable) {
         mirror::claim_all(instance)?;
     }
-    files::remove(&problem_file(instance))?;
-    let path = settings::slots_file(instance);
+    files::remove(&instance.path(Entry::SlotsProblem))?;
+    let path = instance.path(Entry::SlotsConfig);
     if files::text(&path) == FEEDBACK && !are_local(instance) { Ok(()) } else { files::remove(&path) }
 }
 
@@ -96,7 +92,10 @@ impl Slots {
                 result.and_then(|round| self.install((instance, postmaster), &round.files).map(|()| round.problem));
             self.problem = problem.unwrap_or_else(|why| Some(format!("cannot mirror the replication slots: {why}")));
             // On a full disk, the report still has it.
-            let _ = files::replace_unsynced(&problem_file(instance), self.problem.as_deref().unwrap_or_default());
+            let _ = files::replace_unsynced(
+                &instance.path(Entry::SlotsProblem),
+                self.problem.as_deref().unwrap_or_default(),
+            );
         }
         if self.task.is_none() && now() >= self.due && !are_local(instance) {
             let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());
@@ -130,7 +129,7 @@ pub(super) fn wait_for_standbys(
     let exists = |name: &String| instance.data.join("pg_replslot").join(name).exists();
     let names: Vec<_> = members.iter().map(|member| slot_name(&member.node, own)).filter(exists).collect();
     let line = format!("synchronized_standby_slots = '{}'\n", names.join(","));
-    if files::replace_unsynced(&settings::slots_file(instance), &line)? {
+    if files::replace_unsynced(&instance.path(Entry::SlotsConfig), &line)? {
         postmaster.reload();
     }
     Ok(())

@@ -1,16 +1,17 @@
-//! Decides when a server that hastmon has never managed may be stopped. Until then it is not part of the resource,
+//! Finds out when a server that hastmon has never managed may be stopped. Until then it is not part of the resource,
 //! because stopping it could begin an outage that only an operator can end.
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Evidence, Goal, Report};
+use hastmon_replica::Goal;
 
-use super::cluster::Cluster;
 use super::connection::Connection;
+use super::decide::Clearance;
 use super::instance::{Instance, output};
 use super::password::split_conninfo;
 use super::processes::{self, Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
+use super::side::Entry;
 use super::task::Task;
 use super::{check, files, origin, unlogged};
 use crate::program::now;
@@ -70,25 +71,40 @@ impl<T: Send + 'static> Examination<T> {
     }
 }
 
+/// Makes the running server part of the resource.
+pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
+    files::create(&instance.path(Entry::ServerInput))?;
+    check::end_automatic_start(instance)
+}
+
 impl Takeover {
-    /// The report for as long as the server is left alone. `None` once it may be stopped.
-    pub(super) fn step(
-        &mut self,
-        (instance, postmaster): (&Instance, &Postmaster),
-        cluster: &Cluster,
-        goal: &Goal,
-        evidence: &Evidence,
-    ) -> Result<Option<Report>, String> {
-        // Beside a primary of the cluster, the server must stop in any case.
-        let report =
-            if *goal == Goal::Standby { self.why_wait((instance, postmaster), cluster, evidence) } else { None };
+    /// Whether a running server may be stopped, and started again as a standby.
+    pub(super) fn of_running(&mut self, instance: &Instance, postmaster: &Postmaster, goal: &Goal) -> Clearance {
         // If the server stops now, the administrator may be restarting it.
         self.stopped = Examination { due: now() + INTERVAL, ..Examination::default() };
-        if report.is_none() {
-            files::create(&instance.server_input())?;
-            check::end_automatic_start(instance)?;
+        if postmaster.phase != Phase::Ready {
+            self.running.forget();
+            return Clearance::Pending("waiting for the server to accept connections, or to stop");
         }
-        Ok(report)
+        self.running.collect();
+        if let Some(Ok(Finding::Streams(receiver))) = self.running.found {
+            // Writes have probably stopped when the receiver ends, so there is no second examination.
+            return if processes::among(instance, &[receiver]).is_empty() {
+                Clearance::Given { loses_rows: false }
+            } else {
+                Clearance::Pending("the standby is left running until its own primary stops")
+            };
+        }
+        // Beside a primary of the cluster, the result would not matter.
+        if self.running.is_due() && *goal == Goal::Standby {
+            let (instance, postmaster) = (instance.clone(), postmaster.clone());
+            self.running.task = Some(Task::start(move || examine(&instance, &postmaster)));
+        }
+        match &self.running.found {
+            Some(Ok(Finding::Ready { loses_rows })) => Clearance::Given { loses_rows: *loses_rows },
+            Some(Err(why)) => Clearance::Blocked(format!("the server is left running outside hastmon: {why}")),
+            _ => Clearance::Pending("examining the running server"),
+        }
     }
 
     /// Whether a stopped server can start as a standby. A failed attempt would also prevent a start by hand.
@@ -100,32 +116,6 @@ impl Takeover {
             self.stopped.task = Some(Task::start(move || check::replicable(&instance)));
         }
         self.stopped.found.clone().transpose().map(|found| found.is_some())
-    }
-
-    fn why_wait(&mut self, server: (&Instance, &Postmaster), cluster: &Cluster, evidence: &Evidence) -> Option<Report> {
-        let report = |state, detail: &str| Some(Report { state, detail: Some(detail.to_owned()), ..Report::default() });
-        if server.1.phase != Phase::Ready {
-            self.running.forget();
-            return report(CopyState::Preparing, "waiting for the server to accept connections, or to stop");
-        }
-        self.running.collect();
-        if let Some(Ok(Finding::Streams(receiver))) = self.running.found {
-            // Writes have probably stopped when the receiver ends, so there is no second examination.
-            let waiting = report(CopyState::Preparing, "the standby is left running until its own primary stops");
-            return waiting.filter(|_| !processes::among(server.0, &[receiver]).is_empty());
-        }
-        if self.running.is_due() {
-            let (instance, postmaster) = (server.0.clone(), server.1.clone());
-            self.running.task = Some(Task::start(move || examine(&instance, &postmaster)));
-        }
-        match &self.running.found {
-            Some(Ok(Finding::Ready { loses_rows })) => {
-                let refusal = unlogged::authorize_start(*loses_rows, evidence).err();
-                refusal.map(|refusal| unlogged::refused(refusal, cluster, true))
-            }
-            Some(Err(why)) => report(CopyState::Failed, &format!("the server is left running outside hastmon: {why}")),
-            _ => report(CopyState::Preparing, "examining the running server"),
-        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use hastmon_replica::{Act, Approval, CopyState, Evidence, Facts, Refusal, Report, authorize};
+use hastmon_replica::{CopyState, Refusal, Report};
 
 use super::cluster::Cluster;
 use super::control::Control;
@@ -47,11 +47,6 @@ fn has_rows(data: &Path, major: u32) -> Result<bool, String> {
 /// Whether a stopped server has rows that a start as a primary would keep. After a crash they are lost in any case.
 pub(super) fn survive_restart(instance: &Instance, control: Control) -> bool {
     control.final_position().is_some() && may_have_rows(instance)
-}
-
-/// Asks the gate whether the server may be started as a standby.
-pub(super) fn authorize_start(loses_rows: bool, evidence: &Evidence) -> Result<Approval, Refusal> {
-    authorize(Act::DropUnreplicated, &Facts { is_empty: !loses_rows, ..Facts::default() }, evidence)
 }
 
 /// The report has no position, so that the first start waits for this copy.

@@ -17,6 +17,7 @@ use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::Connection;
 use super::instance::Instance;
 use super::processes::Postmaster;
+use super::side::Entry;
 use super::task::Task;
 use super::{files, limits, settings, slots};
 use crate::program::now;
@@ -76,7 +77,7 @@ impl Upkeep {
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
         let (is_first, is_promoted) = (!self.has_succeeded, self.is_promoted);
         self.task = Some(Task::start(move || {
-            rotate_log(&instance.own_log());
+            rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             let mut connection = match access::log_in(&instance, &postmaster, STATEMENT_TIMEOUT) {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
@@ -175,10 +176,10 @@ fn set_role(connection: &mut Connection, verb: &str, password: &str) -> Result<(
 }
 
 /// The server keeps the file open, so it is copied and truncated. A full disk may prevent the copy.
-fn rotate_log(path: &Path) {
+fn rotate_log(path: &Path, earlier: &Path) {
     if fs::metadata(path).is_ok_and(|file| file.len() > MAX_LOG_BYTES) {
         let Ok(mut log) = files::open(path) else { return };
-        let old = crate::files::open(&path.with_extension("log.1"), OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+        let old = crate::files::open(earlier, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
         let _ = old.and_then(|mut old| io::copy(&mut log, &mut old));
         let _ = log.set_len(0);
     }

@@ -1,6 +1,5 @@
 //! Turns the primary into an ordinary server that hastmon no longer touches.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use super::run;
@@ -10,19 +9,11 @@ use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::session::HANG_TIMEOUT;
-use crate::postgresql::{debian, files, settings};
+use crate::postgresql::side::Entry;
+use crate::postgresql::{debian, files};
 
 /// The settings that the server has from hastmon, and that its clients depend on.
 const INHERITED: [&str; 2] = ["listen_addresses", "port"];
-
-/// While this file exists, hastmon neither starts nor stops the server.
-pub(in crate::postgresql) fn mark(instance: &Instance) -> PathBuf {
-    instance.side.join("detached")
-}
-
-fn settings_file(instance: &Instance) -> PathBuf {
-    instance.side.join("detach.conf")
-}
 
 fn connect(instance: &Instance) -> Result<Connection, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server is not running")?;
@@ -30,7 +21,7 @@ fn connect(instance: &Instance) -> Result<Connection, String> {
 }
 
 pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
-    let (mut connection, mut lines) = (connect(instance)?, files::text(&settings::cluster_file(instance)));
+    let (mut connection, mut lines) = (connect(instance)?, files::text(&instance.path(Entry::ClusterConfig)));
     for name in INHERITED {
         let [live] = connection.row(&format!("SHOW {name}"))?;
         lines.extend((instance.configured(name)? != live).then(|| format!("{name} = '{live}'\n")));
@@ -38,7 +29,7 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
     if !instance.configured("synchronous_standby_names")?.is_empty() {
         lines += "synchronous_standby_names = ''\n";
     }
-    files::replace_unsynced(&settings_file(instance), &lines)?;
+    files::replace_unsynced(&instance.path(Entry::DetachConfig), &lines)?;
     Ok("The server on this node will be restarted WITHOUT replication and failover. The resource's other parts, such as \
         its address, stay stopped."
         .to_owned())
@@ -47,12 +38,12 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
 /// Runs as root, which systemctl needs.
 pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     let unit = instance.account.act(|| {
-        files::create(&mark(instance))?;
+        files::create(&instance.path(Entry::Detached))?;
         let path = instance.data.join("postgresql.auto.conf");
         let old = files::read(&path)?.unwrap_or_default();
         files::replace_with_backup(
             &path,
-            [&old[..], b"\n", files::text(&settings_file(instance)).as_bytes()].concat(),
+            [&old[..], b"\n", files::text(&instance.path(Entry::DetachConfig)).as_bytes()].concat(),
         )?;
         files::remove(&instance.standby_signal())?;
         instance.debian_directory().map(|config| files::replace(&config.join("start.conf"), "auto\n")).transpose()?;

@@ -14,16 +14,13 @@ use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::{self, Phase, Postmaster};
 use crate::postgresql::rebuild::{self, Contents};
+use crate::postgresql::side::Entry;
 use crate::program::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn directory(instance: &Instance) -> PathBuf {
-    instance.side.join("restore")
-}
-
 pub(super) fn prepare(instance: &Instance, command: &str) -> Result<String, String> {
-    let (path, old) = (directory(instance), Contents::read(instance)?);
+    let (path, old) = (instance.path(Entry::Restored), Contents::read(instance)?);
     if !files::is_empty(&path) {
         return Err(format!(
             "another restore is running or was interrupted: if it has ended, remove {}",
@@ -49,7 +46,7 @@ pub(super) fn prepare(instance: &Instance, command: &str) -> Result<String, Stri
 
 /// Runs the backup to its recovery target and shuts it down. Returns the time of its last transaction as a phrase.
 fn recover(real: &Instance) -> Result<String, String> {
-    let path = directory(real);
+    let path = real.path(Entry::Restored);
     let config = Some(real.config_file()).filter(|file| file.exists()).unwrap_or_else(|| path.join("postgresql.conf"));
     let restored = real.moved_to(&path, &config);
     let found = Control::load(&restored)?.ok_or("the command has written no database to $PGDATA")?;
@@ -113,11 +110,11 @@ fn check_locations(real: &Path, restored: &Path) -> Result<(), String> {
 }
 
 pub(super) fn abandon(instance: &Instance) -> Result<(), String> {
-    files::list(&directory(instance))?.iter().try_for_each(|path| rebuild::remove_unused(path))
+    files::list(&instance.path(Entry::Restored))?.iter().try_for_each(|path| rebuild::remove_unused(path))
 }
 
 pub(super) fn install(instance: &Instance) -> Result<(), String> {
-    let restored = instance.moved_to(&directory(instance), &instance.config_file());
+    let restored = instance.moved_to(&instance.path(Entry::Restored), &instance.config_file());
     let found = Control::load(&restored)?.filter(|_| processes::of_server(&restored).is_ok_and(|all| all.is_empty()));
     let found = found.ok_or("the restored backup is gone or in use")?;
     Control::read(instance).map_or(Ok(()), |old| backlog::record(instance, old, true))?;

@@ -13,6 +13,7 @@ use crate::postgresql::instance::{DEBIAN_CONFIG, Instance, output};
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::rebuild::{self, Contents};
 use crate::postgresql::session::HANG_TIMEOUT;
+use crate::postgresql::side::Entry;
 use crate::postgresql::{Postgresql, check, files};
 
 /// From this version on, `initdb` enables checksums by default.
@@ -114,14 +115,9 @@ fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), Strin
         copy(old, &own, &new.data)?;
     }
     new.configured("port").map_err(|why| format!("the new version rejects the configuration: {why}"))?;
-    files::replace_unsynced(&user_file(old), &user)?;
+    files::replace_unsynced(&old.path(Entry::UpgradeUser), &user)?;
     let mut check = pg_upgrade(old, new, link)?;
     run("pg_upgrade --check", check.arg("--check").args(postmaster.port.map(|port| format!("--old-port={port}"))))
-}
-
-/// Names the first superuser, which only a running server can tell.
-fn user_file(old: &Instance) -> PathBuf {
-    old.side.join("upgrade.user")
 }
 
 fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process::Command, String> {
@@ -135,7 +131,10 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
             private_settings(old, of.major())?.iter().chain(&places).map(|word| quote(word)).collect();
         command.arg(bin).arg(of.bin(of.major())?).arg(data).arg(&of.data).arg(options).arg(settings.join(" "));
     }
-    command.args(["-U", &files::text(&user_file(old))]).args(link.then_some("--link")).current_dir(&old.side);
+    command
+        .args(["-U", &files::text(&old.path(Entry::UpgradeUser))])
+        .args(link.then_some("--link"))
+        .current_dir(&old.side);
     command.envs(old.option("passfile").map(|path| ("PGPASSFILE", path)));
     Ok(command)
 }

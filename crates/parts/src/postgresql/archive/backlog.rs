@@ -20,6 +20,7 @@ use crate::postgresql::control::Control;
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::side::Entry;
 use crate::postgresql::task::Task;
 use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::{now, sleep};
@@ -41,7 +42,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// The server's WAL directory and the backlog.
 fn directories(instance: &Instance) -> (PathBuf, PathBuf) {
-    (instance.data.join("pg_wal"), instance.side.join("unarchived"))
+    (instance.data.join("pg_wal"), instance.path(Entry::Unarchived))
 }
 
 fn mark(directory: &Path, name: &str) -> PathBuf {
@@ -147,9 +148,9 @@ fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
         return Ok(names);
     }
     // A rebuild may begin during a round.
-    let lock = files::open(&backlog.with_extension("lock"))?;
+    let lock = files::open(&instance.path(Entry::UnarchivedLock))?;
     flock(&lock, FlockOperation::LockExclusive).map_err(|error| cannot("lock", &backlog)(error.into()))?;
-    let (partial, disk) = (backlog.with_extension("partial"), KeptData::new(backlog.join(STATUS)));
+    let (partial, disk) = (instance.path(Entry::UnarchivedPartial), KeptData::new(backlog.join(STATUS)));
     let copy = |from: &Path, to: &Path| {
         let mut file = crate::files::open(&partial, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?;
         io::copy(&mut crate::files::open(from, OFlags::RDONLY)?, &mut file)?;

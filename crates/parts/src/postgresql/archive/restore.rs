@@ -15,6 +15,7 @@ use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::processes;
+use crate::postgresql::side::Entry;
 use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::now;
 
@@ -29,11 +30,6 @@ const NO_RESTARTPOINT: &str = "000000000000000000000000";
 /// A standby notices a new history file within this time, even if it retries slowly.
 const NOTICE_TIME: Duration = Duration::from_secs(5);
 
-/// Holds the administrator's command as a script, if there is one.
-fn command_file(instance: &Instance) -> PathBuf {
-    instance.side.join("restore.command")
-}
-
 fn history_file(instance: &Instance, timeline: u64) -> PathBuf {
     instance.data.join(format!("pg_wal/{timeline:08X}.history"))
 }
@@ -43,7 +39,7 @@ fn newest_timeline(instance: &Instance) -> u64 {
 }
 
 fn store(instance: &Instance, command: &str) -> Result<(), String> {
-    let path = command_file(instance);
+    let path = instance.path(Entry::RestoreCommand);
     if command.is_empty() {
         files::remove(&path)
     } else {
@@ -53,7 +49,7 @@ fn store(instance: &Instance, command: &str) -> Result<(), String> {
 
 /// The start of the wrapped `restore_command`.
 fn wrapper(instance: &Instance) -> String {
-    format!("/bin/sh {}", shell::quote(&instance.side.join("restore.sh").to_string_lossy()).replace('%', "%%"))
+    format!("/bin/sh {}", shell::quote(&instance.path(Entry::RestoreWrapper).to_string_lossy()).replace('%', "%%"))
 }
 
 /// Renames the history files of later timelines of which this copy has no WAL. They come from the archive, an abandoned
@@ -77,7 +73,7 @@ fn hide_unused_timelines(instance: &Instance) -> Result<(), String> {
 pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, String> {
     hide_unused_timelines(instance)?;
     // Commits may be waiting for a former primary. `refresh` has seen its settings, which saves running a program.
-    if instance.promoted_mark().exists() && !command_file(instance).exists() {
+    if instance.path(Entry::Promoted).exists() && !instance.path(Entry::RestoreCommand).exists() {
         return Ok(String::new());
     }
     // The start itself reports an invalid configuration.
@@ -86,7 +82,7 @@ pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, Stri
     if command.is_empty() {
         return Ok(command);
     }
-    files::replace_unsynced(&instance.side.join("restore.sh"), include_str!("restore.sh"))?;
+    files::replace_unsynced(&instance.path(Entry::RestoreWrapper), include_str!("restore.sh"))?;
     let bin = shell::quote(&instance.bin(instance.major())?.to_string_lossy()).replace('%', "%%");
     Ok(format!("{} {bin} {} %f %p %r", wrapper(instance), newest_timeline(instance)))
 }
@@ -96,11 +92,11 @@ pub(in crate::postgresql) fn interrupt(instance: &Instance) -> Result<(), String
     let mut calls = processes::of_server(instance)?;
     calls.retain(|pid| {
         let line = files::text(format!("/proc/{pid}/cmdline").as_ref());
-        line.starts_with("timeout\0") && line.contains(&*command_file(instance).to_string_lossy())
+        line.starts_with("timeout\0") && line.contains(&*instance.path(Entry::RestoreCommand).to_string_lossy())
     });
     if !calls.is_empty() {
         let since = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        files::replace_unsynced(&instance.side.join("restore.suspended"), &format!("{since}\n"))?;
+        files::replace_unsynced(&instance.path(Entry::RestoreSuspended), &format!("{since}\n"))?;
         // timeout(1) takes this signal for the end of its time.
         processes::signal(&calls, Signal::ALARM);
     }
@@ -124,7 +120,7 @@ pub(in crate::postgresql) fn admit_timelines(
     last: u64,
     fetch: impl Fn(&str) -> Result<String, String>,
 ) -> Result<bool, String> {
-    if !command_file(instance).exists() {
+    if !instance.path(Entry::RestoreCommand).exists() {
         return Ok(false);
     }
     let paths = (newest_timeline(instance) + 1..=last).map(|timeline| history_file(instance, timeline));
@@ -148,7 +144,7 @@ pub(in crate::postgresql) struct Reservations(Vec<(PathBuf, Vec<u8>)>);
 impl Reservations {
     /// Makes the next promotion choose a number that the archive does not have yet.
     pub(in crate::postgresql) fn make(&mut self, instance: &Instance) -> Result<(), String> {
-        let script = files::text(&command_file(instance));
+        let script = files::text(&instance.path(Entry::RestoreCommand));
         if script.is_empty() {
             return Ok(());
         }

@@ -6,6 +6,7 @@ use std::process::Command;
 use super::contents::STAGING;
 use super::mark::Mark;
 use crate::postgresql::instance::Instance;
+use crate::postgresql::side::Entry;
 
 /// Runs the command, checks the result, and gives it the layout of a clone by `pg_basebackup`. It is one script because
 /// it outlives hastmon. pgBackRest writes the path of the directory into `restore_command`.
@@ -27,11 +28,12 @@ sync -f . "$wal"
 /// The command for the next clone. After a clone that has not led to a streaming standby, the primary is copied.
 pub(super) fn next_command(instance: &Instance) -> Option<String> {
     let command = instance.option("clone")?;
-    let earlier = Mark::read(&instance.rebuilding_mark()).ok().flatten().or_else(|| Mark::unproven(instance));
+    let marks = instance.marks();
+    let earlier = Mark::intact(&marks.rebuilding).or_else(|| Mark::unproven(&marks));
     if earlier.is_some_and(|mark| mark.is_from_backup()) {
         eprintln!(
-            "the clone from the backup has failed, so the primary is copied instead; see {}/rebuild.log.1",
-            instance.side.display()
+            "the clone from the backup has failed, so the primary is copied instead; see {}",
+            instance.path(Entry::EarlierRebuildLog).display()
         );
         return None;
     }

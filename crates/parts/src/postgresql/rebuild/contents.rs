@@ -7,6 +7,7 @@ use super::tree::{is_directory, list};
 use crate::kept::size_of;
 use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
+use crate::postgresql::side::Entry;
 
 /// The subdirectory of the data directory, and of `pg_wal`, that receives a clone.
 pub(super) const STAGING: &str = "hastmon.clone";
@@ -57,11 +58,6 @@ pub(super) fn versions_in(location: &Path, major: u32) -> Result<Vec<PathBuf>, S
     Ok(list(location)?.into_iter().filter(|path| name(path).starts_with(&format!("PG_{major}_"))).collect())
 }
 
-/// Has a link to each location that an unfinished clone may have filled.
-pub(super) fn links(instance: &Instance) -> PathBuf {
-    instance.side.join("links")
-}
-
 /// The files of one copy, without an unfinished clone.
 pub(in crate::postgresql) struct Contents {
     pub(in crate::postgresql) own: Vec<PathBuf>,
@@ -75,7 +71,8 @@ pub(in crate::postgresql) struct Contents {
 impl Contents {
     pub(in crate::postgresql) fn read(instance: &Instance) -> Result<Self, String> {
         let wal = instance.data.join("pg_wal");
-        let filled: Vec<_> = list(&links(instance))?.iter().filter_map(|link| fs::read_link(link).ok()).collect();
+        let filled: Vec<_> =
+            list(&instance.path(Entry::Links))?.iter().filter_map(|link| fs::read_link(link).ok()).collect();
         let is_old = |path: &PathBuf| !path.ends_with(STAGING) && !filled.iter().any(|new| new.starts_with(path));
         let top = list(&instance.data)?.into_iter().filter(is_old).filter(|path| *path != wal);
         let (own, data) = top.partition(|path| is_own(path));
@@ -105,18 +102,18 @@ impl Contents {
         locations: &[PathBuf],
         major: u32,
     ) -> Result<(), String> {
-        let (wal, is_repeat) = (instance.data.join("pg_wal"), instance.rebuilding_mark().exists());
+        let (wal, is_repeat) = (instance.data.join("pg_wal"), instance.marks().rebuilding.is_present());
         if wal.is_symlink() && !wal.exists() {
             return Err(format!("the target of the link {} is missing: mount or create it", wal.display()));
         }
-        let is_linked = wal.is_symlink() || (is_repeat && links(instance).join("wal").is_symlink());
+        let is_linked = wal.is_symlink() || (is_repeat && instance.path(Entry::Links).join("wal").is_symlink());
         if let Some(path) = instance.option("waldir").filter(|_| !is_linked)
             && !list(Path::new(path))?.is_empty()
         {
             return Err(format!("waldir={path} is not empty"));
         }
         let mut ours: Vec<_> = self.tablespaces.iter().flat_map(|(_, found)| found).cloned().collect();
-        for link in list(&links(instance))?.iter().filter(|_| is_repeat) {
+        for link in list(&instance.path(Entry::Links))?.iter().filter(|_| is_repeat) {
             ours.extend(versions_in(link, major)?);
         }
         let ours: Vec<_> = ours.iter().filter_map(|path| path.canonicalize().ok()).collect();

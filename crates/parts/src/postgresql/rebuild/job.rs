@@ -22,6 +22,7 @@ use crate::postgresql::control::{self, Control};
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::side::{self, Entry};
 
 /// Holds the tablespaces in a kept data directory.
 const KEPT_TABLESPACES: &str = "tablespaces";
@@ -48,19 +49,13 @@ pub(super) struct Job {
     pub(super) cancel: Arc<Cancel>,
 }
 
-/// Exists once `pg_rewind` or `pg_basebackup` has succeeded.
-fn success_file(instance: &Instance) -> PathBuf {
-    instance.side.join("rebuild.done")
-}
-
-/// Holds the node's own files during a rewind.
-fn saved(instance: &Instance) -> PathBuf {
-    instance.side.join("saved")
-}
-
 /// The steps that can be taken without a new approval.
 pub(super) fn pending_cleanup(instance: &Instance, mark: &Mark) -> Vec<Cleanup> {
-    steps::cleanup(mark.stage, mark.ground.is_some() && success_file(instance).exists(), saved(instance).exists())
+    steps::cleanup(
+        mark.stage,
+        mark.ground.is_some() && instance.path(Entry::RebuildDone).exists(),
+        instance.path(Entry::Saved).exists(),
+    )
 }
 
 impl Job {
@@ -83,7 +78,7 @@ impl Job {
     }
 
     fn clean_up(&mut self, was_attempted: bool) -> Result<(), String> {
-        let Some(mark) = Mark::unfinished(&self.instance)? else { return Ok(()) };
+        let Some(mark) = Mark::unfinished(&self.instance, &self.instance.marks())? else { return Ok(()) };
         self.mark = mark;
         // Another attempt at this rewind would fail in the same way.
         if was_attempted && self.mark.stage == Stage::Saving {
@@ -98,7 +93,7 @@ impl Job {
         match step {
             Change::Begin(stage) => {
                 self.keep_leftovers()?;
-                files::remove(&success_file(instance))?;
+                files::remove(&instance.path(Entry::RebuildDone))?;
                 self.enter(stage)?;
                 files::remove(&control::copy_file(&self.instance))
             }
@@ -111,11 +106,13 @@ impl Job {
                 // The recovery built into pg_rewind fails on a standby, and can remove WAL that the rewind needs.
                 files::remove(&instance.standby_signal())?;
                 let mut command = instance.account.command(&order.bin.join("postgres"));
-                instance.locate(command.arg("--single"), &instance.side.join("postgresql.conf"));
+                instance.locate(command.arg("--single"), &instance.path(Entry::MainConfig));
                 self.execute(command.args(["--wal_log_hints=on", "--wal_keep_size=1000TB", "template1"]))
             }
             Change::KeepWal | Change::Recover => Ok(()),
-            Change::SaveOwnFiles => tree::move_into(&saved(instance), &Contents::read(instance)?.own, &self.cancel),
+            Change::SaveOwnFiles => {
+                tree::move_into(&instance.path(Entry::Saved), &Contents::read(instance)?.own, &self.cancel)
+            }
             Change::Rewind => {
                 let mut command = self.tool(order, "pg_rewind", &instance.data);
                 self.execute(command.args(["--source-server", &order.conninfo, "--no-ensure-shutdown"]))
@@ -126,7 +123,7 @@ impl Job {
     }
 
     pub(super) fn clean(&mut self, step: Cleanup) -> Result<(), String> {
-        let (instance, saved) = (&self.instance, saved(&self.instance));
+        let (instance, saved) = (&self.instance, self.instance.path(Entry::Saved));
         match step {
             Cleanup::Enter(stage) => self.enter(stage),
             Cleanup::DropCopiedFiles => {
@@ -141,9 +138,9 @@ impl Job {
                 // Both tools bring the primary's copy ID.
                 files::remove(&control::copy_file(instance))?;
                 files::create(&instance.standby_signal())?;
-                tree::remove(&contents::links(instance))?;
-                let mark = instance.rebuilding_mark();
-                let renamed = fs::rename(&mark, Mark::unproven_file(instance));
+                tree::remove(&instance.path(Entry::Links))?;
+                let mark = instance.path(Entry::Rebuilding);
+                let renamed = fs::rename(&mark, instance.path(Entry::Rebuilt));
                 renamed.and_then(|()| tree::sync_parent(&mark)).map_err(cannot("rename", &mark))
             }
         }
@@ -169,21 +166,21 @@ impl Job {
     /// Turns what an abandoned rebuild or 1.0.0-beta.1 has set aside into kept data.
     fn keep_leftovers(&self) -> Result<(), String> {
         let instance = &self.instance;
-        let old = instance.side.join(format!("old-{}", self.mark.database));
-        for (path, what) in [(old, "old data"), (saved(instance), "old configuration and logs")] {
+        let old = side::old_data(&instance.side, &self.mark.database);
+        for (path, what) in [(old, "old data"), (instance.path(Entry::Saved), "old configuration and logs")] {
             if path.exists() {
                 fs::rename(&path, instance.kept().create(Worth::MaybeUnique, what, 0)?)
                     .map_err(cannot("move", &path))?;
             }
         }
-        if instance.rebuilding_mark().exists() { Ok(()) } else { tree::remove(&contents::links(instance)) }
+        if instance.marks().rebuilding.is_absent() { tree::remove(&instance.path(Entry::Links)) } else { Ok(()) }
     }
 
     /// Sets the old data aside as a data directory that is complete in itself, or deletes it.
     fn clear(&self, order: &Order) -> Result<(), String> {
         let (instance, wal) = (&self.instance, self.instance.data.join("pg_wal"));
         // 1.0.0-beta.1 removed this link during a clone.
-        if let Some(target) = fs::read_link(contents::links(instance).join("wal")).ok().filter(|_| !wal.exists()) {
+        if let Some(target) = fs::read_link(instance.path(Entry::Links).join("wal")).ok().filter(|_| !wal.exists()) {
             tree::link(&target, &wal)?;
         }
         let old = Contents::read(instance)?;
@@ -209,7 +206,7 @@ impl Job {
         }
         discard(Path::new("pg_wal"), &old.wal)?;
         discard(Path::new(""), &rest)?;
-        for link in tree::list(&contents::links(instance))? {
+        for link in tree::list(&instance.path(Entry::Links))? {
             contents::versions_in(&link, order.major)?.iter().try_for_each(|path| tree::remove(path))?;
         }
         [&instance.data, &wal].iter().try_for_each(|parent| tree::remove(&parent.join(STAGING)))?;
@@ -218,7 +215,7 @@ impl Job {
 
     /// The entry that an interrupted attempt has begun to fill, or a new one.
     fn entry_for_data(&self, order: &Order) -> Result<PathBuf, String> {
-        let link = contents::links(&self.instance).join("kept");
+        let link = self.instance.path(Entry::Links).join("kept");
         let has_control = |data: &Path| data.join("global/pg_control").exists();
         let is_other_data = has_control(&link) && has_control(&self.instance.data) && link.join("base").exists();
         if let Some(entry) = link.canonicalize().ok().filter(|_| !is_other_data) {
@@ -231,7 +228,7 @@ impl Job {
 
     fn clone_primary(&self, order: &Order) -> Result<(), String> {
         let (instance, wal, links) =
-            (&self.instance, self.instance.data.join("pg_wal"), contents::links(&self.instance));
+            (&self.instance, self.instance.data.join("pg_wal"), self.instance.path(Entry::Links));
         files::remove(&links.join("kept"))?;
         if let Some(path) = instance.option("waldir").map(Path::new).filter(|_| !wal.is_symlink()) {
             tree::create_directory(path)?;
@@ -250,7 +247,7 @@ impl Job {
                 command,
                 &order.bin,
                 &self.mark.database,
-                &success_file(instance),
+                &instance.path(Entry::RebuildDone),
             ));
         }
         let mut command = self.tool(order, "pg_basebackup", &instance.data.join(STAGING));
@@ -261,7 +258,7 @@ impl Job {
     /// A tool that writes to `target`. It outlives hastmon, so a shell records its success.
     fn tool(&self, order: &Order, name: &str, target: &Path) -> Command {
         let mut command = self.instance.account.command(Path::new("/bin/sh"));
-        command.args(["-c", r#"umask 077; "$@" && : >"$0""#]).arg(success_file(&self.instance));
+        command.args(["-c", r#"umask 077; "$@" && : >"$0""#]).arg(self.instance.path(Entry::RebuildDone));
         command.arg(order.bin.join(name)).arg("-D").arg(target).arg("--progress");
         self.note(&format!("starting {name}"));
         command

@@ -1,13 +1,12 @@
 //! The record of a rebuild. Its first line is the whole record of 1.0.0-beta.1.
 
-use std::path::{Path, PathBuf};
-
 use hastmon_replica::{CopyId, Facts, Ground, Origin, Position, Relation};
 
 use super::steps::Stage;
 use crate::postgresql::control::{self, Control};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::need::Method;
+use crate::postgresql::side::{Entry, Found, Marks};
 use crate::postgresql::{files, origin};
 
 const METHODS: [(Method, &str); 2] = [(Method::Rewind, "rewind"), (Method::Clone, "clone")];
@@ -59,9 +58,11 @@ impl Mark {
     }
 
     /// The rebuild that has begun and not finished. Ends it if a database has been restored or mounted in its place.
-    pub(in crate::postgresql) fn unfinished(instance: &Instance) -> Result<Option<Self>, String> {
-        let path = instance.rebuilding_mark();
-        let Some(mark) = Self::read(&path)? else { return Ok(None) };
+    pub(in crate::postgresql) fn unfinished(instance: &Instance, marks: &Marks) -> Result<Option<Self>, String> {
+        let path = instance.path(Entry::Rebuilding);
+        let Some(text) = marks.rebuilding.get()? else { return Ok(None) };
+        let damaged = || format!("{} is damaged: move the data away, and remove that file", path.display());
+        let mark = Self::parse(text).ok_or_else(damaged)?;
         let is_replaced = Control::load(instance)?.is_some_and(|control| {
             mark.stage == Stage::Cloning || (mark.database != control.database.to_string() && !mark.is_for(instance))
         });
@@ -69,17 +70,13 @@ impl Mark {
     }
 
     /// The finished rebuild after which the server has not streamed yet.
-    pub(in crate::postgresql) fn unproven(instance: &Instance) -> Option<Self> {
-        Self::read(&Self::unproven_file(instance)).ok().flatten()
+    pub(in crate::postgresql) fn unproven(marks: &Marks) -> Option<Self> {
+        Self::intact(&marks.rebuilt)
     }
 
     /// Notes that the rebuilt copy works.
     pub(in crate::postgresql) fn prove(instance: &Instance) -> Result<(), String> {
-        files::remove(&Self::unproven_file(instance))
-    }
-
-    pub(super) fn unproven_file(instance: &Instance) -> PathBuf {
-        instance.side.join("rebuilt")
+        files::remove(&instance.path(Entry::Rebuilt))
     }
 
     fn is_for(&self, instance: &Instance) -> bool {
@@ -119,7 +116,7 @@ impl Mark {
     }
 
     pub(super) fn write(&self, instance: &Instance) -> Result<(), String> {
-        files::replace(&instance.rebuilding_mark(), self.text()).map(drop)
+        files::replace(&instance.path(Entry::Rebuilding), self.text()).map(drop)
     }
 
     fn text(&self) -> String {
@@ -129,9 +126,9 @@ impl Mark {
         format!("{method} {database} {source} {node}\n{stage} {ground} {generation} {offset} {control_file}\n")
     }
 
-    pub(super) fn read(path: &Path) -> Result<Option<Self>, String> {
-        let damaged = || format!("{} is damaged: move the data away, and remove that file", path.display());
-        files::read(path)?.map(|text| Self::parse(&String::from_utf8_lossy(&text)).ok_or_else(damaged)).transpose()
+    /// The record, unless it is absent, unreadable or damaged.
+    pub(super) fn intact(found: &Found<String>) -> Option<Self> {
+        if let Found::Present(text) = found { Self::parse(text) } else { None }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {

@@ -72,7 +72,8 @@ impl Model {
         };
         let control_file = control::file_identity(&instance).unwrap_or_default();
         let mark = Mark { method, control_file, ..Mark::parse("clone 0 1 a saving ordered 1 0").unwrap() };
-        let [lock, log] = [lock_file, log_file].map(|path| files::open(&path(&instance)).unwrap());
+        let [lock, log] =
+            [Entry::RebuildLock, Entry::RebuildLog].map(|entry| files::open(&instance.path(entry)).unwrap());
         (Job { instance, mark, lock, log, cancel: Arc::default() }, order)
     }
 
@@ -95,7 +96,7 @@ impl Model {
             Contents::read(&self.instance).unwrap().check_clone(&self.instance, &order.tablespaces, 15).unwrap();
             job.run(Some(&order));
         }
-        assert_eq!(self.mark(), None, "{}", files::text(&log_file(&self.instance)));
+        assert_eq!(self.mark(), None, "{}", files::text(&self.instance.path(Entry::RebuildLog)));
         assert!(has(&self.instance.data, &DATA, "new") && has(&self.instance.data, &OWN, "old"));
         self.shell(
             "cd data; test -L pg_wal -a -f standby.signal -a ! -e conf.d/new.conf; ! ls . pg_wal/ | grep hastmon",
@@ -104,7 +105,7 @@ impl Model {
     }
 
     fn mark(&self) -> Option<Mark> {
-        Mark::unfinished(&self.instance).unwrap()
+        Mark::unfinished(&self.instance, &self.instance.marks()).unwrap()
     }
 
     fn keeps(&self, names: &[&str]) -> bool {

@@ -13,11 +13,12 @@ use super::{FEEDBACK, of_users};
 use crate::postgresql::cluster::SLOT_PREFIX;
 use crate::postgresql::compare::ask;
 use crate::postgresql::connection::Connection;
+use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::processes::Postmaster;
+use crate::postgresql::side::Entry;
 use crate::postgresql::wal::parse_lsn;
-use crate::postgresql::{files, settings};
 
 /// The time limit of each statement. Advancing a logical slot reads all WAL since its oldest open transaction.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -58,15 +59,10 @@ fn directory(instance: &Instance) -> PathBuf {
     instance.data.join("pg_replslot")
 }
 
-/// Lists the slots that come from a primary. The others were created on this standby, and are left alone.
-fn record(instance: &Instance) -> PathBuf {
-    instance.side.join("slots")
-}
-
 /// Records all slots of a former primary as mirrors.
 pub(super) fn claim_all(instance: &Instance) -> Result<(), String> {
     let names: String = files::entries(&directory(instance)).map(|path| files::name(&path).to_owned() + "\n").collect();
-    files::replace_unsynced(&record(instance), &names).map(drop)
+    files::replace_unsynced(&instance.path(Entry::Slots), &names).map(drop)
 }
 
 /// The query for all [`Slot`]s. Some columns exist only in later versions.
@@ -91,7 +87,7 @@ fn parse(json: &str) -> Result<Vec<Slot>, String> {
 }
 
 pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upstream) -> Result<Round, String> {
-    let recorded = files::text(&record(instance));
+    let recorded = files::text(&instance.path(Entry::Slots));
     // Another server may answer at that address by now. Only this copy has slots with its ID.
     let sql = format!(
         "{} HAVING NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '^{SLOT_PREFIX}.+_{}$')",
@@ -116,9 +112,9 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
     let slots =
         sources.iter().chain(known).filter(|slot| is_name(&slot.name) && !(slot.has_failover && is_native == "on"));
     let names: BTreeSet<_> = slots.map(|slot| slot.name.as_str()).collect();
-    files::replace(&record(instance), names.iter().flat_map(|name| [name, "\n"]).collect::<String>())?;
+    files::replace(&instance.path(Entry::Slots), names.iter().flat_map(|name| [name, "\n"]).collect::<String>())?;
     let feedback = if sources.iter().any(|slot| slot.database.is_some()) { FEEDBACK } else { "" };
-    if files::replace_unsynced(&settings::slots_file(instance), feedback)? {
+    if files::replace_unsynced(&instance.path(Entry::SlotsConfig), feedback)? {
         postmaster.reload();
     }
     let oldest = LocalWal::find(instance).segments().map(|start| start.offset).min().unwrap_or_default();

@@ -1,0 +1,176 @@
+//! hastmon's own directory beside the data, `DIR.hastmon`: the names of its entries, and the marks that steer decisions.
+//! Other releases read these files, so no name may change.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// Added to the name of the data directory, this names the directory of hastmon's own files.
+pub(super) const SUFFIX: &str = ".hastmon";
+
+macro_rules! entries {
+    ($($(#[$doc:meta])* $entry:ident = $name:literal,)*) => {
+        /// A file or subdirectory.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum Entry {
+            $($(#[$doc])* $entry,)*
+        }
+
+        impl Entry {
+            pub(super) const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$entry => $name,)*
+                }
+            }
+        }
+    };
+}
+
+entries! {
+    /// The standard input of a server that hastmon has started. It identifies the server's processes.
+    ServerInput = "server.input",
+    /// Exists from just before a promotion until the next start of the server.
+    Promoted = "promoted",
+    /// Locked while a promotion keeps the server from accepting connections.
+    Promoting = "promoting",
+    /// While this file exists, hastmon neither starts nor stops the server.
+    Detached = "detached",
+    /// Exists if the data was last seen on a file system of its own.
+    Mounted = "mounted",
+    /// The record of a rewind or clone that has not finished. The data is unusable meanwhile.
+    Rebuilding = "rebuilding",
+    /// The record of a finished rebuild after which the server has not streamed yet.
+    Rebuilt = "rebuilt",
+    /// The standard input of the rebuild's processes, locked as long as one of them or the job runs.
+    RebuildLock = "rebuild.lock",
+    /// Exists once `pg_rewind` or `pg_basebackup` has succeeded.
+    RebuildDone = "rebuild.done",
+    /// The output of the last rebuild.
+    RebuildLog = "rebuild.log",
+    /// The output of the rebuild before the last one.
+    EarlierRebuildLog = "rebuild.log.1",
+    /// Holds the node's own files during a rewind.
+    Saved = "saved",
+    /// Has a link to each location that an unfinished clone may have filled.
+    Links = "links",
+    /// The data that rewinds and clones have set aside.
+    Kept = "kept",
+    /// The file that the server starts with. It includes the administrator's file and the next three.
+    MainConfig = "postgresql.conf",
+    /// The `pg_setting` lines.
+    ClusterConfig = "cluster.conf",
+    /// The settings that users' replication slots need.
+    SlotsConfig = "slots.conf",
+    /// The settings that change at run time.
+    ReplicationConfig = "replication.conf",
+    /// The password with which the server and the tools log in to the primary.
+    Password = "pgpass",
+    /// The last value of each limit that came from this node's configuration.
+    Limits = "limits",
+    /// The checksum of the access rules that the server has rejected, and its error.
+    RejectedRules = "pg_hba.rejected",
+    /// The server's log, unless it uses Debian's file.
+    ServerLog = "server.log",
+    /// The server's log before its last rotation.
+    EarlierServerLog = "server.log.1",
+    /// Lists the slots that come from a primary. The others were created on this standby, and are left alone.
+    Slots = "slots",
+    /// Why a slot would not survive a failover.
+    SlotsProblem = "slots.problem",
+    /// The WAL that a former primary has not archived yet.
+    Unarchived = "unarchived",
+    /// Locked while WAL is copied to `unarchived`.
+    UnarchivedLock = "unarchived.lock",
+    /// The file that is being copied to `unarchived`.
+    UnarchivedPartial = "unarchived.partial",
+    /// The server's `restore_command`. It finds the next two files by their names.
+    RestoreWrapper = "restore.sh",
+    /// The administrator's `restore_command` as a script, if there is one.
+    RestoreCommand = "restore.command",
+    /// The time at which the use of the archive was suspended.
+    RestoreSuspended = "restore.suspended",
+    /// The backup that `hastmonctl postgresql restore` recovers beside the running server.
+    Restored = "restore",
+    /// The standard input of the programs that move that backup into place.
+    RestoreInput = "restore.input",
+    /// The access rules of a server that runs beside the real one.
+    PrivateRules = "private_hba.conf",
+    /// The PID file of a server that runs beside the real one.
+    PrivatePid = "private.pid",
+    /// Names the first superuser for `pg_upgrade`, which only a running server can tell.
+    UpgradeUser = "upgrade.user",
+    /// The settings that a detached server keeps.
+    DetachConfig = "detach.conf",
+}
+
+/// The directory in which 1.0.0-beta.1 set the data of `database` aside.
+pub(super) fn old_data(side: &Path, database: &str) -> PathBuf {
+    side.join(format!("old-{database}"))
+}
+
+/// The result of looking for one entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Found<T> {
+    Absent,
+    Present(T),
+    /// The entry may or may not exist. The text has its path and the error.
+    Unreadable(String),
+}
+
+impl<T> Found<T> {
+    fn read(side: &Path, entry: Entry, read: impl FnOnce(&Path) -> io::Result<T>) -> Self {
+        let path = side.join(entry.name());
+        match read(&path) {
+            Ok(value) => Self::Present(value),
+            Err(error) if error.kind() == ErrorKind::NotFound => Self::Absent,
+            Err(error) => Self::Unreadable(format!("cannot read {}: {error}", path.display())),
+        }
+    }
+
+    /// Whether the entry is known not to exist.
+    pub(super) const fn is_absent(&self) -> bool {
+        matches!(self, Self::Absent)
+    }
+
+    /// Whether the entry is known to exist.
+    pub(super) const fn is_present(&self) -> bool {
+        matches!(self, Self::Present(_))
+    }
+
+    /// The value; `None` if the entry is absent. Fails if it is unreadable.
+    pub(super) fn get(&self) -> Result<Option<&T>, String> {
+        match self {
+            Self::Absent => Ok(None),
+            Self::Present(value) => Ok(Some(value)),
+            Self::Unreadable(why) => Err(why.clone()),
+        }
+    }
+}
+
+/// The entries that steer decisions. The replica reads them once in each step.
+#[derive(Clone, Debug)]
+pub(super) struct Marks {
+    /// [`Entry::ServerInput`], which is absent until hastmon has managed a server in this directory.
+    pub(super) managed: Found<SystemTime>,
+    pub(super) promoted: Found<SystemTime>,
+    pub(super) mounted: Found<SystemTime>,
+    pub(super) rebuilding: Found<String>,
+    pub(super) rebuilt: Found<String>,
+}
+
+impl Marks {
+    /// Call it as the server's user.
+    pub(super) fn read(side: &Path) -> Self {
+        let time = |entry| Found::read(side, entry, |path| fs::metadata(path)?.modified());
+        let text = |entry| Found::read(side, entry, crate::files::read_text);
+        Self {
+            managed: time(Entry::ServerInput),
+            promoted: time(Entry::Promoted),
+            mounted: time(Entry::Mounted),
+            // A rebuild ends by renaming the first record to the second, so this order misses neither.
+            rebuilding: text(Entry::Rebuilding),
+            rebuilt: text(Entry::Rebuilt),
+        }
+    }
+}
