@@ -11,6 +11,7 @@ use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
 use super::instance::{Instance, OLDEST_MAJOR, output};
 use super::processes::{Phase, Postmaster};
+use super::side::Marks;
 use super::subscriptions::Subscription;
 use super::{debian, files, permissions, settings, slots, unlogged};
 
@@ -34,20 +35,33 @@ const UNSAFE_OVERRIDES: &str =
     FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
     WHERE setting ~* '^synchronous_commit=(?!on|true|yes|1|remote_apply)'";
 
-/// Fails if the directory holds anything but a database or the remains of a rebuild.
-pub(super) fn contents(instance: &Instance) -> Result<(), String> {
+/// Fails if the directory belongs to another user.
+pub(super) fn owner(instance: &Instance) -> Result<(), String> {
     let (data, user) = (instance.data.display(), &instance.account.name);
     if fs::metadata(&instance.data).is_ok_and(|directory| directory.uid() != instance.account.uid) {
         return Err(format!("{data} does not belong to the user {user}: run chown {user}: {data}"));
     }
-    if files::is_empty(&instance.data) || instance.marks().rebuilding.is_present() || Control::read(instance).is_some()
-    {
+    Ok(())
+}
+
+/// Whether a directory without a readable control file has held a database.
+pub(super) fn was_database(instance: &Instance, marks: &Marks) -> bool {
+    marks.managed.is_present() || instance.major().is_some()
+}
+
+/// Fails if the directory holds anything but a database or the remains of a rebuild.
+pub(super) fn contents(instance: &Instance) -> Result<(), String> {
+    owner(instance)?;
+    let marks = instance.marks();
+    if files::is_empty(&instance.data) || marks.rebuilding.is_present() || Control::read(instance).is_some() {
         return Ok(());
     }
-    Err(format!(
-        "{data} is not empty, and has no readable global/pg_control: name a data directory or an empty directory (on \
-         a mount point, use a subdirectory)"
-    ))
+    let advice = if was_database(instance, &marks) {
+        "restore that file, or replace the data with hastmonctl replica rebuild"
+    } else {
+        "name a data directory or an empty directory (on a mount point, use a subdirectory)"
+    };
+    Err(format!("{} is not empty, and has no readable global/pg_control: {advice}", instance.data.display()))
 }
 
 /// Fails if the data must not be started as a standby.

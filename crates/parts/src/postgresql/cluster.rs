@@ -1,5 +1,7 @@
 //! The other nodes, and the names and connection strings used for replication between them.
 
+use std::time::Duration;
+
 use hastmon_replica::{CopyId, Upstream};
 
 use super::instance::Instance;
@@ -11,8 +13,10 @@ pub(super) const ROLE: &str = "hastmon_replication";
 pub(super) const SLOT_PREFIX: &str = "hastmon_";
 /// How much of a node's name fits into a name of 63 bytes, beside the prefix, a checksum and a copy ID.
 const MAX_NODE_CHARS: usize = 28;
+/// The usual time for a login, after which the next network is tried.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Detects a dead network path within about five seconds, also while connecting.
-const TIMEOUTS: &str = "connect_timeout=3 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1";
+const TIMEOUTS: &str = "tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1";
 
 /// The nodes that hold copies of the database.
 #[derive(Clone)]
@@ -58,7 +62,7 @@ pub(super) fn conninfo(instance: &Instance, primary: &Upstream) -> String {
     pairs.extend(primary.port.map(|port| format!("port={port}")));
     pairs.push(pair("passfile", &instance.path(Entry::Password).to_string_lossy()));
     pairs.extend(["sslmode", "sslrootcert"].iter().filter_map(|name| Some(pair(name, instance.option(name)?))));
-    format!("{} user={ROLE} dbname=postgres {TIMEOUTS}", pairs.join(" "))
+    format!("{} user={ROLE} dbname=postgres connect_timeout={} {TIMEOUTS}", pairs.join(" "), CONNECT_TIMEOUT.as_secs())
 }
 
 #[cfg(test)]

@@ -1,19 +1,24 @@
 //! Collects the facts from which `need` compares this copy with the primary.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use hastmon_replica::{Position, Relation, Upstream};
 
 use super::archive::restore;
-use super::cluster::{conninfo, slot_name};
-use super::instance::{Instance, output};
+use super::cluster::{CONNECT_TIMEOUT, conninfo, slot_name};
+use super::instance::{Instance, TOOL_TIMEOUT, output_within};
 use super::local_wal::LocalWal;
 use super::need::{self, CONFLICT, End, Logs, Need, SharedWal};
 use super::torn_record::TornRecord;
 use super::wal::{History, parse_lsn, timeline_of};
+use crate::program::now;
 
 /// `server_version_num` divided by this is the major version.
 const VERSION_DIVISOR: u32 = 10_000;
+/// The limits for a login and for a whole query, after a slow attempt has failed. A dead host is noticed sooner.
+const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const SLOW_QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Separates the values in the output of psql.
 const SEPARATOR: &str = "\u{1f}";
 
@@ -144,13 +149,27 @@ pub(super) fn database_bytes(instance: &Instance, primary: &Upstream) -> Option<
 
 /// Runs a query on the primary. psql does that with the same TLS and authentication as the server's own connection.
 pub(super) fn ask(instance: &Instance, primary: &Upstream, sql: &str) -> Result<String, String> {
-    let run = |more: &str| {
-        let mut psql = instance.tool("psql")?;
+    // The version of the data may be damaged, and any psql will do.
+    let program = instance.bin(instance.major()).or_else(|why| instance.bin(None).or(Err(why)))?.join("psql");
+    let run = |more: &str, limit| {
+        let mut psql = instance.account.command(&program);
         psql.env("PGOPTIONS", "-c search_path=pg_catalog");
-        output(psql.args(["-XAtw", "-F", SEPARATOR, "-d", &(conninfo(instance, primary) + more), "-c", sql]))
+        psql.args(["-XAtw", "-F", SEPARATOR, "-d", &(conninfo(instance, primary) + more), "-c", sql]);
+        output_within(&mut psql, limit)
     };
-    // A WAL sender also answers queries when all ordinary connections are in use.
-    run("").or_else(|why| run(" replication=database").or(Err(why))).map_err(|why| {
+    let began = now();
+    let retry = |why| {
+        if now() < began + CONNECT_TIMEOUT {
+            // A WAL sender also answers queries when all ordinary connections are in use.
+            return run(" replication=database", TOOL_TIMEOUT).or(Err(why));
+        }
+        // The limits may have ended the first attempt, and would end each further one.
+        let slow = format!(" connect_timeout={}", SLOW_CONNECT_TIMEOUT.as_secs());
+        run(&slow, SLOW_QUERY_TIMEOUT)
+            .or_else(|_| run(&(slow + " replication=database"), SLOW_QUERY_TIMEOUT))
+            .or(Err(why))
+    };
+    run("", TOOL_TIMEOUT).or_else(retry).map_err(|why| {
         format!("cannot query the server on {}: {}", primary.member.node, why.trim_start_matches("psql: error: "))
     })
 }

@@ -8,6 +8,7 @@ use hastmon_replica::{CopyId, Position};
 
 use super::files;
 use super::instance::{Instance, output};
+use super::records::Records;
 use super::wal::parse_lsn;
 use crate::names::file_name;
 
@@ -18,6 +19,9 @@ const SHUTTING_DOWN: u32 = 3;
 const IN_CRASH_RECOVERY: u32 = 4;
 const IN_ARCHIVE_RECOVERY: u32 = 5;
 const IN_PRODUCTION: u32 = 6;
+
+/// The checksum of the control file follows its fields, whose size depends on the version. They fit into one sector.
+const CHECKSUM_AT: std::ops::Range<usize> = 200..512;
 
 /// The settings that must be at least as high on a standby as on its primary, with their labels in `pg_controldata`.
 pub(super) const LIMITS: [(&str, &str); 5] = [
@@ -102,6 +106,19 @@ fn control_file(instance: &Instance) -> PathBuf {
     instance.data.join("global/pg_control")
 }
 
+/// Fails unless the control file has a correct checksum.
+pub(super) fn verify(instance: &Instance) -> Result<(), String> {
+    let path = control_file(instance);
+    let (bytes, crc, mut sum) = (files::read(&path)?.unwrap_or_default(), Records::new(0, 0), u32::MAX);
+    for (at, word) in (0..CHECKSUM_AT.end).step_by(4).zip(bytes.chunks_exact(4)) {
+        if CHECKSUM_AT.contains(&at) && word == (!sum).to_ne_bytes() {
+            return Ok(());
+        }
+        sum = crc.checksum(sum, word);
+    }
+    Err(format!("{} has an incorrect checksum", path.display()))
+}
+
 fn describe(instance: &Instance) -> Result<String, String> {
     output(instance.tool("pg_controldata")?.arg(&instance.data))
 }
@@ -152,6 +169,13 @@ pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Resu
     let id = CopyId(getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?);
     files::replace(&path, format!("{id}{owner}"))?;
     Ok(Some(id))
+}
+
+/// The ID that this node has last given to the data, whatever has happened to the control file since.
+pub(super) fn last_copy_id(instance: &Instance, node: &str) -> Option<CopyId> {
+    let text = files::text(&copy_file(instance));
+    let (id, _) = text.split_once(&format!(" {} ", file_name(node)))?;
+    u64::from_str_radix(id, 16).ok().map(CopyId)
 }
 
 /// Tells this control file from a copy of it.

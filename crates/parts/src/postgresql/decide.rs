@@ -38,6 +38,8 @@ pub(super) enum Clearance {
 pub(super) struct Observed {
     pub(super) server: Server,
     pub(super) has_data: bool,
+    /// The directory holds files that are neither usable data nor the remains of a rebuild.
+    pub(super) is_damaged: bool,
     /// hastmon has never managed a server in this directory.
     pub(super) is_new: bool,
     pub(super) clearance: Clearance,
@@ -54,6 +56,7 @@ impl Observed {
         Self {
             server,
             has_data: false,
+            is_damaged: false,
             is_new: false,
             clearance: Clearance::Pending("examining the server"),
             is_start_due: false,
@@ -91,6 +94,7 @@ pub(super) enum Step {
     AwaitRecovery,
     AwaitShutdown,
     ReportForeign,
+    ReportDamage,
     ReportEmpty,
     ReportDown,
 }
@@ -103,11 +107,17 @@ pub(super) const fn may_act(goal: &Goal) -> bool {
 /// The next step, and why the gate refuses a rebuild that is needed.
 pub(super) fn decide(goal: &Goal, seen: &Observed, evidence: &Evidence) -> (Step, Option<Refusal>) {
     if seen.awaits_takeover() && may_act(goal) {
+        if seen.is_damaged {
+            return (Step::ReportDamage, None);
+        }
         // Beside a primary of the cluster, the server must stop in any case.
         let step = if *goal == Goal::Standby { cleared(seen, evidence).err() } else { None };
         return (step.unwrap_or(Step::TakeOver), None);
     }
-    let usual = without_rebuild(goal, seen, evidence);
+    let usual = match without_rebuild(goal, seen, evidence) {
+        step if seen.is_damaged && step != Step::Stop => Step::ReportDamage,
+        step => step,
+    };
     if !matches!(goal, Goal::Follow { .. }) || matches!(seen.server, Server::Primary(_) | Server::ForeignPrimary) {
         return (usual, None);
     }
@@ -153,10 +163,42 @@ fn cleared(seen: &Observed, evidence: &Evidence) -> Result<Approval, Step> {
     authorize(Act::DropUnreplicated, &facts, evidence).map_err(Step::KeepUnlogged)
 }
 
-/// The rebuild for a copy whose server keeps exiting. `rebuilt` is the last rebuild, if the copy has not worked since.
-pub(super) fn after_failed_starts(rebuilt: Option<&Mark>) -> Option<Need> {
-    // Most causes, such as a wrong setting, are no reason to touch the data.
-    rebuilt.filter(|mark| mark.is_doubtful()).map(|_| (Method::Clone, "it does not start after its rebuild"))
+/// What keeps a copy from being compared with the primary by its own running server.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trouble<'a> {
+    Empty,
+    /// The remains of a rebuild, which continues by this method.
+    Remains(Method),
+    /// Damage that has outlasted a repair.
+    Damaged,
+    KeepsExiting {
+        /// The last rebuild, if the copy has not worked since.
+        rebuilt: Option<&'a Mark>,
+        /// The server has accepted its configuration each time.
+        cannot_recover: bool,
+    },
+}
+
+/// The rebuild to plan even if the copy's WAL matches the primary's.
+pub(super) fn needed_rebuild(trouble: Option<Trouble<'_>>, facts: &Facts) -> Option<Need> {
+    let why = match trouble {
+        _ if facts.is_ordered && facts.has_left_set => "an operator has ordered it",
+        Some(Trouble::Empty) if facts.has_left_set => "it has no data",
+        Some(Trouble::Remains(method)) if facts.has_left_set => {
+            return Some((method, "the last rebuild did not finish"));
+        }
+        // These are planned for a member of the in-sync set too, because the plan makes it leave.
+        Some(Trouble::Damaged) => "its files are damaged",
+        Some(Trouble::KeepsExiting { rebuilt: Some(mark), .. }) if mark.is_doubtful() => {
+            "it does not start after its rebuild"
+        }
+        Some(Trouble::KeepsExiting { rebuilt: None, cannot_recover: true }) => {
+            "its server cannot recover from its files"
+        }
+        // A wrong setting is no reason to touch the data, and a second clone would fail like the first.
+        _ => return None,
+    };
+    Some((Method::Clone, why))
 }
 
 #[cfg(test)]

@@ -114,9 +114,7 @@ impl DiskWatch {
         };
         begin(data, None);
         let (mut seen, mut worst) = (BTreeSet::new(), None);
-        for directory in
-            [data.to_owned(), data.join("pg_wal")].into_iter().chain(files::entries(&data.join("pg_tblspc")))
-        {
+        for directory in places(data) {
             begin(&directory, None);
             let result = fs::metadata(&directory).map(|found| found.dev()).and_then(|device| {
                 if !seen.insert(device) {
@@ -125,17 +123,31 @@ impl DiskWatch {
                 begin(&directory, Some(device));
                 let file = write_block(&directory, open.remove(&device))?;
                 open.insert(device, file);
-                let disk = statvfs(&directory)?;
-                let has_inodes = disk.f_files == 0 || disk.f_favail > 0;
-                let free = if has_inodes { disk.f_bavail.saturating_mul(disk.f_frsize) } else { 0 };
-                // Some file systems report no size.
-                Ok(judge_space(free).filter(|_| disk.f_blocks > 0))
+                space(&directory)
             });
             worst = worst.max(result.unwrap_or_else(|error| judge_error(&error)).map(|fault| (fault, directory)));
         }
         open.retain(|device, _| seen.contains(device));
         worst
     }
+}
+
+/// The directories of the data, the WAL and the tablespaces.
+fn places(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    [data.to_owned(), data.join("pg_wal")].into_iter().chain(files::entries(&data.join("pg_tblspc")))
+}
+
+fn space(directory: &Path) -> io::Result<Option<DiskFault>> {
+    let disk = statvfs(directory)?;
+    let has_inodes = disk.f_files == 0 || disk.f_favail > 0;
+    let free = if has_inodes { disk.f_bavail.saturating_mul(disk.f_frsize) } else { 0 };
+    // Some file systems report no size.
+    Ok(judge_space(free).filter(|_| disk.f_blocks > 0))
+}
+
+/// Whether each file system of a server is known to have enough room for it.
+pub(super) fn has_space(data: &Path) -> bool {
+    places(data).all(|directory| matches!(space(&directory), Ok(None)))
 }
 
 /// The file is reused, because a new one would force a commit of the file system's journal.

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild, Report,
+    Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild, Refusal, Report,
 };
 
 use super::archive::backlog::{self, Archiver};
 use super::checkpoint::EarlyCheckpoint;
 use super::cluster::Cluster;
-use super::decide::{Clearance, Observed, Server, Step, after_failed_starts, decide, may_act};
+use super::compare::Comparison;
+use super::damage::Trace;
+use super::decide::{Clearance, Observed, Server, Step, Trouble, decide, may_act, needed_rebuild};
 use super::directory::{Data, Directory};
 use super::disk::DiskWatch;
 use super::follow::Follower;
@@ -20,6 +22,7 @@ use super::need::{CONFLICT, Method};
 use super::origin::LastRole;
 use super::processes::{self, Postmaster};
 use super::rebuild::{self, Mark, Rebuilder};
+use super::repair::Repair;
 use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
 use super::side::{Entry, Marks};
@@ -29,8 +32,10 @@ use super::{check, control, debian, files, mounts, promotion, unlogged};
 use crate::kept::KeptData;
 use crate::unchanged::Unchanged;
 
-/// Recovery that stays in one WAL segment for this long is waiting for WAL that it does not have.
+/// Recovery that stays in one WAL segment for this long, and does not read it, is waiting for WAL that it does not have.
 const RECOVERY_STALL: Duration = Duration::from_secs(30);
+/// Damaged data is replaced once it has looked the same for this long. A repair or an administrator may be at work.
+const DAMAGE_TIME: Duration = Duration::from_secs(3);
 
 /// The state kept between steps. All of it can be found out again.
 pub(super) struct Driver {
@@ -41,6 +46,8 @@ pub(super) struct Driver {
     follower: Option<Follower>,
     running: Option<Running>,
     recovery: Unchanged<Option<String>>,
+    damage: Unchanged<Option<String>>,
+    repair: Repair,
     kept: KeptData,
     archiver: Archiver,
     slots: Slots,
@@ -66,6 +73,8 @@ impl Driver {
             follower: None,
             running: None,
             recovery: Unchanged::default(),
+            damage: Unchanged::default(),
+            repair: Repair::default(),
             archiver: Archiver::default(),
             slots: Slots::default(),
             takeover: Takeover::default(),
@@ -96,6 +105,9 @@ impl Driver {
             let Some(found) = found.filter(|_| !self.is_being_promoted(goal)) else {
                 return Ok(repeat(&self.last, "being promoted".to_owned()));
             };
+            if may_act(goal) && matches!(found.state, CopyState::Failed | CopyState::Empty) {
+                self.repair.step(&self.instance, Postmaster::find(&self.instance).is_none());
+            }
             Ok(self.describe_data(found))
         });
         self.last = found.unwrap_or_else(failed);
@@ -109,7 +121,7 @@ impl Driver {
     }
 
     fn advance(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
-        let is_launched = self.launcher.has_child() && self.running.is_none();
+        let is_launched = self.launcher.has_child(&self.instance) && self.running.is_none();
         if let Some(progress) = self.rebuilder.progress(&self.instance)? {
             if *goal == Goal::Stop {
                 self.rebuilder.abort(&self.instance)?;
@@ -119,8 +131,8 @@ impl Driver {
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
         self.disk.set_running(&self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
-        let (marks, directory) =
-            Directory::read(&self.instance, &self.cluster.node, !matches!(goal, Goal::Observe | Goal::Stop));
+        let may_change = !matches!(goal, Goal::Observe | Goal::Stop);
+        let (marks, directory) = Directory::read(&self.instance, &self.cluster.node, may_change, postmaster.is_none());
         let mut seen = Observed::new(classify(&self.instance, postmaster.as_ref(), is_launched));
         let directory = match directory {
             Err(why) if decide(goal, &seen, evidence).0 == Step::Stop => {
@@ -135,11 +147,12 @@ impl Driver {
         }
         self.data = directory.data();
         (seen.has_data, seen.is_new) = (self.data.is_some(), marks.managed.get()?.is_none());
+        seen.is_damaged = matches!(directory, Directory::Damaged(_));
         self.observe_clearance(goal, postmaster.as_ref(), &mut seen);
         self.observe_primary(goal, (&directory, &marks), &mut seen)?;
         let (step, refused) = decide(goal, &seen, evidence);
-        let mut report = self.act(step, goal, (&seen, &marks), postmaster.as_ref()).unwrap_or_else(failed);
-        if self.data.is_some() && !matches!(goal, Goal::Observe | Goal::Stop) {
+        let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
+        if self.data.is_some() && may_change {
             self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
             report.detail = report.detail.or_else(|| self.archiver.problem());
         }
@@ -148,12 +161,37 @@ impl Driver {
             report.needs_checkpoint =
                 report.state == CopyState::Writable && (!is_done || slots::has_new(&self.instance));
         }
-        if let Some(refusal) = refused {
-            report.detail.take_if(|_| refusal.needs_operator());
-            report.detail.get_or_insert_with(|| refusal.explain(&self.cluster.resource, &self.cluster.node));
+        Ok(self.describe_obstacles(report, &directory, refused))
+    }
+
+    /// Adds why the copy does not work and is not rebuilt. The server's own error comes first.
+    fn describe_obstacles(&self, mut report: Report, directory: &Directory, refused: Option<Refusal>) -> Report {
+        let follower = self.follower.as_ref();
+        if let Directory::Damaged(damage) = directory
+            && report.approved.is_none()
+        {
+            report = Report { copy: Some(damage.id), ..failed(damage.why.clone()) };
+        }
+        let is_failed = report.state == CopyState::Failed;
+        let obstacle = match refused {
+            Some(refusal) if refusal.needs_operator() || report.detail.is_none() => {
+                Some(refusal.explain(&self.cluster.resource, &self.cluster.node))
+            }
+            _ if is_failed && self.running.is_none() => follower.and_then(|follower| follower.problem.clone()),
+            _ => None,
+        };
+        if let Some(obstacle) = obstacle {
+            let error = report.detail.take().filter(|_| is_failed);
+            report.detail = Some(error.map_or(obstacle.clone(), |error| format!("{error}; {obstacle}")));
+        }
+        if refused.is_some() {
             (report.refused, report.copy) = (refused, directory.id());
         }
-        Ok(report)
+        // With `replication strict`, the last standby leaves the in-sync set only if it is diverged or has no usable data.
+        if is_failed && refused == Some(Refusal::Member) && follower.is_some_and(|follower| follower.plan.is_some()) {
+            report.state = CopyState::Empty;
+        }
+        report
     }
 
     /// Adds whether a running server may be taken over, or a stopped one started.
@@ -166,7 +204,8 @@ impl Driver {
             }
             _ => return,
         };
-        seen.is_start_due = self.launcher.is_due();
+        let may_start = postmaster.is_none() && matches!(seen.clearance, Clearance::Given { .. });
+        seen.is_start_due = may_start && self.launcher.prepare(&self.instance);
     }
 
     fn clearance_to_start(&mut self, data: Data, is_new: bool) -> Result<Clearance, String> {
@@ -187,6 +226,8 @@ impl Driver {
         (directory, marks): (&Directory, &Marks),
         seen: &mut Observed,
     ) -> Result<(), String> {
+        let damage = if let Directory::Damaged(damage) = directory { Some(damage.why.clone()) } else { None };
+        let damage_age = self.damage.age(damage);
         let (instance, data, mut known) = (&self.instance, self.data, self.follower.take());
         let Goal::Follow { primary, rebuild } = goal else { return Ok(()) };
         if matches!(seen.server, Server::Primary(_) | Server::ForeignPrimary) {
@@ -195,27 +236,29 @@ impl Driver {
         settings::write_password(instance, &self.cluster.password)?;
         let (has_left_set, is_ordered) =
             (*rebuild != Rebuild::Forbidden, directory.id().map(Rebuild::Replace) == Some(*rebuild));
+        self.rebuilder.set_order(if let Rebuild::Replace(copy) = rebuild { Some(*copy) } else { None });
         let known = known.take_if(|known| known.continues(primary, data, is_ordered));
         let new = || Follower::new(marks, &self.cluster.node, primary, data, is_ordered);
         let follower = self.follower.insert(known.unwrap_or_else(new));
-        let need = match directory {
-            _ if !has_left_set || !self.rebuilder.is_due() => None,
-            _ if is_ordered => Some((Method::Clone, "an operator has ordered it")),
-            Directory::Empty => Some((Method::Clone, "it has no data")),
-            Directory::Remains(mark) => {
-                Some((mark.next_method(primary.member.copy), "the last rebuild did not finish"))
-            }
-            Directory::Data(_) => None,
-        };
+        let (rebuilt, is_repaired) = (Mark::unproven(marks), self.repair.has_run());
         let keeps_exiting = data.is_some() && seen.server == Server::Down && self.launcher.has_failed();
+        let trouble = match directory {
+            Directory::Empty => Some(Trouble::Empty),
+            Directory::Remains(mark) => Some(Trouble::Remains(mark.next_method(primary.member.copy))),
+            Directory::Damaged(_) => (damage_age > DAMAGE_TIME && is_repaired).then_some(Trouble::Damaged),
+            Directory::Data(_) => keeps_exiting.then_some(Trouble::KeepsExiting {
+                rebuilt: rebuilt.as_ref(),
+                cannot_recover: self.launcher.cannot_recover() && is_repaired,
+            }),
+        };
+        let facts = Facts { has_left_set, is_ordered, ..Facts::default() };
+        let need = needed_rebuild(trouble, &facts).filter(|_| self.rebuilder.is_due());
         if need.is_some() || keeps_exiting {
-            let need = need.or_else(|| after_failed_starts(Mark::unproven(marks).as_ref()));
-            follower.examine(instance, || data.map(|data| data.least_end(instance)), need);
+            follower.examine(instance, directory.least_end(), need);
         }
         let plan = follower.plan.as_ref().filter(|_| self.rebuilder.is_due());
         seen.planned = plan.map(|plan| plan.method);
-        seen.facts =
-            directory.facts(instance, primary, plan, Facts { has_left_set, is_ordered, ..Facts::default() })?;
+        seen.facts = directory.facts(instance, primary, plan, facts)?;
         Ok(())
     }
 
@@ -223,7 +266,7 @@ impl Driver {
         &mut self,
         step: Step,
         goal: &Goal,
-        (seen, marks): (&Observed, &Marks),
+        (seen, marks, directory): (&Observed, &Marks, &Directory),
         postmaster: Option<&Postmaster>,
     ) -> Result<Report, String> {
         let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
@@ -241,13 +284,17 @@ impl Driver {
             (Step::RunStandby, Some(data), Some(postmaster)) => self.run_standby(goal, data, postmaster),
             (Step::AwaitRecovery, Some(data), Some(postmaster)) => self.await_recovery(goal, (data, marks), postmaster),
             (Step::Start(approval), Some(data), _) => self.start(data, marks, approval),
-            (Step::Rebuild(approval), ..) => self.rebuild(approval, postmaster),
+            (Step::Rebuild(approval), ..) => self.rebuild(approval, directory, postmaster),
             (Step::Stop, ..) => {
                 if *goal == Goal::Stop {
                     self.rebuilder.forget_failures();
                 }
                 let is_down = self.launcher.stop(&self.instance, postmaster)? && postmaster.is_none();
-                if is_down { self.act(Step::ReportDown, goal, (seen, marks), None) } else { waiting("shutting down") }
+                if is_down {
+                    self.act(Step::ReportDown, goal, (seen, marks, directory), None)
+                } else {
+                    waiting("shutting down")
+                }
             }
             (Step::StopForeign, ..) => self.launcher.stop(&self.instance, postmaster).and_then(|_| on_foreign(goal)),
             (Step::Reject, ..) => self
@@ -258,6 +305,7 @@ impl Driver {
             (Step::AwaitStart, ..) => waiting("starting"),
             (Step::AwaitShutdown, ..) => waiting("shutting down"),
             (Step::ReportForeign, ..) => on_foreign(goal),
+            (Step::ReportDamage, ..) => Ok(Report { state: CopyState::Failed, ..Report::default() }),
             (_, Some(data), _) => Ok(self.on_down(data)),
             (_, None, _) => self.on_empty(goal, marks),
         }
@@ -288,21 +336,23 @@ impl Driver {
         problem.unwrap_or_else(|| "preparing a new clone".to_owned())
     }
 
-    fn rebuild(&mut self, approval: Approval, postmaster: Option<&Postmaster>) -> Result<Report, String> {
+    fn rebuild(
+        &mut self,
+        approval: Approval,
+        directory: &Directory,
+        postmaster: Option<&Postmaster>,
+    ) -> Result<Report, String> {
         let mut report = report(CopyState::Preparing, self.rebuild_reason());
         self.running = None;
         if self.launcher.stop(&self.instance, postmaster)?
             && let Some(Follower { primary, plan: Some(plan), .. }) = self.follower.take()
         {
-            if let Some(data) = self.data {
-                let is_own = data.role.origin() == Origin::Cluster
-                    && plan.comparison.need != Some(CONFLICT)
-                    && data.control.database.to_string() == plan.comparison.database;
-                if is_own || plan.comparison.relation.is_contained() {
-                    backlog::record(&self.instance, data.control, true)?;
-                } else {
-                    backlog::abandon(&self.instance)?;
+            match settle_backlog(&self.instance, directory, &plan.comparison) {
+                // Unreadable WAL must not prevent a clone that keeps the old data or was ordered.
+                Err(why) if plan.method == Method::Clone && (approval.keeps || approval.ground == Ground::Ordered) => {
+                    eprintln!("WAL that is not archived yet may stay out of the archive: {why}");
                 }
+                result => result?,
             }
             self.rebuilder.start(&self.instance, (&self.cluster.node, &primary), plan, approval)?;
             (self.data, report.approved) = (None, Some((approval.act, approval.ground)));
@@ -373,8 +423,11 @@ impl Driver {
     fn run_standby(&mut self, goal: &Goal, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(false);
         let running = running(&mut self.running, postmaster, false);
-        let mut report =
-            running.as_standby((&self.instance, postmaster), may_act(goal), self.follower.as_mut(), &self.last)?;
+        let found = running.as_standby((&self.instance, postmaster), may_act(goal), self.follower.as_mut(), &self.last);
+        let Cluster { node, resource, .. } = &self.cluster;
+        let mut report = found.map_err(|why| {
+            format!("{why}; if its data is damaged, run on {node}: hastmonctl replica rebuild {resource}")
+        })?;
         if let Some(copy) = data.copy.filter(|_| may_act(goal)) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
             report.detail = report.detail.or_else(|| running.upkeep.problem.clone());
@@ -394,6 +447,7 @@ impl Driver {
     /// Records that the copy works in the cluster, which also ends a rebuild.
     fn on_working(&mut self, role: LastRole, copy: CopyId) -> Result<(), String> {
         self.rebuilder.forget_failures();
+        self.repair.forget_failures();
         Mark::prove(&self.instance)?;
         self.kept.finish()?;
         role.record(&self.instance, copy)
@@ -418,12 +472,14 @@ impl Driver {
         }
         let segment = processes::recovering_segment(instance);
         let is_stalled = self.recovery.age(segment.clone()) > RECOVERY_STALL
+            // A slow host may need longer for one segment, and would need as long again after a rebuild.
+            && !processes::titled(instance, "startup").is_some_and(|(pid, _)| processes::reads_wal(pid))
             && (segment.is_some() || Mark::unproven(marks).is_some_and(|mark| mark.is_from_backup()));
         if let Some(follower) = &mut self.follower {
             Replication::standby(follower.source(instance), is_stalled).apply(instance, postmaster, true)?;
             if is_stalled {
                 let otherwise = Some((Method::Rewind, "its recovery makes no progress"));
-                follower.examine(instance, || Some(data.least_end(instance)), otherwise);
+                follower.examine(instance, move |instance| Some(data.least_end(instance)), otherwise);
             }
         }
         let detail = match segment {
@@ -434,6 +490,28 @@ impl Driver {
             None => "starting".to_owned(),
         };
         Ok(Report { position: data.control.final_position(), ..report(CopyState::Preparing, detail) })
+    }
+}
+
+/// Before a rebuild, notes the WAL that is not archived yet, or keeps that of a foreign history out of the archive.
+fn settle_backlog(instance: &Instance, directory: &Directory, found: &Comparison) -> Result<(), String> {
+    let belongs_to_cluster = |role: LastRole, database: u64| {
+        let is_own =
+            role.origin() == Origin::Cluster && found.need != Some(CONFLICT) && database.to_string() == found.database;
+        is_own || found.relation.is_contained()
+    };
+    match directory {
+        Directory::Data(data) if belongs_to_cluster(data.role, data.control.database) => {
+            backlog::record(instance, data.control, true)
+        }
+        Directory::Data(_) => backlog::abandon(instance),
+        Directory::Damaged(damage) => match damage.trace {
+            Some(Trace { role, database, .. }) if belongs_to_cluster(role, database) => {
+                backlog::record_as(instance, role.is_writer(), false, true)
+            }
+            _ => backlog::abandon(instance),
+        },
+        Directory::Empty | Directory::Remains(_) => Ok(()),
     }
 }
 

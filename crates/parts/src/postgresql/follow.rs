@@ -110,7 +110,7 @@ impl Follower {
         if is_still && sample.awaits_wal {
             let end =
                 End { position: sample.replayed, is_exact: true, is_own: self.role.is_none_or(LastRole::is_writer) };
-            let found = self.examine(instance, || Some(end), None)?;
+            let found = self.examine(instance, move |_| Some(end), None)?;
             self.may_attach = found.torn_record.is_none();
             let log =
                 || format!("not streaming from {}: see {}", self.primary.member.node, instance.log_file().display());
@@ -128,20 +128,23 @@ impl Follower {
     pub(super) fn examine(
         &mut self,
         instance: &Instance,
-        local: impl FnOnce() -> Option<End>,
+        local: impl FnOnce(&Instance) -> Option<End> + Send + 'static,
         otherwise: Option<Need>,
     ) -> Option<Comparison> {
         let mut wait = Duration::ZERO;
         if self.task.is_none() && now() >= self.due {
-            let (instance, node, primary, local) = (instance.clone(), self.node.clone(), self.primary.clone(), local());
-            let (earlier, is_ordered) = (self.plan.clone(), self.is_ordered);
+            let (instance, node, primary) = (instance.clone(), self.node.clone(), self.primary.clone());
+            let (earlier, is_ordered, is_whole) = (self.plan.clone(), self.is_ordered, self.role.is_some());
             self.task = Some(Task::start(move || {
+                let local = local(&instance);
+                let needs_clone = otherwise.is_some_and(|(method, _)| method == Method::Clone);
                 let mut found = match compare(&instance, &node, &primary, local) {
-                    // The order also holds for a copy whose WAL cannot be read.
-                    Err(_) if is_ordered => compare(&instance, &node, &primary, None)?,
+                    // A clone also replaces a copy whose WAL cannot be read.
+                    Err(_) if needs_clone && local.is_some() => compare(&instance, &node, &primary, None)?,
                     found => found?,
                 };
-                found.need = found.need.filter(|_| !is_ordered).or(otherwise);
+                let applies = |(method, _): &Need| !is_ordered && (is_whole || *method == Method::Clone);
+                found.need = found.need.filter(applies).or(otherwise);
                 let marks = instance.marks();
                 let is_standby = local.is_some_and(|end| !end.is_own) && Mark::unproven(&marks).is_none();
                 if let Some((_, why)) = found.need.filter(|_| is_standby && !is_ordered)
@@ -194,7 +197,7 @@ fn conclude(
     let fork = match (found.relation, local) {
         (Relation::Diverged(fork), _) => fork,
         (_, Some(end)) => end.position,
-        (_, None) => Mark::unfinished(instance, marks)?.map(|mark| mark.fork).unwrap_or_default(),
+        (_, None) => Mark::intact(&marks.rebuilding).map(|mark| mark.fork).unwrap_or_default(),
     };
     Ok(Finding::NeedsRebuild(why, Plan::new((instance, primary), method, found, fork, earlier)))
 }

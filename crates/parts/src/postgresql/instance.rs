@@ -22,7 +22,7 @@ pub(super) const OLDEST_MAJOR: u32 = 14;
 /// The highest major version whose programs are searched for.
 const HIGHEST_MAJOR: u32 = 40;
 /// The time limit of a program that only prints a few values.
-const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One server: its data directory, options and user.
 #[derive(Clone, Debug)]
@@ -210,7 +210,11 @@ fn find_account(name: Option<&str>, directory: &Path) -> Result<Account, String>
 
 /// Runs a short program and returns its output.
 pub(super) fn output(command: &mut Command) -> Result<String, String> {
-    let result = run(command, Some(TOOL_TIMEOUT)).map_err(files::cannot("run", Path::new(command.get_program())))?;
+    output_within(command, TOOL_TIMEOUT)
+}
+
+pub(super) fn output_within(command: &mut Command, limit: Duration) -> Result<String, String> {
+    let result = run(command, Some(limit)).map_err(files::cannot("run", Path::new(command.get_program())))?;
     if result.succeeded() { Ok(result.output.trim_end().to_owned()) } else { Err(result.reason()) }
 }
 

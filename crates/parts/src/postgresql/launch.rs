@@ -4,10 +4,10 @@ mod start_error;
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Child;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use hastmon_replica::Approval;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 use super::archive::restore;
 use super::instance::Instance;
@@ -15,7 +15,8 @@ use super::limits::{self, Limits};
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
 use super::side::Entry;
-use super::{control, files, slots};
+use super::task::Task;
+use super::{control, disk, files, slots};
 use crate::program::now;
 
 /// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
@@ -29,11 +30,22 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same once all buffers are written. The server may then still wait for a client that does not log in.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// After this many starts in a row that have failed in recovery, the cause is taken to be in the data.
+const FAILED_RECOVERIES: u32 = 3;
+/// How long a step waits for the limits of a repeated start. Finding them usually takes a tenth of this.
+const LIMITS_WAIT: Duration = Duration::from_millis(500);
+
 /// The recent starts of the server.
 #[derive(Default)]
 pub(super) struct Launcher {
     child: Option<Child>,
     attempts: u32,
+    /// When postmaster.opts was last written before the last start.
+    options_time: Option<SystemTime>,
+    failed_recoveries: u32,
+    /// The search for the limits that the next start must raise, and its result.
+    search: Option<Task<Limits>>,
+    raised: Option<Limits>,
     started_at: Duration,
     log_offset: u64,
     stopping_since: Option<Duration>,
@@ -41,21 +53,41 @@ pub(super) struct Launcher {
 
 impl Launcher {
     /// Whether the server that was started last still runs. Reaps it otherwise.
-    pub(super) fn has_child(&mut self) -> bool {
-        self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)));
-        self.child.is_some()
+    pub(super) fn has_child(&mut self, instance: &Instance) -> bool {
+        let Some(child) = &mut self.child else { return false };
+        let pid = Pid::from_child(child);
+        if matches!(
+            waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT),
+            Ok(None)
+        ) {
+            return true;
+        }
+        // The postmaster writes its options once it has accepted its settings, key and ports. It then loads the access
+        // rules, and only then runs a child for the recovery. Unlike its log, these signs have no language.
+        let was_recovering = options_time(instance) != self.options_time && processes::has_reaped_a_child(pid);
+        // A server that was killed or shut down says nothing about its data.
+        let has_given_up = child.wait().is_ok_and(|status| status.code().is_some_and(|code| code != 0));
+        let has_failed = self.attempts > 0 && has_given_up && was_recovering && disk::has_space(&instance.data);
+        self.failed_recoveries = if has_failed { self.failed_recoveries.saturating_add(1) } else { 0 };
+        self.child = None;
+        false
     }
 
     /// Notes that the server accepts connections.
     pub(super) fn on_ready(&mut self, is_promoted: bool) {
         if is_promoted || now() > self.started_at + STABLE_AFTER {
-            self.attempts = 0;
+            (self.attempts, self.failed_recoveries) = (0, 0);
         }
     }
 
     /// Whether the server, which does not run, keeps exiting.
     pub(super) const fn has_failed(&self) -> bool {
         self.attempts >= QUICK_ATTEMPTS
+    }
+
+    /// Whether the server accepts its configuration and has room, but keeps exiting while it reads its data.
+    pub(super) const fn cannot_recover(&self) -> bool {
+        self.failed_recoveries >= FAILED_RECOVERIES
     }
 
     /// Why the server, which does not run, keeps exiting.
@@ -67,8 +99,19 @@ impl Launcher {
         })
     }
 
-    pub(super) fn is_due(&self) -> bool {
-        self.attempts < QUICK_ATTEMPTS || now() > self.started_at + RETRY_DELAY
+    /// Whether the next start can begin. A repeated start first needs the limits to raise. Finding them runs six
+    /// programs, which on a slow host takes longer than a step may.
+    pub(super) fn prepare(&mut self, instance: &Instance) -> bool {
+        if self.attempts == 0 || self.raised.is_some() {
+            return true;
+        }
+        if self.has_failed() && now() <= self.started_at + RETRY_DELAY {
+            return false;
+        }
+        let (instance, wait) = (instance.clone(), if self.search.is_none() { LIMITS_WAIT } else { Duration::ZERO });
+        let find = move || Ok(control::limits_to_raise(&instance, |name| instance.configured(name).ok()));
+        self.raised = self.search.get_or_insert_with(|| Task::start(find)).result(wait).map(Result::unwrap_or_default);
+        self.search.take_if(|_| self.raised.is_some()).is_some()
     }
 
     /// Starts the server, which empties its unlogged tables. No process of it may be left.
@@ -81,11 +124,9 @@ impl Launcher {
         slots::prepare_start(instance)?;
         // The running server's upkeep reports invalid lines.
         let _ = settings::write_cluster(instance);
-        // This runs six programs and is rarely needed, so the first attempt does without it.
-        let raised =
-            (self.attempts > 0).then(|| control::limits_to_raise(instance, |name| instance.configured(name).ok()));
+        self.options_time = options_time(instance);
         self.log_offset = instance.log_file().metadata().map_or(0, |file| file.len());
-        self.child = Some(spawn(instance, &restore_command, &raised.unwrap_or_default())?);
+        self.child = Some(spawn(instance, &restore_command, &self.raised.take().unwrap_or_default())?);
         (self.attempts, self.started_at, self.stopping_since) = (self.attempts.saturating_add(1), now(), None);
         Ok(())
     }
@@ -95,7 +136,7 @@ impl Launcher {
     /// `seen` is the postmaster that the decision was about. A server that an operator or `pg_upgrade` has started
     /// since then is left alone.
     pub(super) fn stop(&mut self, instance: &Instance, seen: Option<&Postmaster>) -> Result<bool, String> {
-        self.attempts = 0;
+        (self.attempts, self.failed_recoveries, self.search, self.raised) = (0, 0, None, None);
         let since = *self.stopping_since.get_or_insert_with(now);
         let limit = if control::Control::read(instance).is_some_and(control::Control::is_clean) {
             EXIT_TIMEOUT
@@ -110,6 +151,10 @@ impl Launcher {
         self.stopping_since = None;
         kill_remains(instance)
     }
+}
+
+fn options_time(instance: &Instance) -> Option<SystemTime> {
+    instance.data.join("postmaster.opts").metadata().and_then(|file| file.modified()).ok()
 }
 
 /// Runs the server's program. Only standby.signal makes it a standby.
@@ -144,6 +189,22 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
+
+    #[test]
+    fn slow_programs_delay_a_repeated_start_and_never_a_step() {
+        let root = tempfile::tempdir().unwrap();
+        let script = "printf '#!/bin/sh\\nuntil test -e $0.go; do sleep 0.05; done; echo $0 $*\\n' >pg_controldata
+            chmod +x pg_controldata; : >postgres";
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
+        let options = [("user".into(), "nobody".into()), ("bin".into(), root.path().display().to_string())];
+        let instance = Instance::new(&root.path().join("data"), &options).unwrap();
+        let mut launcher = Launcher { attempts: 1, ..Launcher::default() };
+        assert!(!launcher.prepare(&instance) && !launcher.prepare(&instance));
+        std::fs::write(root.path().join("pg_controldata.go"), "").unwrap();
+        while !launcher.prepare(&instance) {
+            crate::program::sleep(Duration::from_millis(10));
+        }
+    }
 
     #[test]
     fn server_that_starts_after_the_decision_is_not_stopped() {

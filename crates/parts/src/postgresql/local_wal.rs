@@ -15,6 +15,9 @@ use super::wal::{History, PAGE_ADDRESS_AT, PAGE_BYTES, Span, segment_start, time
 const RECORD_HEADER_BYTES: u64 = 24;
 /// The size of the longest header of a page.
 const PAGE_HEADER_BYTES: u64 = 40;
+/// The places of the timeline and of the system identifier in the header of a segment.
+const TIMELINE_AT: usize = 4;
+const DATABASE_AT: usize = 24;
 
 pub(super) struct LocalWal {
     directory: PathBuf,
@@ -50,6 +53,20 @@ impl LocalWal {
                 offset: segment_start(name(&path), self.segment_size)?,
             })
         })
+    }
+
+    /// The system identifier in the header of the newest segment, and the end of that header.
+    pub(super) fn last_header(&self) -> Option<(u64, Position)> {
+        let header = |path: PathBuf| {
+            let start = segment_start(name(&path), self.segment_size)?;
+            let bytes = read_at(&path, 0, PAGE_HEADER_BYTES).ok()??;
+            let long = |at: usize| Some(u64::from_ne_bytes(*bytes.get(at..)?.first_chunk()?));
+            let generation = u32::from_ne_bytes(*bytes.get(TIMELINE_AT..)?.first_chunk()?).into();
+            let end = Position { generation, offset: start.checked_add(PAGE_HEADER_BYTES)? };
+            // A segment that was recycled for later use still has its old address.
+            (long(usize::try_from(PAGE_ADDRESS_AT).ok()?)? == start).then_some((long(DATABASE_AT)?, end))
+        };
+        files::entries(&self.directory).filter_map(header).max_by_key(|(_, end)| *end)
     }
 
     /// The highest timeline with a history file.

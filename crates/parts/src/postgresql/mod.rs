@@ -4,6 +4,7 @@
 //! - `hooks`, `promotion`, `check`, `permissions`, `takeover`: the part, and when it leaves a server alone
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
+//! - `damage`, `repair`: a copy that cannot start
 //! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
 //! - `disk`, `replay`, `checkpoint`: when a primary must give way, and what would delay that
@@ -44,6 +45,7 @@ mod commit_wait;
 mod compare;
 mod connection;
 mod control;
+mod damage;
 mod debian;
 mod decide;
 mod directory;
@@ -51,6 +53,9 @@ mod disk;
 mod driver;
 mod files;
 mod follow;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod golden_tests;
 mod hooks;
 mod instance;
 mod launch;
@@ -66,6 +71,7 @@ mod processes;
 mod promotion;
 mod rebuild;
 mod records;
+mod repair;
 mod replay;
 mod running;
 mod session;

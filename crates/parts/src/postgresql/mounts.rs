@@ -32,13 +32,19 @@ pub(super) fn remember(instance: &Instance) -> Result<(), String> {
 
 /// Fails if the data may be on a disk that is not mounted. Call it for a directory without data.
 pub(super) fn check(instance: &Instance, marks: &Marks) -> Result<(), String> {
-    let (fstab, mark, actual) = (Path::new("/etc/fstab"), instance.path(Entry::Mounted), mounted(&instance.data));
-    let (expected, record) = if marks.mounted.get()?.is_some() {
-        (instance.data.clone(), mark.display().to_string())
-    } else {
-        (mount_point(&files::text(fstab), &instance.data), format!("its line in {}", fstab.display()))
-    };
-    if actual.starts_with(&expected) {
+    if marks.mounted.get()?.is_none() {
+        return check_listed(&instance.data);
+    }
+    require(&instance.data, &instance.data, &instance.path(Entry::Mounted).display().to_string())
+}
+
+/// Fails if `path`, which has no symbolic links, belongs on a disk in /etc/fstab that is not mounted.
+pub(super) fn check_listed(path: &Path) -> Result<(), String> {
+    require(path, &mount_point(&files::text(Path::new("/etc/fstab")), path), "its line in /etc/fstab")
+}
+
+fn require(path: &Path, expected: &Path, record: &str) -> Result<(), String> {
+    if mounted(path).starts_with(expected) {
         return Ok(());
     }
     Err(format!("{} is not mounted: mount it, or remove {record} if that disk is gone", expected.display()))

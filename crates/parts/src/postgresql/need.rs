@@ -8,7 +8,7 @@ use hastmon_replica::{Act, Position, Relation};
 use super::wal::{History, Span};
 
 /// How a copy is made to match the primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Method {
     Rewind,
     Clone,

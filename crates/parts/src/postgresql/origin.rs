@@ -69,7 +69,7 @@ impl LastRole {
         is_rebuilt: bool,
     ) -> Result<Self, String> {
         let (signal, options) = (instance.standby_signal(), instance.data.join("postmaster.opts"));
-        let recorded = copy.and_then(|copy| Self::ALL.into_iter().find(|role| role.line(copy).as_bytes() == text));
+        let recorded = copy.and_then(|copy| Self::parse(text, copy));
         let other = if text.is_empty() { Record::Missing } else { Record::OfOtherCopy };
         let changed = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
         let start = match files::read(&options)? {
@@ -88,6 +88,17 @@ impl LastRole {
             was_writable: is_primary && !instance.data.join("backup_label").exists(),
         });
         Ok(if role == Self::OutsidePrimary && control::is_unused_copy(instance) { Self::FileCopy } else { role })
+    }
+
+    /// The role in `text`, which is that of standby.signal, unless the server has been started by hand since.
+    pub(super) fn recorded(instance: &Instance, text: &[u8], copy: CopyId) -> Option<Self> {
+        let options = files::read(&instance.data.join("postmaster.opts")).ok()?;
+        let is_by_hand = options.is_some_and(|line| is_foreign(instance, &line));
+        Self::parse(text, copy).filter(|_| !is_by_hand)
+    }
+
+    fn parse(text: &[u8], copy: CopyId) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.line(copy).as_bytes() == text)
     }
 
     /// Records the role. This must precede each start, which overwrites all other traces.

@@ -1,6 +1,9 @@
-//! Finds files that the server's user cannot use as a restart or a clone would. Call this as that user.
+//! Finds files that the server's user cannot use as a restart or a clone would, and corrects modes. Call this as that
+//! user.
 
-use std::fs;
+use std::fs::{self, Metadata, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -13,11 +16,31 @@ use crate::files::behind_link;
 /// The files of a tablespace are this deep in the data directory.
 const MAX_DEPTH: u32 = 5;
 
-fn is_denied(path: &Path, access: Access) -> bool {
+pub(super) fn is_denied(path: &Path, access: Access) -> bool {
     matches!(accessat(CWD, path, access, AtFlags::EACCESS), Err(Errno::ACCESS | Errno::PERM | Errno::ROFS))
 }
 
-/// Fails with the first such file. `start_conf` is Debian's file, if it must be changed.
+/// Changes the mode of a file that was `found` with another one, and logs that.
+pub(super) fn set_mode(path: &Path, found: &Metadata, mode: u32) -> Result<(), String> {
+    let (old, new) = (found.mode() & 0o7777, mode & 0o7777);
+    fs::set_permissions(path, Permissions::from_mode(new)).map_err(files::cannot("set the permissions of", path))?;
+    let _ = writeln!(io::stderr(), "changed the mode of {} from {old:04o} to {new:04o}", path.display());
+    Ok(())
+}
+
+/// Makes a TLS key in the data directory private. The server accepts a key that its group can read only if it belongs
+/// to root, and a copy of such a key belongs to the server's user.
+pub(super) fn protect_key(instance: &Instance) -> Result<(), String> {
+    let key = behind_link(&instance.data.join(instance.configured("ssl_key_file")?));
+    match key.symlink_metadata() {
+        Ok(found) if found.is_file() && found.uid() == instance.account.uid && found.mode() & 0o077 != 0 => {
+            if key.starts_with(&instance.data) { set_mode(&key, &found, found.mode() & 0o700) } else { Ok(()) }
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails with the first file that the user cannot use. `start_conf` is Debian's file, if it must be changed.
 pub(super) fn check(instance: &Instance, start_conf: Option<PathBuf>) -> Result<(), String> {
     let user = &instance.account.name;
     let denied = |verb: &str, path: &Path, effect: &str| {

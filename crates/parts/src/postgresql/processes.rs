@@ -131,8 +131,13 @@ pub(super) fn recovering_segment(instance: &Instance) -> Option<String> {
 }
 
 /// Removes the lock files of a dead server whose PID is still in use, for example by its unreaped postmaster.
-/// PostgreSQL would take that process for a running server. Call it only when [`of_server`] finds nothing.
+/// PostgreSQL would take that process for a running server. It also refuses a lock file that a power loss has left
+/// without a PID. Call this only when [`of_server`] finds nothing.
 pub(super) fn remove_stale_locks(instance: &Instance) -> Result<(), String> {
+    let own_lock = instance.data.join("postmaster.pid");
+    if names_no_process(files::text(&own_lock).as_bytes()) {
+        return files::remove(&own_lock);
+    }
     let Some(old) = Postmaster::recorded(instance).filter(|old| proc_file(old.pid, "").exists()) else { return Ok(()) };
     let is_hidden = fs::read_link(proc_file(old.pid, "cwd")).is_err_and(|why| why.kind() != ErrorKind::NotFound);
     if is_hidden && is_postgres(old.pid) && !files::text(&proc_file(old.pid, "cmdline")).is_empty() {
@@ -140,8 +145,17 @@ pub(super) fn remove_stale_locks(instance: &Instance) -> Result<(), String> {
     }
     let socket_lock = old.socket.map(|socket| PathBuf::from(format!("{}.lock", socket.display())));
     let is_stale = |lock: &PathBuf| files::text(lock).lines().next().and_then(parse_pid) == Some(old.pid);
-    let locks = socket_lock.into_iter().chain([instance.data.join("postmaster.pid")]);
+    let locks = socket_lock.into_iter().chain([own_lock]);
     locks.filter(is_stale).try_for_each(|lock| files::remove(&lock))
+}
+
+/// Whether the content of a lock file lacks a PID. That of a server in single-user mode is negative.
+pub(super) fn names_no_process(lock: &[u8]) -> bool {
+    String::from_utf8_lossy(lock)
+        .lines()
+        .next()
+        .and_then(|line| parse_pid(line.trim().trim_start_matches('-')))
+        .is_none()
 }
 
 fn matching(wanted: impl Fn(Pid) -> bool) -> Result<Vec<Pid>, String> {
@@ -184,6 +198,16 @@ pub(super) fn is_killed(pid: Pid) -> bool {
     let status = files::text(&proc_file(pid, "status"));
     let pending = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
     pending.is_some_and(|mask| mask & (1 << (Signal::KILL.as_raw() - 1)) != 0) || !proc_file(pid, "").exists()
+}
+
+/// Whether a process, which may be a zombie, has waited for a child. The kernel then adds the child's page faults to it.
+pub(super) fn has_reaped_a_child(pid: Pid) -> bool {
+    /// The place of `cminflt` among the fields after the name; see `proc_pid_stat(5)`.
+    const CHILD_FAULTS: usize = 8;
+    let stat = files::text(&proc_file(pid, "stat"));
+    stat.rsplit_once(')')
+        .and_then(|(_, fields)| fields.split_whitespace().nth(CHILD_FAULTS))
+        .is_some_and(|it| it != "0")
 }
 
 /// A process in a container may have the same paths and user. A sandboxed unit differs only in its mounts.

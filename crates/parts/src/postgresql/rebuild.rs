@@ -5,6 +5,8 @@ mod backup;
 mod contents;
 mod job;
 mod mark;
+#[cfg(test)]
+mod model_tests;
 mod plan;
 mod steps;
 #[cfg(test)]
@@ -17,11 +19,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use hastmon_replica::{Act, Approval, Evidence, Facts, Position, Upstream, authorize};
+use hastmon_replica::{Act, Approval, CopyId, Evidence, Facts, Position, Upstream, authorize};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
-pub(super) use self::contents::Contents;
+pub(super) use self::contents::{Contents, is_own};
 use self::job::{Job, Order};
 pub(super) use self::mark::Mark;
 pub(super) use self::plan::Plan;
@@ -29,7 +31,7 @@ use self::steps::Stage;
 use self::tree::Cancel;
 pub(super) use self::tree::create_directory;
 use super::archive::shell::quote;
-use super::cluster::{conninfo, slot_name};
+use super::cluster::{CONNECT_TIMEOUT, conninfo, slot_name};
 use super::instance::Instance;
 use super::need::Method;
 use super::side::Entry;
@@ -38,7 +40,8 @@ use crate::names::file_name;
 use crate::program::{last_lines, now};
 use crate::unchanged::Unchanged;
 
-/// A rebuild without progress for this long is begun again. The primary's checkpoint and the final sync print nothing.
+/// A rebuild without progress for this long is begun again, with twice the time. The primary's checkpoint, crash recovery
+/// and the final sync print nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The longest delay after failed rebuilds. It doubles from one second, because each attempt burdens the primary.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
@@ -50,6 +53,10 @@ pub(super) struct Rebuilder {
     output: Unchanged<String>,
     last_active: Duration,
     retry_delay: Duration,
+    /// The time that is added to [`STALL_TIMEOUT`], because earlier rebuilds have exceeded it.
+    extra_time: Duration,
+    /// The copy that an operator has last ordered replaced.
+    order: Option<CopyId>,
 }
 
 impl Rebuilder {
@@ -69,8 +76,9 @@ impl Rebuilder {
         if mark.as_ref().is_some_and(Mark::is_from_backup) {
             return Ok(Some(format!("cloning from the backup: {line}")));
         }
-        if self.output.age(line.clone()) > STALL_TIMEOUT {
+        if self.output.age(line.clone()) > STALL_TIMEOUT + self.extra_time {
             kill_tools(instance)?;
+            (self.extra_time, self.output) = (self.extra_time * 2 + STALL_TIMEOUT, Unchanged::default());
         }
         Ok(Some(match mark {
             Some(Mark { method: Method::Rewind, node, .. }) => format!("rewinding to follow {node}: {line}"),
@@ -87,6 +95,13 @@ impl Rebuilder {
         self.retry_delay = Duration::ZERO;
     }
 
+    /// A new order does not wait for the delay after earlier failures.
+    pub(super) fn set_order(&mut self, order: Option<CopyId>) {
+        if std::mem::replace(&mut self.order, order) != order && order.is_some() {
+            self.forget_failures();
+        }
+    }
+
     /// Begins a rebuild. No process of the server may be left.
     pub(super) fn start(
         &mut self,
@@ -96,13 +111,15 @@ impl Rebuilder {
         approval: Approval,
     ) -> Result<(), String> {
         let Plan { method, comparison: found, fork, bytes, .. } = plan;
+        // After each failure, a slow primary gets more time for the login.
+        let login_seconds = (CONNECT_TIMEOUT + self.retry_delay).as_secs();
         let order = Order {
             approval,
             bytes,
             command: if method == Method::Clone { backup::next_command(instance) } else { None },
             bin: instance.bin(Some(found.major))?,
             // A short network fault must not undo hours of copying.
-            conninfo: conninfo(instance, primary) + " tcp_user_timeout=30000",
+            conninfo: format!("{} tcp_user_timeout=30000 connect_timeout={login_seconds}", conninfo(instance, primary)),
             slot: slot_name(node, primary.member.copy),
             major: found.major,
             tablespaces: found.tablespaces,

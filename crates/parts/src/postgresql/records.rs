@@ -70,7 +70,8 @@ impl Records {
         Some(())
     }
 
-    fn checksum(&self, sum: u32, bytes: &[u8]) -> u32 {
+    /// Continues a CRC-32C, which the control file has too.
+    pub(super) fn checksum(&self, sum: u32, bytes: &[u8]) -> u32 {
         let entry = |index: u8| self.crc_table.get(usize::from(index)).copied().unwrap_or_default();
         bytes.iter().fold(sum, |sum, byte| entry(sum.to_le_bytes()[0] ^ byte) ^ (sum >> 8))
     }

@@ -1,13 +1,14 @@
 //! The server's configuration. hastmon's main file sets defaults, includes the administrator's postgresql.conf, and
 //! then includes the `pg_setting` lines and the replication settings, which change at run time.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use super::cluster::ROLE;
-use super::files;
 use super::instance::{Instance, output};
 use super::processes::Postmaster;
 use super::side::Entry;
+use super::{files, permissions};
 
 /// A value of `synchronous_standby_names` that no standby matches, so that no commit is acknowledged.
 pub(super) const BLOCKED: &str = "hastmon_blocks_commits";
@@ -181,7 +182,10 @@ pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
 pub(super) fn write_password(instance: &Instance, password: &str) -> Result<(), String> {
     let path = instance.path(Entry::Password);
     // libpq ignores a file that is not private. The replacement keeps this mode.
-    files::open(&path)?;
+    let found = files::open(&path)?.metadata().map_err(files::cannot("read", &path))?;
+    if found.mode() & 0o077 != 0 {
+        permissions::set_mode(&path, &found, 0o600)?;
+    }
     let password = password.replace('\\', r"\\").replace(':', r"\:");
     files::replace_unsynced(&path, &format!("*:*:*:{ROLE}:{password}\n")).map(drop)
 }

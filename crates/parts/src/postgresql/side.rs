@@ -18,6 +18,9 @@ macro_rules! entries {
         }
 
         impl Entry {
+            #[cfg(all(test, target_os = "linux"))]
+            pub(super) const ALL: &[Self] = &[$(Self::$entry),*];
+
             pub(super) const fn name(self) -> &'static str {
                 match self {
                     $(Self::$entry => $name,)*
@@ -70,6 +73,8 @@ entries! {
     Limits = "limits",
     /// The checksum of the access rules that the server has rejected, and its error.
     RejectedRules = "pg_hba.rejected",
+    /// One line of postgresql.auto.conf, while the server's program checks it.
+    SettingTest = "setting.test",
     /// The server's log, unless it uses Debian's file.
     ServerLog = "server.log",
     /// The server's log before its last rotation.

@@ -1,9 +1,10 @@
 //! Keeps a running server ready to serve the other nodes: settings, slots, `pg_hba.conf` and the replication role.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hastmon_replica::CopyId;
@@ -19,7 +20,7 @@ use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
 use super::task::Task;
-use super::{files, limits, settings, slots};
+use super::{files, limits, repair, settings, slots};
 use crate::program::now;
 
 /// The time between two rounds. A lost slot or an overwritten `pg_hba.conf` is repaired this late.
@@ -31,8 +32,12 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size at which hastmon's own log file of the server is rotated.
 const MAX_LOG_BYTES: u64 = 16 << 20;
 /// The functions that `pg_rewind` calls on the primary.
-const REWIND_FUNCTIONS: &str = "pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), \
-     pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean)";
+const REWIND_FUNCTIONS: [&str; 4] = [
+    "pg_ls_dir(text, boolean, boolean)",
+    "pg_stat_file(text, boolean)",
+    "pg_read_binary_file(text)",
+    "pg_read_binary_file(text, bigint, bigint, boolean)",
+];
 
 /// The state of the server's configuration after a round.
 enum Finding {
@@ -48,6 +53,8 @@ pub(super) struct Upkeep {
     task: Option<Task<Finding>>,
     due: Duration,
     has_succeeded: bool,
+    /// The checksum of the replication role as hastmon has last set it. The rounds share it.
+    role: Arc<Mutex<Option<String>>>,
     /// Why the last round failed.
     pub(super) problem: Option<String>,
     /// The server ignores reloads or refuses hastmon's login. It could then neither follow a new primary nor stop waiting
@@ -75,7 +82,7 @@ impl Upkeep {
             return;
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
-        let (is_first, is_promoted) = (!self.has_succeeded, self.is_promoted);
+        let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
         self.task = Some(Task::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             let mut connection = match access::log_in(&instance, &postmaster, STATEMENT_TIMEOUT) {
@@ -83,9 +90,12 @@ impl Upkeep {
                 result => result?,
             };
             let slots = keep_slots(&mut connection, &cluster, copy);
-            let [role] = connection.row(&format!("SELECT to_regrole('{ROLE}')"))?;
-            if is_promoted && (is_first || role.is_empty()) {
-                set_role(&mut connection, if role.is_empty() { "CREATE" } else { "ALTER" }, &cluster.password)?;
+            if is_promoted {
+                keep_role(
+                    &mut connection,
+                    &cluster.password,
+                    &mut role.lock().unwrap_or_else(PoisonError::into_inner),
+                )?;
             }
             let rejected = access::update((&instance, &postmaster), &cluster, &mut connection, is_first)?;
             if is_first {
@@ -97,6 +107,9 @@ impl Upkeep {
                 postmaster.reload();
             }
             if let Some(why) = slots.and_then(|()| why_reloads_fail(&mut connection))? {
+                if repair::auto_conf(&instance) == Ok(true) {
+                    postmaster.reload();
+                }
                 return Ok(Finding::Unfit(why));
             }
             limits::record(&instance, &mut connection)?;
@@ -163,15 +176,31 @@ fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> R
     Ok(())
 }
 
-/// Creates or alters the role. The server gets only the password's verifier.
-fn set_role(connection: &mut Connection, verb: &str, password: &str) -> Result<(), String> {
+/// Creates the role, or sets it again unless it has the checksum `expected`. A restored dump, for example, brings the
+/// password of another cluster. The server gets only the password's verifier.
+fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<String>) -> Result<(), String> {
+    let rights = REWIND_FUNCTIONS.map(|name| format!("has_function_privilege(oid, '{name}', 'EXECUTE')")).join(", ");
+    let checksum = format!(
+        "SELECT sha256(textsend(ROW(rolpassword, rolcanlogin, rolreplication, rolconnlimit, rolvaliduntil,
+            has_database_privilege(oid, 'postgres', 'CONNECT'), {rights})::text)) FROM pg_authid WHERE rolname = '{ROLE}'"
+    );
+    let found = connection.query(&checksum)?.concat().pop();
+    if found.is_some() && found == *expected {
+        return Ok(());
+    }
+    let (verb, functions) = (if found.is_some() { "ALTER" } else { "CREATE" }, REWIND_FUNCTIONS.join(", "));
     let verifier = escape_literal(&scram_sha_256(password.as_bytes()));
-    connection.query(&format!(
+    // In one transaction, the checksum cannot be that of another change.
+    let [new] = connection.row(&format!(
         "SET log_min_error_statement = panic;
-         {verb} ROLE {ROLE} LOGIN REPLICATION PASSWORD {verifier};
+         {verb} ROLE {ROLE} LOGIN REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD {verifier};
          GRANT CONNECT ON DATABASE postgres TO {ROLE};
-         GRANT EXECUTE ON FUNCTION {REWIND_FUNCTIONS} TO {ROLE}"
+         GRANT EXECUTE ON FUNCTION {functions} TO {ROLE};
+         {checksum}"
     ))?;
+    if expected.replace(new).is_some() {
+        let _ = writeln!(io::stderr(), "restored the role {ROLE}, which had been changed or dropped");
+    }
     Ok(())
 }
 

@@ -117,6 +117,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn note_has_the_released_format() {
+        let text =
+            r#"{"postmaster":1234,"gid":109,"server":{"uid":105,"data":"/d","input":"/d.hastmon/server.input"}}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Writer>(text).unwrap()).unwrap(), text);
+    }
+
+    #[test]
     fn only_the_noted_server_is_killed_and_its_directory_is_not_needed() {
         let input = tempfile::NamedTempFile::new().unwrap();
         let spawn = |()| Command::new("sleep").arg("600").stdin(input.reopen().unwrap()).spawn().unwrap();

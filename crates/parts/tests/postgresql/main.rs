@@ -6,6 +6,7 @@
 mod archive;
 mod node;
 mod production;
+mod recovery;
 mod slots;
 mod takeover;
 

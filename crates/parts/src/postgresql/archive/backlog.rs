@@ -29,7 +29,8 @@ use crate::unchanged::Unchanged;
 const STATUS: &str = "archive_status";
 /// A link to the backlog, so that `%p` needs no quotes. `pg_rewind` ignores names with this prefix.
 const LINK: &str = "pg_wal/pgsql_tmp.hastmon";
-/// The time limit of one call of `archive_command`. It is enough for a segment at 1 Mbit/s.
+/// The time limit of one call of `archive_command`. It is enough for a segment at 1 Mbit/s. After a call has exceeded it,
+/// the next one gets twice the time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// A round begins no further call after this time, because the goal may have changed.
 const ROUND_TIME: Duration = Duration::from_secs(2);
@@ -75,12 +76,22 @@ pub(in crate::postgresql) fn await_archiver(instance: &Instance, within: Duratio
 pub(in crate::postgresql) fn record(instance: &Instance, control: Control, is_rebuild: bool) -> Result<(), String> {
     // On other copies, the marks may have come from the primary with a rewind or a backup.
     let was_primary = control.was_writable() && !instance.data.join("backup_label").exists();
+    record_as(instance, was_primary, control.is_clean(), is_rebuild)
+}
+
+/// Like [`record`], without the control file.
+pub(in crate::postgresql) fn record_as(
+    instance: &Instance,
+    was_primary: bool,
+    is_clean: bool,
+    is_rebuild: bool,
+) -> Result<(), String> {
     if !was_primary && !is_rebuild {
         return Ok(());
     }
     let (wal, backlog) = directories(instance);
     let mut names = waiting(&wal)?;
-    if was_primary && !control.is_clean() {
+    if was_primary && !is_clean {
         names.extend(finished_segments(instance)?);
     }
     names.retain(|name| wal.join(name).exists() && !mark(&wal, name).with_extension("done").exists());
@@ -135,7 +146,7 @@ pub(in crate::postgresql) fn rescue(
 ) -> Result<(), String> {
     for name in copy_all(instance)? {
         goes_on()?;
-        archive(instance, &archive_script(instance)?, &name)?;
+        archive(instance, &archive_script(instance)?, &name, COMMAND_TIMEOUT)?;
     }
     Ok(())
 }
@@ -177,7 +188,7 @@ fn archive_script(instance: &Instance) -> Result<String, String> {
     Ok(shell::script(&command))
 }
 
-fn archive(instance: &Instance, script: &str, name: &str) -> Result<(), String> {
+fn archive(instance: &Instance, script: &str, name: &str, limit: Duration) -> Result<(), String> {
     let ((wal, backlog), link) = (directories(instance), instance.data.join(LINK));
     let (has_copy, has_original, own_mark) = (backlog.join(name).exists(), wal.join(name).exists(), mark(&wal, name));
     files::remove(&link)?;
@@ -189,7 +200,7 @@ fn archive(instance: &Instance, script: &str, name: &str) -> Result<(), String> 
     } else {
         return Err(format!("{name} is lost, so take a new base backup"));
     };
-    let call = shell::call(instance, script, &[name, &format!("{directory}/{name}"), "%r"], COMMAND_TIMEOUT);
+    let call = shell::call(instance, script, &[name, &format!("{directory}/{name}"), "%r"], limit);
     files::remove(&link)?;
     let call = call.map_err(|why| format!("archive_command failed for {name}: {why}"))?;
     if !call.succeeded() {
@@ -221,6 +232,8 @@ struct Progress {
     /// The next round begins after this file, so that one file that always fails does not hold up the others.
     last_tried: String,
     failure: Option<String>,
+    /// The time that is added to [`COMMAND_TIMEOUT`].
+    extra_time: Duration,
 }
 
 impl Progress {
@@ -237,7 +250,12 @@ impl Progress {
         let (tried, next): (Vec<_>, Vec<_>) = waiting(backlog)?.into_iter().partition(|name| *name <= self.last_tried);
         for name in next.into_iter().chain(tried).take_while(|name| now() < until && mark(backlog, name).exists()) {
             self.last_tried = name;
-            archive(instance, &script, &self.last_tried)?;
+            let (began, limit) = (now(), COMMAND_TIMEOUT + self.extra_time);
+            let result = archive(instance, &script, &self.last_tried, limit);
+            if now() >= began + limit {
+                self.extra_time += limit;
+            }
+            result?;
         }
         Ok(())
     }

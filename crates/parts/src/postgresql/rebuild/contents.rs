@@ -1,13 +1,17 @@
 //! Divides a data directory into the database and the node's own files. Changes nothing.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::Access;
 
 use super::tree::{is_directory, list};
 use crate::kept::size_of;
-use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
+use crate::postgresql::permissions::is_denied;
 use crate::postgresql::side::Entry;
+use crate::postgresql::{files, mounts};
 
 /// The subdirectory of the data directory, and of `pg_wal`, that receives a clone.
 pub(super) const STAGING: &str = "hastmon.clone";
@@ -34,7 +38,7 @@ fn name(path: &Path) -> String {
 
 /// Whether an entry of the data directory is a log, configuration or another file of this node. An unknown directory
 /// is not, because extensions keep data in such directories.
-pub(super) fn is_own(path: &Path) -> bool {
+pub(in crate::postgresql) fn is_own(path: &Path) -> bool {
     match name(path).as_str() {
         "log" | "pg_log" => true,
         "base" | "global" | "pg_wal" | STAGING => false,
@@ -51,6 +55,15 @@ fn has_own_file(path: &Path, depth: u32) -> bool {
         return depth > 0 && files::entries(path).any(|entry| has_own_file(&entry, depth - 1));
     }
     name(path).starts_with("postgresql") || name(path).split('.').skip(1).any(|end| OWN_EXTENSIONS.contains(&end))
+}
+
+/// Whether a file or tree can be moved to another directory. It `is_copied` if that is on another file system.
+fn can_move(path: &Path, is_copied: bool) -> bool {
+    if is_directory(path) {
+        let is_open = !is_denied(path, Access::READ_OK | Access::WRITE_OK);
+        return is_open && (!is_copied || files::entries(path).all(|entry| can_move(&entry, true)));
+    }
+    !is_copied || path.is_symlink() || !is_denied(path, Access::READ_OK)
 }
 
 /// The directories of one major version in the location of a tablespace. Other versions may share the location.
@@ -95,6 +108,13 @@ impl Contents {
         self.database().map(|path| size_of(path)).sum()
     }
 
+    /// Whether the node's own files can be moved out of the reach of `pg_rewind`. A directory of root cannot.
+    pub(super) fn can_save_own(&self, instance: &Instance) -> bool {
+        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        let is_copied = device(&instance.data) != device(&instance.side) || mounts::is_mount_point(&instance.data);
+        self.own.iter().all(|path| can_move(path, is_copied))
+    }
+
     /// Fails if a clone with these tablespaces cannot succeed, so that the old data stays in place.
     pub(in crate::postgresql) fn check_clone(
         &self,
@@ -105,6 +125,13 @@ impl Contents {
         let (wal, is_repeat) = (instance.data.join("pg_wal"), instance.marks().rebuilding.is_present());
         if wal.is_symlink() && !wal.exists() {
             return Err(format!("the target of the link {} is missing: mount or create it", wal.display()));
+        }
+        // Missing files may only mean that their disk is not mounted.
+        let mut places = locations.iter().chain([&wal]).filter_map(|path| path.canonicalize().ok());
+        places.try_for_each(|path| mounts::check_listed(&path))?;
+        if let Some(path) = self.data.iter().find(|path| !can_move(path, false)) {
+            let (user, path) = (&instance.account.name, path.display());
+            return Err(format!("the user {user} cannot move {path}: run chown -R {user}: {path}"));
         }
         let is_linked = wal.is_symlink() || (is_repeat && instance.path(Entry::Links).join("wal").is_symlink());
         if let Some(path) = instance.option("waldir").filter(|_| !is_linked)

@@ -22,6 +22,7 @@ use crate::postgresql::control::{self, Control};
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
+use crate::postgresql::permissions;
 use crate::postgresql::side::{self, Entry};
 
 /// Holds the tablespaces in a kept data directory.
@@ -135,6 +136,8 @@ impl Job {
             }
             Cleanup::Install => install(&instance.data),
             Cleanup::Finish => {
+                // The server reports a key that it cannot use.
+                let _ = permissions::protect_key(instance);
                 // Both tools bring the primary's copy ID.
                 files::remove(&control::copy_file(instance))?;
                 files::create(&instance.standby_signal())?;
@@ -185,13 +188,24 @@ impl Job {
         }
         let old = Contents::read(instance)?;
         let entry = order.approval.keeps.then(|| self.entry_for_data(order)).transpose()?;
-        let discard = |place: &Path, paths: &[PathBuf]| match &entry {
-            Some(entry) => tree::move_into(&entry.join(place), paths, &self.cancel),
-            None => paths.iter().try_for_each(|path| self.cancel.check().and_then(|()| tree::remove(path))),
+        let discard = |place: &Path, paths: &[PathBuf]| {
+            match entry.as_ref().map(|entry| tree::move_into(&entry.join(place), paths, &self.cancel)) {
+                // The gate allows deleting such data, and a file that cannot be read must not prevent its replacement.
+                Some(Err(why)) if order.approval.ground.is_lossless() => {
+                    self.note(&format!("cannot keep all of the old data, which the primary has too: {why}"));
+                }
+                Some(moved) => return moved,
+                None => {}
+            }
+            paths.iter().try_for_each(|path| self.cancel.check().and_then(|()| tree::remove(path)))
         };
         if let Some(entry) = &entry {
             let is_setting = |path: &&PathBuf| path.extension().is_some_and(|end| end == "conf" || end == "d");
-            tree::copy_into(entry, &old.own.iter().filter(is_setting).cloned().collect::<Vec<_>>(), &self.cancel)?;
+            let settings: Vec<_> = old.own.iter().filter(is_setting).cloned().collect();
+            // The originals stay in place.
+            if let Err(why) = tree::copy_into(entry, &settings, &self.cancel) {
+                self.note(&format!("cannot keep the configuration with the old data: {why}"));
+            }
         }
         // Without its control file, no server starts on half of the data.
         let (global, rest): (Vec<_>, Vec<_>) = old.data.into_iter().partition(|path| path.ends_with("global"));

@@ -61,9 +61,9 @@ impl Mark {
     pub(in crate::postgresql) fn unfinished(instance: &Instance, marks: &Marks) -> Result<Option<Self>, String> {
         let path = instance.path(Entry::Rebuilding);
         let Some(text) = marks.rebuilding.get()? else { return Ok(None) };
-        let damaged = || format!("{} is damaged: move the data away, and remove that file", path.display());
+        let damaged = || format!("{} is damaged", path.display());
         let mark = Self::parse(text).ok_or_else(damaged)?;
-        let is_replaced = Control::load(instance)?.is_some_and(|control| {
+        let is_replaced = Control::read(instance).is_some_and(|control| {
             mark.stage == Stage::Cloning || (mark.database != control.database.to_string() && !mark.is_for(instance))
         });
         if is_replaced { files::remove(&path).map(|()| None) } else { Ok(Some(mark)) }
@@ -85,7 +85,8 @@ impl Mark {
 
     /// Whether the directory holds nothing but what this rebuild was allowed to discard.
     pub(in crate::postgresql) fn covers_data(&self, instance: &Instance) -> Result<bool, String> {
-        let Some(control) = Control::load(instance)? else { return Ok(self.stage != Stage::Cloning) };
+        let Ok(control) = Control::load(instance) else { return Ok(self.is_for(instance)) };
+        let Some(control) = control else { return Ok(self.stage != Stage::Cloning) };
         Ok((self.ground.is_none() || self.is_for(instance)) && !origin::was_written_by_hand(instance, control)?)
     }
 
@@ -127,7 +128,7 @@ impl Mark {
     }
 
     /// The record, unless it is absent, unreadable or damaged.
-    pub(super) fn intact(found: &Found<String>) -> Option<Self> {
+    pub(in crate::postgresql) fn intact(found: &Found<String>) -> Option<Self> {
         if let Found::Present(text) = found { Self::parse(text) } else { None }
     }
 
@@ -178,8 +179,13 @@ mod tests {
             (old.method, &*old.database, old.source, &*old.node),
             (Method::Rewind, "7311", CopyId(0xab), "db-1")
         );
-        let text = format!("{RELEASED}saving accepted-loss 2 500 12 1700\n");
-        assert_eq!(Mark::parse(&text).unwrap().text(), text);
+        let stages = ["saving", "rewinding", "restoring", "damaged", "clearing", "cloning", "installing"];
+        let grounds = ["unknown", "empty", "redundant", "unacknowledged", "accepted-loss", "ordered"];
+        for text in
+            stages.iter().flat_map(|stage| grounds.map(|ground| format!("{RELEASED}{stage} {ground} 2 500 12 1700\n")))
+        {
+            assert_eq!(Mark::parse(&text).unwrap().text(), text);
+        }
     }
 
     #[test]

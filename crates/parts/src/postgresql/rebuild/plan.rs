@@ -33,6 +33,8 @@ impl Plan {
     ) -> Result<Self, String> {
         instance.bin(Some(comparison.major))?;
         let old = Contents::read(instance)?;
+        // A clone leaves the node's own files where they are.
+        let method = if old.can_save_own(instance) { method } else { Method::Clone };
         if method == Method::Clone {
             old.check_clone(instance, &comparison.tablespaces, comparison.major)?;
         }

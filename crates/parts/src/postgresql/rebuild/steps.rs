@@ -3,7 +3,7 @@
 use crate::postgresql::need::Method;
 
 /// How far a rebuild has come. It is recorded before the steps that it describes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Stage {
     /// The data is whole. The node's own files are being moved out of the reach of `pg_rewind`.
     Saving,
@@ -21,7 +21,7 @@ pub(super) enum Stage {
 }
 
 /// A step that needs an approval. After an interruption, the gate is asked again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Change {
     Begin(Stage),
     Enter(Stage),
@@ -34,7 +34,7 @@ pub(super) enum Change {
 }
 
 /// A step that discards none of this node's data, and needs no primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Cleanup {
     Enter(Stage),
     /// Removes the primary's versions of the node's own files.
