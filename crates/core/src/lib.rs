@@ -6,6 +6,7 @@
 
 extern crate alloc;
 
+pub mod client_hold;
 pub mod complaints;
 pub mod config;
 mod eligibility;

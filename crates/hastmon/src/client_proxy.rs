@@ -19,20 +19,18 @@ use crate::os::realtime::{self, Starter};
 use crate::os::thread;
 use crate::script::{locale, one_shot, why_not_started};
 
-/// The time for a login and a few commands. It allows for lost packets, and for SCRAM on an overloaded primary.
-const CONSOLE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Runs `work` in a new session of the admin console.
+/// Runs `work` in a new session of the admin console, which must end `within` the limit.
 pub(crate) async fn in_console<T: Send + 'static>(
     pooler: &Pgbouncer,
     resolver: &Resolver,
+    within: Duration,
     work: impl FnOnce(&mut Console, &str) -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
     let Pgbouncer { address, database, user, password_file } = pooler.clone();
     let ips = match &address.host {
         Host::Ip(ip) => vec![*ip],
         Host::Name(name) => {
-            let found = timeout(CONSOLE_TIMEOUT, resolver.lookup(name)).await.ok().and_then(Result::ok);
+            let found = timeout(within, resolver.lookup(name)).await.ok().and_then(Result::ok);
             found.ok_or_else(|| format!("cannot resolve {name}"))?
         }
     };
@@ -40,7 +38,7 @@ pub(crate) async fn in_console<T: Send + 'static>(
         realtime::leave();
         let addresses: Vec<_> = ips.iter().map(|ip| SocketAddr::new(*ip, address.port)).collect();
         let password = password_file.map(|path| secret_file::read_line(Path::new(&path))).transpose()?;
-        let console = Console::open(&addresses, &user, password.as_ref().map(|text| text.as_str()), CONSOLE_TIMEOUT);
+        let console = Console::open(&addresses, &user, password.as_ref().map(|text| text.as_str()), within);
         let mut console = console.map_err(|error| format!("cannot log in: {error}"))?;
         work(&mut console, &database).map_err(|error| error.to_string())
     };

@@ -3,12 +3,13 @@
 
 mod connections;
 mod hold;
-mod proxy;
 mod record;
+mod work;
 
 use std::rc::Rc;
 
-use hastmon_core::config::Resource;
+use hastmon_core::client_hold::Notice;
+use hastmon_core::config::{Config, Resource};
 use hastmon_core::io::clients::ClientOrder;
 use hastmon_core::node::{Daemon, RemoteOperator};
 use hastmon_core::types::Role;
@@ -16,15 +17,16 @@ use tokio::sync::mpsc;
 
 use self::connections::Connections;
 pub(super) use self::connections::Served;
-use self::hold::Holds;
+use self::hold::HoldDriver;
+use self::work::Tools;
 use super::LoopEvent;
-use crate::cluster::call::{CLIENT_HOLD, Call, Caller};
+use crate::cluster::call::{CLIENT_HOLD, Call, Caller, failure, json_of};
 use crate::net::resolver::Resolver;
 use crate::os::realtime::Starter;
 
 pub(super) struct Clients {
     connections: Rc<Connections>,
-    holds: Rc<Holds>,
+    holds: Rc<HoldDriver>,
 }
 
 impl Clients {
@@ -33,31 +35,39 @@ impl Clients {
         to_loop: &mpsc::Sender<LoopEvent>,
         starter: &Rc<Starter>,
         resolver: &Resolver,
-        statedir: &str,
+        config: &Config,
     ) -> Self {
-        let context = proxy::Context::new(to_loop.clone(), Rc::clone(starter), resolver.clone(), statedir);
-        Self { connections: Connections::start(to_loop.clone(), resolver.clone()), holds: Holds::start(context) }
+        let tools =
+            Tools { starter: Rc::clone(starter), resolver: resolver.clone(), statedir: config.statedir.clone().into() };
+        Self {
+            connections: Connections::start(to_loop.clone(), resolver.clone()),
+            holds: HoldDriver::start(to_loop.clone(), tools, config),
+        }
+    }
+
+    /// Makes the releases that are pending use the current configuration.
+    pub(super) fn configure(&self, daemon: &Daemon) {
+        self.holds.configure(daemon);
     }
 
     pub(super) fn execute(&self, daemon: &Daemon, resource: &str, order: &ClientOrder) {
-        match (order, daemon.resource(resource)) {
-            (ClientOrder::Release(id), _) => self.holds.release(resource, *id),
-            (ClientOrder::Hold { id, goes_ahead }, Some(of)) => self.holds.hold(daemon, of, *id, *goes_ahead),
-            (ClientOrder::Serve, Some(of)) => {
-                self.connections.wake(of.settings());
-                self.holds.serve(daemon, of.settings());
-            }
-            (_, None) => {}
+        if let (ClientOrder::Serve, Some(of)) = (order, daemon.resource(resource)) {
+            self.connections.wake(of.settings());
         }
+        self.holds.execute(daemon, resource, order);
     }
 
     pub(super) fn on_call(&self, daemon: &Daemon, Call { caller, message, reply }: Call) {
         let Caller::Remote(from) = caller else { return };
-        let shared = daemon.resources().iter().map(|of| of.settings()).filter(|of| is_shared(of, &from));
-        if message.str("op") == Some(CLIENT_HOLD) {
-            self.holds.on_call(daemon, shared, &message, reply);
-        } else {
+        let mut shared = daemon.resources().iter().map(|of| of.settings()).filter(|of| is_shared(of, &from));
+        if message.str("op") != Some(CLIENT_HOLD) {
             let _ = reply.send(self.connections.on_call(shared, &message));
+        } else if let Ok(notice) = json_of::<Notice>(&message) {
+            if shared.any(|of| of.name == notice.resource) {
+                self.holds.on_notice(daemon, from.node.clone(), notice, reply);
+            } else {
+                let _ = reply.send(failure(&format!("the configuration on {} has other proxies", daemon.own_name())));
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use hastmon_core::client_hold::CONSOLE_TIMEOUT;
 use hastmon_core::config::{Config, Host, Pgbouncer, ProxyControl};
 use hastmon_core::types::Role;
 use tokio::task::LocalSet;
@@ -42,7 +43,7 @@ fn log_in(pooler: &Pgbouncer) -> Result<Option<&'static str>, String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let resolver = Resolver::new();
-    let facts = in_console(pooler, &resolver, |console, database| {
+    let facts = in_console(pooler, &resolver, CONSOLE_TIMEOUT, |console, database| {
         Ok((console.setting("admin_users")?, console.setting("pool_mode")?, console.is_paused(database)?))
     });
     let (admins, mode, is_paused) = LocalSet::new().block_on(&runtime, facts)?;

@@ -1,214 +1,178 @@
-//! The steps of a client hold across all proxies of a resource: test the logins, record the hold here and on the
-//! standbys, and only then hold the clients. Any node with the record can therefore end the hold.
+//! Drives the core's machine for client holds: performs its actions in tasks, and feeds the results back.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
-use hastmon_core::config::{ClientProxy, Resource};
-use hastmon_core::event::Event;
-use hastmon_core::io::clients::ClientReport;
-use hastmon_core::node::Daemon;
+use hastmon_core::client_hold::{HoldAction, HoldInput, Holds, Notice, Record, Setup};
+use hastmon_core::config::Config;
+use hastmon_core::io::clients::ClientOrder;
+use hastmon_core::node::{Daemon, Input};
 use hastmon_core::resource::Supervisor;
 use hastmon_core::wire::nv::List;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
 
-use super::proxy::{Command, Context, Notice, Outcome, Proxy, Request, Stage};
-use super::record::Record;
-use crate::cluster::call::{failure, json_of};
+use super::record::{self, DISK_TIMEOUT};
+use super::work::Tools;
+use crate::cluster::call::{self, checked, failure, with_json};
 use crate::cluster::peer::Peer;
-use crate::os::thread;
+use crate::daemon::LoopEvent;
+use crate::os::{clock, thread};
 
-/// The commands that may wait for one proxy. If a release is dropped, it still takes place at the time limit.
-const QUEUE_SIZE: usize = 32;
+/// A node answers a [`Notice`] after it has written its records.
+const NOTICE_TIMEOUT: Duration = DISK_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// A node accepts only a few connections from another, so notices about single proxies take turns.
+const MAX_ANNOUNCEMENTS: usize = 8;
+/// The time between two attempts to list the records. Each failure is logged.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) struct Holds {
-    context: Rc<Context>,
-    /// The queue of each task, by resource and proxy.
-    tasks: RefCell<BTreeMap<(String, String), Queue>>,
+pub(super) struct HoldDriver {
+    holds: RefCell<Holds>,
+    tools: Tools,
+    to_loop: mpsc::Sender<LoopEvent>,
+    /// The other nodes of each resource with a client hold.
+    peers: RefCell<BTreeMap<String, Vec<Peer>>>,
+    /// The calls that wait for their reply.
+    replies: RefCell<BTreeMap<u64, oneshot::Sender<List>>>,
+    last_call: Cell<u64>,
+    announcements: Semaphore,
+    has_stepped: Notify,
 }
 
-#[derive(Clone)]
-struct Queue(mpsc::Sender<Request>);
-
-impl Queue {
-    /// Queues the command at once. The receiver may be dropped.
-    fn send(&self, command: Command) -> oneshot::Receiver<Outcome> {
-        let (reply, outcome) = oneshot::channel();
-        let _ = self.0.try_send((command, reply));
-        outcome
-    }
-}
-
-/// Queues a command for several proxies at once. The future yields their outcomes in order.
-fn run_all(proxies: &[(ClientProxy, Queue)], command: &Command) -> impl Future<Output = Vec<Outcome>> + use<> {
-    let replies: Vec<_> = proxies.iter().map(|(_, queue)| queue.send(command.clone())).collect();
-    async move {
-        let mut outcomes = Vec::new();
-        for reply in replies {
-            outcomes.push(reply.await.unwrap_or_else(|_| Err("too many commands are waiting".to_owned())));
+impl HoldDriver {
+    pub(super) fn start(to_loop: mpsc::Sender<LoopEvent>, tools: Tools, config: &Config) -> Rc<Self> {
+        let driver = Rc::new(Self {
+            holds: RefCell::default(),
+            tools,
+            to_loop,
+            peers: RefCell::default(),
+            replies: RefCell::default(),
+            last_call: Cell::new(0),
+            announcements: Semaphore::new(MAX_ANNOUNCEMENTS),
+            has_stepped: Notify::new(),
+        });
+        spawn_local(Rc::clone(&driver).keep_time());
+        let mut configured = Vec::new();
+        for of in &config.resources {
+            let record = |proxy| Record { node: config.own_name().to_owned(), resource: of.name.clone(), proxy };
+            configured.extend(of.proxies.iter().cloned().map(record));
         }
-        outcomes
+        spawn_local(Rc::clone(&driver).recover(configured));
+        driver
     }
-}
 
-impl Holds {
-    pub(super) fn start(context: Context) -> Rc<Self> {
-        let holds = Rc::new(Self { context: Rc::new(context), tasks: RefCell::default() });
-        let (this, statedir) = (Rc::clone(&holds), holds.context.statedir.clone());
-        spawn_local(async move {
-            for (record, age) in
-                thread::run("client hold", move || Record::load_all(&statedir)).await.unwrap_or_default()
-            {
-                this.queue(&record).send(Command::Recover(age));
+    /// Passes on the current configuration.
+    pub(super) fn configure(self: &Rc<Self>, daemon: &Daemon) {
+        let resources = self.holds.borrow().resources();
+        for resource in resources {
+            self.step(HoldInput::Configure(self.setup(daemon, &resource)));
+        }
+    }
+
+    pub(super) fn execute(self: &Rc<Self>, daemon: &Daemon, resource: &str, order: &ClientOrder) {
+        self.step(HoldInput::Order(self.setup(daemon, resource), order.clone()));
+    }
+
+    /// Handles the notice of a node that shares its resource with this one.
+    pub(super) fn on_notice(self: &Rc<Self>, daemon: &Daemon, from: String, notice: Notice, to: oneshot::Sender<List>) {
+        let call = self.last_call.get().wrapping_add(1);
+        self.last_call.set(call);
+        self.replies.borrow_mut().insert(call, to);
+        self.step(HoldInput::Notice { call, from, setup: self.setup(daemon, &notice.resource), notice });
+    }
+
+    pub(super) async fn end(self: &Rc<Self>) {
+        self.step(HoldInput::Exit);
+        while !self.holds.borrow().may_exit() {
+            self.has_stepped.notified().await;
+        }
+    }
+
+    /// The facts about a resource. Also updates its other nodes, which are kept when the resource is removed.
+    fn setup(&self, daemon: &Daemon, resource: &str) -> Setup {
+        if let Some(of) = daemon.resource(resource).map(Supervisor::settings).filter(|of| !of.proxies.is_empty()) {
+            self.peers.borrow_mut().insert(resource.to_owned(), Peer::all(daemon.config(), [of]));
+        }
+        Setup::of(daemon, resource)
+    }
+
+    /// Reads the records of the earlier daemon.
+    async fn recover(self: Rc<Self>, configured: Vec<Record>) {
+        let records = loop {
+            let (statedir, configured) = (self.tools.statedir.clone(), configured.clone());
+            match thread::run("client hold", move || record::load_all(&statedir, &configured)).await {
+                Ok(Ok(records)) => break records,
+                Ok(Err(error)) | Err(error) => log::warn!("cannot read the records of client holds, retrying: {error}"),
             }
-        });
-        holds
-    }
-
-    fn queue(&self, record: &Record) -> Queue {
-        let start = || {
-            let (queue, requests) = mpsc::channel(QUEUE_SIZE);
-            spawn_local(Proxy::run(Rc::clone(&self.context), record.clone(), requests));
-            Queue(queue)
+            sleep(RECOVERY_INTERVAL).await;
         };
-        self.tasks.borrow_mut().entry(record.key()).or_insert_with(start).clone()
+        records.into_iter().for_each(|(record, age)| self.step(HoldInput::Recovered(record, age)));
     }
 
-    /// The proxies of a resource that are `wanted`, with their tasks brought up to date.
-    fn proxies(
-        &self,
-        daemon: &Daemon,
-        of: &Resource,
-        wanted: impl Fn(&&ClientProxy) -> bool,
-    ) -> Vec<(ClientProxy, Queue)> {
-        let configure = |proxy: &ClientProxy| {
-            let record = Record { node: daemon.own_name().to_owned(), resource: of.name.clone(), proxy: proxy.clone() };
-            let queue = self.queue(&record);
-            queue.send(Command::Configure(Box::new(record), Peer::all(daemon.config(), [of])));
-            (proxy.clone(), queue)
-        };
-        of.proxies.iter().filter(wanted).map(configure).collect()
-    }
-
-    pub(super) fn hold(&self, daemon: &Daemon, of: &Supervisor, id: u64, goes_ahead: bool) {
-        let proxies = self.proxies(daemon, of.settings(), |_| true);
-        let mut standbys = Peer::all(daemon.config(), [of.settings()]);
-        standbys.retain(|peer| of.standbys().any(|node| node == peer.name));
-        let attempt =
-            Attempt { context: Rc::clone(&self.context), resource: of.settings().name.clone(), id, goes_ahead };
-        spawn_local(async move {
-            let result = attempt.run(proxies, standbys).await;
-            attempt.context.report(&attempt.resource, ClientReport::Held(id, result)).await;
-        });
-    }
-
-    pub(super) fn release(&self, resource: &str, id: u64) {
-        for (_, queue) in self.tasks.borrow().iter().filter(|((of, _), _)| of == resource) {
-            queue.send(Command::Release(id));
+    async fn keep_time(self: Rc<Self>) {
+        loop {
+            let left = self.holds.borrow().deadline().map_or(Duration::MAX, |due| due.since(clock::now()));
+            if timeout(left, self.has_stepped.notified()).await.is_err() {
+                self.step(HoldInput::Tick);
+            }
         }
     }
 
-    pub(super) fn serve(&self, daemon: &Daemon, resource: &Resource) {
-        for (_, queue) in self.proxies(daemon, resource, |_| true) {
-            queue.send(Command::Serve);
+    fn step(self: &Rc<Self>, input: HoldInput) {
+        let actions = self.holds.borrow_mut().step(clock::now(), input);
+        for action in actions {
+            spawn_local(Box::pin(Rc::clone(self).perform(action)));
         }
+        self.has_stepped.notify_waiters();
     }
 
-    /// Handles a [`Notice`] about one of the `shared` resources.
-    pub(super) fn on_call<'a>(
-        &self,
-        daemon: &Daemon,
-        mut shared: impl Iterator<Item = &'a Resource>,
-        message: &List,
-        reply: oneshot::Sender<List>,
-    ) {
-        let Ok(Notice { resource, proxies: names, id, stage }) = json_of(message) else { return };
-        let named = |of| self.proxies(daemon, of, |proxy| names.contains(&proxy.to_string()));
-        let proxies = shared.find(|of| of.name == resource).map(named).unwrap_or_default();
-        let command = match stage {
-            Stage::Begins => Command::Record(id),
-            Stage::Released => Command::Released(id),
-            Stage::ReleaseFailed => Command::Release(id),
-        };
-        let (done, me) = (run_all(&proxies, &command), daemon.own_name());
-        let lacks_one = proxies.len() < names.len();
-        let answer =
-            if lacks_one { failure(&format!("the configuration on {me} has other proxies")) } else { List::new() };
-        spawn_local(async move {
-            // A record that is only in memory still ends the hold.
-            done.await;
-            reply.send(answer)
-        });
-    }
-
-    pub(super) async fn end(&self) {
-        let replies: Vec<_> = self.tasks.borrow().values().map(|queue| queue.send(Command::Exit)).collect();
-        for reply in replies {
-            let _ = reply.await;
-        }
-    }
-}
-
-/// One attempt to hold the clients of a resource.
-struct Attempt {
-    context: Rc<Context>,
-    resource: String,
-    id: u64,
-    goes_ahead: bool,
-}
-
-impl Attempt {
-    /// After an error, the core orders the release.
-    async fn run(&self, proxies: Vec<(ClientProxy, Queue)>, standbys: Vec<Peer>) -> Result<(), String> {
-        let (id, is_shared) = (self.id, !standbys.is_empty());
-        let prepared = run_all(&proxies, &Command::Prepare).await;
-        let proxies = self.remaining(proxies, prepared).await?;
-        let saved = run_all(&proxies, &Command::Record(id));
-        let recorded = if is_shared {
-            let names = proxies.iter().map(|(proxy, _)| proxy.to_string()).collect();
-            vec![self.share(standbys, names).await; proxies.len()]
-        } else {
-            saved.await
-        };
-        let proxies = self.remaining(proxies, recorded).await?;
-        let held = run_all(&proxies, &Command::Hold { id, is_shared }).await;
-        self.remaining(proxies, held).await.map(drop)
-    }
-
-    /// Sends the record to all standbys. One of them is enough to end the hold if this host is lost.
-    async fn share(&self, standbys: Vec<Peer>, proxies: Vec<String>) -> Outcome {
-        let notice = Notice { resource: self.resource.clone(), proxies, id: self.id, stage: Stage::Begins };
-        let mut calls = JoinSet::new();
-        for peer in standbys {
-            calls.spawn_local(Rc::clone(&self.context).notify(peer, notice.clone()));
-        }
-        let any = calls.join_all().await.into_iter().reduce(Result::or).unwrap_or(Ok(()));
-        any.map(|()| true).map_err(|why| format!("no standby has recorded the client hold: {why}"))
-    }
-
-    /// The proxies for the next step. Fails if one has failed that is not optional.
-    async fn remaining(
-        &self,
-        proxies: Vec<(ClientProxy, Queue)>,
-        outcomes: Vec<Outcome>,
-    ) -> Result<Vec<(ClientProxy, Queue)>, String> {
-        let mut remaining = Vec::new();
-        for ((proxy, queue), outcome) in proxies.into_iter().zip(outcomes) {
-            match outcome {
-                Ok(is_needed) => remaining.extend(is_needed.then_some((proxy, queue))),
-                Err(why) => {
-                    let (refusal, action) = (format!("{proxy}: {why}"), "hold its clients".to_owned());
-                    self.context
-                        .event(&self.resource, Event::ProxyFailed { proxy: proxy.to_string(), action, why })
-                        .await;
-                    if !proxy.is_optional && !self.goes_ahead {
-                        return Err(refusal);
-                    }
+    /// Reports and events keep their order, because tasks begin in order, and the loop's queue is fair.
+    async fn perform(self: Rc<Self>, action: HoldAction) {
+        match action {
+            HoldAction::Run(record, work) => {
+                let outcome = self.tools.run(&record, work).await;
+                self.step(HoldInput::Worked(record.key(), outcome));
+            }
+            HoldAction::Share(node, notice) => {
+                let result = match self.peers_of(&notice.resource).iter().find(|peer| peer.name == node) {
+                    Some(peer) => self.notify(peer, &notice).await,
+                    None => Err(format!("{node} is not in the configuration")),
+                };
+                self.step(HoldInput::Shared { resource: notice.resource, id: notice.id, result });
+            }
+            HoldAction::Announce(notice) => {
+                for peer in self.peers_of(&notice.resource) {
+                    let (this, notice) = (Rc::clone(&self), notice.clone());
+                    spawn_local(async move {
+                        let _turn = this.announcements.acquire().await;
+                        this.notify(&peer, &notice).await
+                    });
                 }
             }
+            HoldAction::Reply(call, result) => {
+                if let Some(reply) = self.replies.borrow_mut().remove(&call) {
+                    let _ = reply.send(result.map_or_else(|why| failure(&why), |()| List::new()));
+                }
+            }
+            HoldAction::Report(resource, report) => {
+                let _ = self.to_loop.send(LoopEvent::Input(Input::Clients(resource, report))).await;
+            }
+            HoldAction::Event(resource, event) => {
+                let _ = self.to_loop.send(LoopEvent::Event(Some(resource), Box::new(event))).await;
+            }
         }
-        Ok(remaining)
+    }
+
+    fn peers_of(&self, resource: &str) -> Vec<Peer> {
+        self.peers.borrow().get(resource).cloned().unwrap_or_default()
+    }
+
+    async fn notify(&self, peer: &Peer, notice: &Notice) -> Result<(), String> {
+        let message = with_json(call::op(call::CLIENT_HOLD), notice);
+        let reply = Box::pin(peer.call(&self.tools.resolver, "hastmon", &message, NOTICE_TIMEOUT)).await;
+        reply.and_then(checked).map(drop).map_err(|error| error.to_string())
     }
 }

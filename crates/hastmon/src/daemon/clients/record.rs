@@ -1,68 +1,81 @@
 //! The files that make the next daemon release held clients. There is one for each proxy that may hold any.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use hastmon_core::config::ClientProxy;
+use hastmon_core::client_hold::Record;
 use hastmon_parts::files::{self, Replace, replace_file};
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::os::thread;
 use crate::store::note;
 
-const PREFIX: &str = "client-hold-";
-const SUFFIX: &str = ".json";
 /// A slow disk must not prevent the move away from it.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything needed to release a proxy, even if its line has left the configuration.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) node: String,
-    pub(super) resource: String,
-    pub(super) proxy: ClientProxy,
+pub(super) async fn save(statedir: &Path, record: &Record) -> io::Result<()> {
+    let (path, text) = (statedir.join(record.file_name()), serde_json::to_vec(record)?);
+    on_disk(move || replace_file(&path, text, Replace::DURABLE)).await
 }
 
-impl Record {
-    /// The names of the resource and the proxy.
-    pub(super) fn key(&self) -> (String, String) {
-        (self.resource.clone(), self.proxy.to_string())
-    }
-
-    fn path(&self, statedir: &Path) -> PathBuf {
-        let digest = Sha256::digest(format!("{}\n{}", self.resource, self.proxy));
-        statedir.join(format!("{PREFIX}{digest:.16x}{SUFFIX}"))
-    }
-
-    pub(super) async fn save(&self, statedir: &Path) -> io::Result<()> {
-        let (path, text) = (self.path(statedir), serde_json::to_vec(self)?);
-        on_disk(move || replace_file(&path, text, Replace::DURABLE)).await
-    }
-
-    /// A file that remains only causes another release.
-    pub(super) async fn remove(&self, statedir: &Path) {
-        let path = self.path(statedir);
-        let _ = on_disk(move || files::remove(&path)).await;
-    }
-
-    /// All records with their age. Blocks.
-    pub(super) fn load_all(statedir: &Path) -> Vec<(Self, Duration)> {
-        let is_record = |name: &str| name.starts_with(PREFIX) && name.ends_with(SUFFIX);
-        let load = |file: fs::DirEntry| {
-            let record =
-                note::read(&file.path()).and_then(|(text, age)| Some((serde_json::from_str(&text).ok()?, age)));
-            if record.is_none() {
-                log::error!("cannot read {}: check that no proxy holds clients, and remove it", file.path().display());
-            }
-            record
-        };
-        let files = fs::read_dir(statedir).into_iter().flatten().flatten();
-        files.filter(|file| file.file_name().to_str().is_some_and(is_record)).filter_map(load).collect()
-    }
+pub(super) async fn exists(statedir: &Path, record: &Record) -> io::Result<bool> {
+    let path = statedir.join(record.file_name());
+    on_disk(move || path.try_exists()).await
 }
 
-async fn on_disk(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+pub(super) async fn remove(statedir: &Path, record: &Record) -> io::Result<()> {
+    let path = statedir.join(record.file_name());
+    on_disk(move || files::remove(&path)).await
+}
+
+/// All records with their age. An unreadable one is replaced by the `configured` one with its file name. Blocks.
+pub(super) fn load_all(statedir: &Path, configured: &[Record]) -> io::Result<Vec<(Record, Duration)>> {
+    let load = |name: String| {
+        let path = statedir.join(&name);
+        let stored = note::read(&path).and_then(|(text, age)| Some((serde_json::from_str(&text).ok()?, age)));
+        if stored.is_some() {
+            return stored;
+        }
+        let record = configured.iter().find(|record| record.file_name() == name);
+        match record {
+            Some(record) => log::warn!("cannot read {}; releasing {} in any case", path.display(), record.proxy),
+            None => log::error!("cannot read {}: check that no proxy holds clients, and remove it", path.display()),
+        }
+        record.map(|record| (record.clone(), Duration::ZERO))
+    };
+    let files: Vec<_> = match fs::read_dir(statedir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        files => files?.collect::<io::Result<_>>()?,
+    };
+    let names = files.iter().filter_map(|file| file.file_name().into_string().ok());
+    Ok(names.filter(|name| Record::is_file_name(name)).filter_map(load).collect())
+}
+
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::time::timeout(DISK_TIMEOUT, thread::run("client hold", work)).await??
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::config::{ClientProxy, ProxyControl};
+
+    use super::*;
+
+    #[test]
+    fn unreadable_record_of_a_configured_proxy_is_recovered() {
+        let record = |path: &str| {
+            let (control, wait) = (ProxyControl::Script(path.into()), Duration::from_secs(1));
+            let proxy = ClientProxy { control, wait, limit: wait * 2, is_optional: false };
+            Record { node: "a".into(), resource: "db".into(), proxy }
+        };
+        let [torn, unconfigured, never_held] = ["/torn", "/unconfigured", "/never-held"].map(record);
+        let dir = tempfile::tempdir().unwrap();
+        note::write(&dir.path().join(torn.file_name()), "{\"node").unwrap();
+        note::write(&dir.path().join(unconfigured.file_name()), &serde_json::to_string(&unconfigured).unwrap())
+            .unwrap();
+        let mut found: Vec<_> =
+            load_all(dir.path(), &[torn.clone(), never_held]).unwrap().into_iter().map(|of| of.0).collect();
+        found.sort_by_key(Record::key);
+        assert_eq!(found, [torn, unconfigured]);
+    }
 }
