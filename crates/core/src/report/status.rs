@@ -334,6 +334,7 @@ fn collect_problems(
         let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
         problems.push(StatusProblem::new(true, text));
     }
+    problems.extend(supervisor.unreleased_proxies().map(|unreleased| StatusProblem::new(false, unreleased)));
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused.into_iter().chain(problems).chain(stopped).collect();
@@ -347,7 +348,6 @@ fn collect_problems(
     problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
-    supervisor.unreleased_proxies().for_each(|unreleased| add(false, unreleased));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         add(true, public!("this host is cut off: {why}"));
