@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Host, Pgbouncer};
 use hastmon_core::hooks::Exit;
-use hastmon_parts::pgbouncer::Console;
+use hastmon_parts::pgbouncer::{Console, Login};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
@@ -19,12 +19,16 @@ use crate::os::realtime::{self, Starter};
 use crate::os::thread;
 use crate::script::{locale, one_shot, why_not_started};
 
+/// Why a PgBouncer of several processes is not held.
+pub(crate) const SEVERAL_PROCESSES: &str = "several PgBouncer processes answer at this address, as with so_reuseport, \
+    and PAUSE would reach only one: add an address for each process to its listen_addr, and name those instead";
+
 /// Runs `work` in a new session of the admin console, which must end `within` the limit.
 pub(crate) async fn in_console<T: Send + 'static>(
     pooler: &Pgbouncer,
     resolver: &Resolver,
     within: Duration,
-    work: impl FnOnce(&mut Console, &str) -> io::Result<T> + Send + 'static,
+    work: impl FnOnce(&mut Console<'_>, &str) -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
     let Pgbouncer { address, database, user, password_file } = pooler.clone();
     let ips = match &address.host {
@@ -38,7 +42,10 @@ pub(crate) async fn in_console<T: Send + 'static>(
         realtime::leave();
         let addresses: Vec<_> = ips.iter().map(|ip| SocketAddr::new(*ip, address.port)).collect();
         let password = password_file.map(|path| secret_file::read_line(Path::new(&path))).transpose()?;
-        let console = Console::open(&addresses, &user, password.as_ref().map(|text| text.as_str()), within);
+        let console = Console::open(
+            &addresses,
+            Login { user: &user, password: password.as_ref().map(|text| text.as_str()), within },
+        );
         let mut console = console.map_err(|error| format!("cannot log in: {error}"))?;
         work(&mut console, &database).map_err(|error| error.to_string())
     };

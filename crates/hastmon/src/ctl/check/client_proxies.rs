@@ -8,7 +8,7 @@ use hastmon_core::types::Role;
 use tokio::task::LocalSet;
 
 use super::Findings;
-use crate::client_proxy::in_console;
+use crate::client_proxy::{SEVERAL_PROCESSES, in_console};
 use crate::config_file::secret_file;
 use crate::net::resolver::Resolver;
 use crate::script::file::why_it_cannot_start;
@@ -19,7 +19,7 @@ pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
     for proxy in resources.flat_map(|resource| &resource.proxies) {
         let outcome = match &proxy.control {
             ProxyControl::Script(path) => why_it_cannot_start(Path::new(path)).map_or(Ok(None), Err),
-            ProxyControl::Pgbouncer(pooler) => check_pooler(pooler, run),
+            ProxyControl::Pgbouncer(pooler) => check_pooler(pooler, proxy.is_optional, run),
         };
         match outcome {
             Ok(warning) => warning.iter().for_each(|warning| found.warning(format!("{proxy}: {warning}"))),
@@ -29,29 +29,30 @@ pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
 }
 
 /// Returns a warning, if there is one.
-fn check_pooler(pooler: &Pgbouncer, run: bool) -> Result<Option<&'static str>, String> {
+fn check_pooler(pooler: &Pgbouncer, is_optional: bool, run: bool) -> Result<Option<&'static str>, String> {
     pooler.password_file.as_ref().map(|path| secret_file::read_line(Path::new(path))).transpose()?;
     let is_local = match &pooler.address.host {
         Host::Ip(ip) => ip.is_loopback(),
         Host::Name(name) => name == "localhost",
     };
     let local = is_local.then_some("other nodes cannot release the clients at this address: name each host instead");
-    Ok(if run { log_in(pooler)?.or(local) } else { local })
+    Ok(if run { log_in(pooler, is_optional)?.or(local) } else { local })
 }
 
-fn log_in(pooler: &Pgbouncer) -> Result<Option<&'static str>, String> {
+fn log_in(pooler: &Pgbouncer, is_optional: bool) -> Result<Option<&'static str>, String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let resolver = Resolver::new();
     let facts = in_console(pooler, &resolver, CONSOLE_TIMEOUT, |console, database| {
-        Ok((console.setting("admin_users")?, console.setting("pool_mode")?, console.is_paused(database)?))
+        console.require_admin()?;
+        Ok((console.setting("pool_mode")?, console.is_paused(database)?, console.is_only_process()?))
     });
-    let (admins, mode, is_paused) = LocalSet::new().block_on(&runtime, facts)?;
-    if !admins.split(',').any(|admin| admin.trim() == pooler.user) {
-        return Err(format!("add {} to admin_users in pgbouncer.ini", pooler.user));
+    let (mode, is_paused, is_only_process) = LocalSet::new().block_on(&runtime, facts)?;
+    if !is_only_process {
+        return if is_optional { Ok(Some(SEVERAL_PROCESSES)) } else { Err(SEVERAL_PROCESSES.to_owned()) };
     }
     Ok(match is_paused {
-        None => Some("SHOW DATABASES does not list this database"),
+        None => Some("PgBouncer has no such database"),
         Some(true) => Some("the database is paused: RESUME in the admin console releases its clients"),
         Some(false) => {
             (mode == "session").then_some("pool_mode is session, and an open session prevents a client hold")

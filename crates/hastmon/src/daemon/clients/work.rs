@@ -11,7 +11,7 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::record;
-use crate::client_proxy::{in_console, run_script};
+use crate::client_proxy::{SEVERAL_PROCESSES, in_console, run_script};
 use crate::net::resolver::Resolver;
 use crate::os::clock;
 use crate::os::realtime::Starter;
@@ -45,12 +45,7 @@ impl Tools {
                 script(path, "reconnect", of.command_timeout()).await?;
             }
             (Work::Release { within }, ProxyControl::Script(path)) => script(path, "release", within).await?,
-            (Work::Inspect, ProxyControl::Pgbouncer(pooler)) => {
-                let is_paused = in_console(pooler, resolver, CONSOLE_TIMEOUT, |console, of| console.is_paused(of));
-                if is_paused.await? == Some(true) {
-                    return Ok(Outcome::IsPaused);
-                }
-            }
+            (Work::Inspect, ProxyControl::Pgbouncer(pooler)) => return self.inspect(pooler).await,
             (Work::Hold { until }, ProxyControl::Pgbouncer(pooler)) => {
                 let pause = in_console(pooler, resolver, CONSOLE_TIMEOUT, move |console, of| {
                     console.pause(of, time_left(wait, until).map_err(std::io::Error::other)?)
@@ -59,16 +54,30 @@ impl Tools {
             }
             (Work::Reconnect { is_held }, ProxyControl::Pgbouncer(pooler)) => self.reconnect(pooler, is_held).await?,
             (Work::Release { within }, ProxyControl::Pgbouncer(pooler)) => {
-                in_console(pooler, resolver, within, |console, of| console.resume(of)).await?;
+                in_console(pooler, resolver, within, |console, of| console.release(of)).await?;
             }
         }
         Ok(Outcome::Done)
     }
 
+    async fn inspect(&self, pooler: &Pgbouncer) -> Result<Outcome, String> {
+        let facts = in_console(pooler, &self.resolver, CONSOLE_TIMEOUT, |console, of| {
+            Ok((console.is_paused(of)?, console.is_only_process()?))
+        });
+        match facts.await? {
+            (_, false) => Err(SEVERAL_PROCESSES.to_owned()),
+            (None, true) => Err(format!("no such database: {}", pooler.database)),
+            (Some(true), true) => Ok(Outcome::IsPaused),
+            (Some(false), true) => Ok(Outcome::Done),
+        }
+    }
+
     async fn reconnect(&self, pooler: &Pgbouncer, is_held: bool) -> Result<(), String> {
         let delay = in_console(pooler, &self.resolver, CONSOLE_TIMEOUT, move |console, of| {
             console.reconnect(of)?;
-            let delay = console.shorten_retry()?;
+            // The setting could not be restored in one of several processes. A proxy that is held has only one.
+            let is_alone = is_held || !console.shares_port()? || console.is_only_process()?;
+            let delay = if is_alone { console.shorten_retry()? } else { None };
             // This saves the clients the time of another login. The release that follows reports any error.
             let _ = is_held.then(|| console.resume(of));
             Ok(delay)
