@@ -5,7 +5,7 @@
 //! - `client`: the server's protocol
 //! - `instance`: the running server, and the files through which hastmon's processes share it
 //! - `hooks`: promotes and demotes
-//! - `replica`: launches the server, follows the primary and reports
+//! - `replica`: observes the server, and takes the steps that `decide` chooses
 //! - `history`: finds out where the server's data comes from; `lineage` is the result
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
@@ -13,6 +13,7 @@
 
 mod audit;
 mod client;
+mod decide;
 mod history;
 mod hooks;
 mod instance;

@@ -197,6 +197,12 @@ impl Info {
         self.number("master_port") != 0
     }
 
+    /// The host and port of the server's primary.
+    pub(super) fn upstream(&self) -> Option<(&str, u16)> {
+        let port = self.text("master_port").parse().ok().filter(|port| *port != 0)?;
+        Some((self.text("master_host"), port))
+    }
+
     pub(super) fn is_copying(&self) -> bool {
         self.number("master_sync_in_progress") == 1
     }

@@ -15,13 +15,17 @@ use crate::program::now;
 /// The pause after a failed attempt. The server itself waits as long before it repeats a save.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The state of a save that hastmon has requested.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The state of the save of the server's present data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) enum Save {
+    /// No save has been requested.
+    #[default]
+    Due,
+    /// The requested save runs, or an earlier one that must end first.
     Running,
     Done,
-    /// The next attempt is due at this time.
-    Failed(Duration),
+    /// The save or the setting aside has failed, and is due again after a pause.
+    Failed,
     /// The server does not let hastmon use `BGSAVE`.
     Disabled,
 }
@@ -29,7 +33,8 @@ pub(super) enum Save {
 pub(super) struct Keeper {
     pub(super) storage: Storage,
     kept: KeptData,
-    save: Option<Save>,
+    save: Save,
+    retry_at: Duration,
     pub(super) is_set_aside: bool,
     may_have_unfinished: bool,
 }
@@ -37,56 +42,71 @@ pub(super) struct Keeper {
 impl Keeper {
     pub(super) fn new(storage: Storage) -> Self {
         let kept = KeptData::new(storage.kept_directory());
-        Self { storage, kept, save: None, is_set_aside: false, may_have_unfinished: true }
+        Self {
+            storage,
+            kept,
+            save: Save::Due,
+            retry_at: Duration::ZERO,
+            is_set_aside: false,
+            may_have_unfinished: true,
+        }
     }
 
     /// Call this whenever the data may have changed.
     pub(super) const fn forget_save(&mut self) {
-        (self.save, self.is_set_aside) = (None, false);
+        (self.save, self.is_set_aside) = (Save::Due, false);
     }
 
-    /// Begins a background save, or checks on it.
-    pub(super) fn save(&mut self, client: &mut Client, info: &Info) -> Result<Save, Error> {
-        self.save.take_if(|save| matches!(save, Save::Failed(until) if now() >= *until));
-        let save = match self.save {
-            None | Some(Save::Running) if info.is_saving() => return Ok(Save::Running),
-            None if info.is_as_loaded() && self.storage.owns_snapshot() => Save::Done,
-            None => match client.call(&["BGSAVE"]) {
-                Ok(_) => Save::Running,
-                Err(error) if error.is_disabled() => Save::Disabled,
-                Err(Error::Refused(_)) if client.info()?.is_saving() => return Ok(Save::Running),
-                Err(Error::Refused(_)) => Save::Failed(now() + RETRY_PAUSE),
-                Err(error) => return Err(error),
-            },
-            Some(Save::Running) if info.text("rdb_last_bgsave_status") == "ok" => Save::Done,
-            Some(Save::Running) => Save::Failed(now() + RETRY_PAUSE),
-            Some(save) => save,
-        };
-        Ok(*self.save.insert(save))
+    fn fail(&mut self) {
+        (self.save, self.retry_at) = (Save::Failed, now() + RETRY_PAUSE);
+    }
+
+    /// Finds out what has become of the save.
+    pub(super) fn check_save(&mut self, info: &Info) -> Save {
+        match self.save {
+            Save::Failed if now() >= self.retry_at => self.save = Save::Due,
+            Save::Running if info.is_saving() => {}
+            Save::Running if info.text("rdb_last_bgsave_status") == "ok" => self.save = Save::Done,
+            Save::Running => self.fail(),
+            _ => {}
+        }
+        match self.save {
+            Save::Due if info.is_saving() => Save::Running,
+            Save::Due if info.is_as_loaded() && self.storage.owns_snapshot() => Save::Done,
+            save => save,
+        }
+    }
+
+    pub(super) fn begin_save(&mut self, client: &mut Client) -> Result<(), Error> {
+        match client.call(&["BGSAVE"]) {
+            Ok(_) => self.save = Save::Running,
+            Err(error) if error.is_disabled() => self.save = Save::Disabled,
+            Err(Error::Refused(_)) if client.info()?.is_saving() => {}
+            Err(Error::Refused(_)) => self.fail(),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Whether the data can be set aside. A snapshot is smaller than the memory that it is made from.
     pub(super) fn has_room(&mut self, info: &Info) -> bool {
         let kept = &mut self.kept;
         match self.save {
-            Some(Save::Failed(until)) if now() < until => false,
-            Some(Save::Running | Save::Done | Save::Disabled) => true,
-            _ => self.storage.act(move || Ok(kept.has_room(info.number("used_memory")))) == Ok(true),
+            Save::Failed => false,
+            Save::Running | Save::Done | Save::Disabled => true,
+            Save::Due => self.storage.act(move || Ok(kept.has_room(info.number("used_memory")))) == Ok(true),
         }
     }
 
-    /// Works towards a kept snapshot of the data, and returns whether there is one. After a failure there is no room.
-    pub(super) fn set_aside(&mut self, ground: Ground, client: &mut Client, info: &Info) -> Result<bool, String> {
-        let save = self.save(client, info)?;
-        if !self.is_set_aside && matches!(save, Save::Done | Save::Disabled) {
-            self.keep_files(ground, info).inspect_err(|_| self.save = Some(Save::Failed(now() + RETRY_PAUSE)))?;
-        }
-        Ok(self.is_set_aside)
+    /// Sets the data aside. After a failure there is no room.
+    pub(super) fn set_aside(&mut self, ground: Ground, info: &Info) -> Result<(), String> {
+        self.keep_files(ground, info).inspect_err(|_| self.fail())
     }
 
     /// Keeps the files as they are. Hard links suffice, because the server replaces its files by renaming.
     pub(super) fn keep_files(&mut self, ground: Ground, info: &Info) -> Result<(), String> {
-        let (storage, kept, is_saved) = (&self.storage, &mut self.kept, self.save == Some(Save::Done));
+        let is_saved = self.check_save(info) == Save::Done;
+        let (storage, kept) = (&self.storage, &mut self.kept);
         let worth = if ground.is_lossless() { Worth::Redundant } else { Worth::MaybeUnique };
         let what = if is_saved { format!("replaced data, {} keys", info.keys()) } else { "replaced data files".into() };
         self.may_have_unfinished = true;

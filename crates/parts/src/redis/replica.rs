@@ -1,19 +1,14 @@
 //! Keeps the server running as a replica of the present primary, and reports its state.
 
-mod ending;
-mod follow;
-
 use std::process::Child;
 use std::time::Duration;
 
-use hastmon_replica::{
-    Approval, CopyState, DiskFault, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Replica, Report,
-};
-use rustix::process::Pid;
+use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Ground, Origin, Replica, Report};
+use rustix::process::{Pid, Signal};
 
-use self::follow::host_index;
 use super::audit;
 use super::client::{Client, Error, Info};
+use super::decide::{Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered};
 use super::history::{Duty, History};
 use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
 use super::keep::Keeper;
@@ -50,11 +45,9 @@ pub struct RedisReplica {
     was_alone: bool,
     /// Whether the server writes an append-only file, once that is known.
     has_log: Option<bool>,
-    /// The act that this step has begun.
-    approved: Option<Approval>,
     was_refused: bool,
-    /// Whether the server has failed to connect to one of the primary's addresses.
-    is_retrying: bool,
+    /// How often in a row an address of the primary has been given up.
+    retries: u32,
     /// When the server was last asked to exit.
     terminated: Option<Duration>,
     /// Why the last launch failed.
@@ -87,8 +80,7 @@ impl Replica for RedisReplica {
             let (line, setup) = (self.instance.line.clone(), self.setup.clone());
             move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher))
         });
-        let approved = self.approved.take().filter(|approval| approval.ground != Ground::Empty);
-        Report { kept, approved: approved.map(|approval| (approval.act, approval.ground)), ..report }
+        Report { kept, ..report }
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {
@@ -125,9 +117,8 @@ impl RedisReplica {
             was_alone: last.state == CopyState::Writable && !has_spare,
             last,
             has_log: None,
-            approved: None,
             was_refused: false,
-            is_retrying: false,
+            retries: 0,
             observation: Observation::default(),
             terminated: None,
             launch_error: None,
@@ -144,7 +135,7 @@ impl RedisReplica {
     }
 
     fn share_observation(&mut self, goal: &Goal) {
-        let (before, has_spare) = (&self.observation, self.has_spare(goal));
+        let (before, has_spare) = (&self.observation, has_spare(goal, self.was_alone, &self.evidence));
         if now() >= before.at + UPKEEP_INTERVAL
             || (before.report.state, before.has_spare) != (self.last.state, has_spare)
         {
@@ -154,14 +145,46 @@ impl RedisReplica {
         }
     }
 
-    fn refuse(&self, state: CopyState, what: &str, refusal: Refusal) -> Report {
-        let detail = format!("{what}; {}", refusal.explain(&self.setup.resource, &self.setup.node));
-        Report { refused: Some(refusal), ..self.last_with(state, detail) }
+    fn decide(&self, goal: &Goal, server: Server<'_>) -> Decision {
+        let facts = Facts {
+            resource: &self.setup.resource,
+            node: &self.setup.node,
+            server,
+            last: &self.last,
+            was_alone: self.was_alone,
+            was_refused: self.was_refused,
+            terminated_for: self.terminated.map(|at| now() - at),
+            launch_error: self.launch_error.as_deref(),
+        };
+        decide(goal, &facts, &self.evidence)
     }
 
-    /// Whether an operator wants this very copy replaced.
-    fn is_ordered(&self, goal: &Goal) -> bool {
-        matches!(goal, Goal::Follow { rebuild: Rebuild::Replace(copy), .. } if Some(*copy) == self.last.copy)
+    fn step_suspended(&mut self, goal: &Goal) -> Result<Report, String> {
+        let _lock = self.instance.lock()?;
+        if !self.instance.has(SUSPENDED) {
+            return Ok(self.last.clone());
+        }
+        // Somebody may have sent SIGCONT.
+        self.instance.server.suspend();
+        (self.client, self.answered_at) = (None, now());
+        let Decision { step, report } = self.decide(goal, Server::Suspended);
+        step.iter().for_each(|step| self.signal(step));
+        Ok(report)
+    }
+
+    fn step_silent(&mut self, goal: &Goal, error: &Error, main: Pid) -> Result<Report, String> {
+        let silence = Silence {
+            error: &error.to_string(),
+            process: main.as_raw_pid(),
+            is_unreachable: matches!(error, Error::Io(_)),
+            is_locked_out: error.is_locked_out(),
+            is_promoted: self.instance.has(PROMOTED),
+            is_own_child: self.child.is_some(),
+            lasted: now() - self.answered_at,
+        };
+        let Decision { step, report } = self.decide(goal, Server::Silent(silence));
+        step.iter().for_each(|step| self.signal(step));
+        Ok(report)
     }
 
     fn step_down(&mut self, goal: &Goal, keeper: Option<&mut Keeper>) -> Result<Report, String> {
@@ -203,7 +226,7 @@ impl RedisReplica {
         let was_demoted = self.instance.has(BY_HAND) && !self.instance.has(PROMOTED);
         let (mut client, info) = match self.query() {
             Ok(answer) => answer,
-            Err(error) => return self.unanswered(goal, &error, main),
+            Err(error) => return self.step_silent(goal, &error, main),
         };
         self.answered_at = now();
         self.terminated.take_if(|_| *goal != Goal::Stop);
@@ -268,7 +291,7 @@ impl RedisReplica {
         let (state, duty) = match goal {
             Goal::Lead { epoch, .. } if info.is_writable() => (CopyState::Writable, Duty::Primary(*epoch)),
             _ if info.is_writable() => (CopyState::Writable, other),
-            Goal::Follow { primary, .. } if info.is_receiving() && host_index(info, primary).is_some() => {
+            Goal::Follow { primary, .. } if info.is_receiving() && host_index(info.upstream(), primary).is_some() => {
                 (CopyState::Streaming, Duty::Replica(primary.generation, &self.evidence.primary.branches))
             }
             Goal::Observe if info.is_receiving() => (CopyState::Streaming, other),
@@ -308,27 +331,72 @@ impl RedisReplica {
         }
     }
 
+    /// Decides on a server that has answered, and takes the step.
     fn act(&mut self, goal: &Goal, keeper: &mut Keeper, client: &mut Client, info: &Info) -> Result<Report, String> {
-        match goal {
-            Goal::Lead { wait_for: Some(_), .. } if info.is_writable() && self.instance.has(BLOCKED) => {
+        let is_streaming = self.last.state == CopyState::Streaming;
+        if is_streaming {
+            self.retries = 0;
+        }
+        if is_streaming || info.is_copying() {
+            self.linked_at = now();
+        }
+        // Finding the room reads the disk.
+        let may_need_room = matches!(goal, Goal::Follow { .. }) && (!is_streaming || is_ordered(goal, &self.last));
+        let answer = Answer {
+            is_writable: info.is_writable(),
+            is_blocked: self.instance.has(BLOCKED),
+            is_loading: info.is_loading(),
+            upstream: info.upstream(),
+            is_linked: info.is_linked(),
+            copied: info.is_copying().then(|| info.number("master_sync_read_bytes")),
+            has_backlog: info.has_backlog(),
+            keys: info.keys(),
+            unlinked_for: now() - self.linked_at,
+            retries: self.retries,
+            save: keeper.check_save(info),
+            saves_at_exit: keeper.storage.saves_at_exit,
+            is_set_aside: keeper.is_set_aside,
+            has_room: may_need_room && keeper.has_room(info),
+        };
+        let Decision { step, report } = self.decide(goal, Server::Answering(answer));
+        match step {
+            None => {}
+            Some(Step::Unblock) => {
                 client.resume_writes()?;
                 client.set_ping_period("1")?;
                 self.instance.remove(BLOCKED);
             }
-            _ if info.is_writable() => {}
-            Goal::Stop => return self.stop(keeper, client, info),
-            _ if info.is_loading() => {}
-            // A link that is up stays, because a primary that is stopping may still send its last writes.
-            Goal::Standby if !info.is_linked() => _ = self.detach(client, info)?,
-            Goal::Follow { primary, .. } => return self.follow((goal, primary), keeper, client, info),
-            _ => {}
+            Some(Step::Detach) => self.unless_promoted(|| client.detach())?,
+            Some(Step::Save) => keeper.begin_save(client)?,
+            Some(Step::SetAside(ground)) => keeper.set_aside(ground, info)?,
+            Some(Step::Attach { host, port, is_retry, .. }) => {
+                (self.linked_at, self.retries) = (now(), if is_retry { self.retries.saturating_add(1) } else { 0 });
+                self.unless_promoted(|| client.call(&["REPLICAOF", &host, &port.to_string()]).map(drop))?;
+            }
+            Some(Step::Discard(approval)) => self.discard(approval, keeper, info)?,
+            Some(step) => self.signal(&step),
         }
-        Ok(self.last.clone())
+        Ok(report)
     }
 
-    /// Keeps the server's data from changing. Returns whether it may have changed since `info`.
-    fn detach(&self, client: &mut Client, info: &Info) -> Result<bool, String> {
-        if info.is_attached() { self.unless_promoted(|| client.detach()).map(|()| true) } else { Ok(false) }
+    /// Takes a step that ends the server.
+    fn signal(&mut self, step: &Step) {
+        match *step {
+            Step::Terminate(approval) => {
+                self.terminated = Some(now());
+                self.instance.end(Signal::TERM, approval);
+            }
+            Step::Kill(approval) => self.instance.end(Signal::KILL, approval),
+            _ => {}
+        }
+    }
+
+    fn discard(&self, approval: Approval, keeper: &mut Keeper, info: &Info) -> Result<(), String> {
+        if !approval.keeps && approval.ground != Ground::Empty {
+            // The memory could not be saved. The older files can stay until their space is needed.
+            let _ = keeper.keep_files(approval.ground, info);
+        }
+        self.unless_promoted(|| self.instance.server.kill(TIMEOUT).and_then(|()| keeper.storage.remove_all(approval)))
     }
 
     fn unless_promoted<E: Into<String>>(&self, change: impl FnOnce() -> Result<(), E>) -> Result<(), String> {

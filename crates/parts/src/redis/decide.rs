@@ -1,0 +1,353 @@
+//! Decides the next step of a Redis copy, and what to report about it. Does no I/O.
+//!
+//! The data is in the server's memory, and a server that is attached to a primary may replace it at any moment. Attaching
+//! a server and ending one therefore need the gate's approval.
+
+use std::time::Duration;
+
+use hastmon_replica::{
+    Act, Approval, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Relation, Report, Upstream, authorize,
+};
+
+use super::instance::HUNG_AFTER;
+use super::keep::Save;
+
+/// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
+const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);
+/// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.
+const TERMINATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// All that is known about the copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts<'a> {
+    pub(super) resource: &'a str,
+    pub(super) node: &'a str,
+    pub(super) server: Server<'a>,
+    /// The state of the server that is running now, as of its last answer.
+    pub(super) last: &'a Report,
+    /// Whether the server was a primary without a streaming replica then.
+    pub(super) was_alone: bool,
+    /// Whether the gate refused the previous step.
+    pub(super) was_refused: bool,
+    /// The time since the server was last asked to exit.
+    pub(super) terminated_for: Option<Duration>,
+    /// Why the last launch failed.
+    pub(super) launch_error: Option<&'a str>,
+}
+
+/// The server's process.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Server<'a> {
+    Suspended,
+    Silent(Silence<'a>),
+    Answering(Answer<'a>),
+}
+
+/// A server that runs, but has not answered this step's query.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Silence<'a> {
+    pub(super) error: &'a str,
+    pub(super) process: i32,
+    /// The connection has failed or timed out. Otherwise the server has replied with an error.
+    pub(super) is_unreachable: bool,
+    /// The server works, but does not let hastmon in.
+    pub(super) is_locked_out: bool,
+    pub(super) is_promoted: bool,
+    /// This helper has launched the server.
+    pub(super) is_own_child: bool,
+    /// The time since the last answer, or since the launch.
+    pub(super) lasted: Duration,
+}
+
+/// A server that has answered this step's query.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Answer<'a> {
+    pub(super) is_writable: bool,
+    /// The server still delays writes after its promotion.
+    pub(super) is_blocked: bool,
+    pub(super) is_loading: bool,
+    /// The host and port of the server's primary.
+    pub(super) upstream: Option<(&'a str, u16)>,
+    pub(super) is_linked: bool,
+    /// The bytes received so far, during a full synchronization.
+    pub(super) copied: Option<u64>,
+    pub(super) has_backlog: bool,
+    pub(super) keys: u64,
+    /// The time since the link to the primary last worked, or was given a new address.
+    pub(super) unlinked_for: Duration,
+    /// How often in a row an address of the primary has been given up.
+    pub(super) retries: u32,
+    pub(super) save: Save,
+    pub(super) saves_at_exit: bool,
+    /// The present data has been set aside.
+    pub(super) is_set_aside: bool,
+    pub(super) has_room: bool,
+}
+
+/// An action on the copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Ends the delay of writes that follows a promotion.
+    Unblock,
+    /// Takes the primary's address from the server, so that its data no longer changes.
+    Detach,
+    /// Begins a background save.
+    Save,
+    /// Keeps the saved snapshot, or the files on disk if the server cannot be asked to save.
+    SetAside(Ground),
+    /// Gives the server an address of the primary. `is_retry` says that it had one of them before.
+    Attach {
+        approval: Approval,
+        host: String,
+        port: u16,
+        is_retry: bool,
+    },
+    /// Kills the server and removes its files. The next server is empty, so it copies everything.
+    Discard(Approval),
+    /// Asks the server to exit. It saves first if it is configured to.
+    Terminate(Approval),
+    Kill(Approval),
+}
+
+/// The report is valid once the step has succeeded.
+#[derive(Clone, Debug)]
+pub(super) struct Decision {
+    pub(super) step: Option<Step>,
+    pub(super) report: Report,
+}
+
+impl Decision {
+    fn taking(self, step: Option<Step>) -> Self {
+        Self { step, ..self }
+    }
+
+    /// Takes a step that the daemon logs, unless it affects no data.
+    fn announcing(mut self, approval: Approval, step: Step) -> Self {
+        self.report.approved = (approval.ground != Ground::Empty).then_some((approval.act, approval.ground));
+        self.taking(Some(step))
+    }
+}
+
+impl Facts<'_> {
+    fn unchanged(&self) -> Decision {
+        Decision { step: None, report: self.last.clone() }
+    }
+
+    fn report(&self, state: CopyState, detail: impl Into<String>) -> Decision {
+        Decision { step: None, report: Report { state, detail: Some(detail.into()), ..self.last.clone() } }
+    }
+
+    fn refuse(&self, state: CopyState, what: &str, refusal: Refusal) -> Decision {
+        let mut decision = self.report(state, format!("{what}; {}", refusal.explain(self.resource, self.node)));
+        decision.report.refused = Some(refusal);
+        decision
+    }
+}
+
+pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Decision {
+    let answer = match &facts.server {
+        Server::Suspended => return decide_while_suspended(goal, facts, evidence),
+        Server::Silent(silence) => return decide_while_silent(goal, facts, silence, evidence),
+        Server::Answering(answer) => answer,
+    };
+    match goal {
+        Goal::Lead { wait_for: Some(_), .. } if answer.is_writable && answer.is_blocked => {
+            facts.unchanged().taking(Some(Step::Unblock))
+        }
+        _ if answer.is_writable => facts.unchanged(),
+        Goal::Stop => stop(facts, answer, evidence),
+        _ if answer.is_loading => facts.unchanged(),
+        // A link that is up stays, because a primary that is stopping may still send its last writes.
+        Goal::Standby if !answer.is_linked => facts.unchanged().taking(detach(answer)),
+        Goal::Follow { primary, .. } => follow((goal, primary), facts, answer, evidence),
+        _ => facts.unchanged(),
+    }
+}
+
+/// Whether an operator wants the copy in this report replaced.
+pub(super) fn is_ordered(goal: &Goal, report: &Report) -> bool {
+    matches!(goal, Goal::Follow { rebuild: Rebuild::Replace(copy), .. } if Some(*copy) == report.copy)
+}
+
+/// Whether another copy has the data. A replica stays in the set without a link, until it lacks `max_lag`.
+pub(super) fn has_spare(goal: &Goal, was_alone: bool, evidence: &Evidence) -> bool {
+    let has_other_primary = matches!(goal, Goal::Follow { .. } | Goal::Stop);
+    evidence.has_spare && (has_other_primary || !was_alone)
+}
+
+/// Which of the primary's addresses the server uses, if any.
+pub(super) fn host_index(upstream: Option<(&str, u16)>, primary: &Upstream) -> Option<usize> {
+    let (host, _) = upstream.filter(|(_, port)| primary.port == Some(*port))?;
+    primary.hosts.iter().position(|known| known == host)
+}
+
+fn detach(answer: &Answer<'_>) -> Option<Step> {
+    answer.upstream.map(|_| Step::Detach)
+}
+
+fn follow(
+    (goal, primary): (&Goal, &Upstream),
+    facts: &Facts<'_>,
+    answer: &Answer<'_>,
+    evidence: &Evidence,
+) -> Decision {
+    let act = if is_ordered(goal, facts.last) { Act::Clone } else { Act::Follow };
+    if act == Act::Follow && facts.last.state == CopyState::Streaming {
+        return facts.unchanged();
+    }
+    let index = host_index(answer.upstream, primary);
+    let approval = match authorize(act, &judge((goal, primary), facts, answer, evidence), evidence) {
+        Ok(approval) => approval,
+        Err(refusal) => {
+            let state = if refusal.needs_operator() { CopyState::Failed } else { CopyState::Diverged };
+            return facts
+                .refuse(state, &format!("the server has {} keys", answer.keys), refusal)
+                .taking(detach(answer));
+        }
+    };
+    // A server that was replicating a moment ago usually continues where it was, and a failover must not wait for a
+    // save. Its data is redundant, and is set aside only when a full synchronization becomes likely.
+    let may_continue =
+        act == Act::Follow && approval.ground == Ground::Redundant && (answer.has_backlog || index.is_some());
+    let is_copy_likely = answer.copied.is_some() || (answer.retries > 0 && !answer.is_linked);
+    if approval.keeps && !answer.is_set_aside {
+        let step = match answer.save {
+            Save::Due => Some(Step::Save),
+            Save::Done | Save::Disabled => Some(Step::SetAside(approval.ground)),
+            Save::Running | Save::Failed => None,
+        };
+        if !may_continue {
+            return facts.report(facts.last.state, "setting the old data aside").taking(detach(answer).or(step));
+        }
+        if is_copy_likely && step.is_some() {
+            return connecting(primary, facts, answer).taking(step);
+        }
+    }
+    if act == Act::Clone {
+        return discard(facts, approval);
+    }
+    let decision = connecting(primary, facts, answer);
+    if index.is_some() && (answer.copied.is_some() || answer.unlinked_for < NEXT_HOST_AFTER) {
+        return decision;
+    }
+    let host = index.and_then(|index| primary.hosts.get(index + 1)).or(primary.hosts.first());
+    let Some((host, port)) = host.cloned().zip(primary.port) else {
+        return facts.report(facts.last.state, format!("the address of {} is unknown", primary.member.node));
+    };
+    let step = Step::Attach { approval, host, port, is_retry: index.is_some() };
+    if may_continue || index.is_some() { decision.taking(Some(step)) } else { decision.announcing(approval, step) }
+}
+
+/// The facts on which the gate decides whether the primary's data may replace the server's.
+fn judge(
+    (goal, primary): (&Goal, &Upstream),
+    facts: &Facts<'_>,
+    answer: &Answer<'_>,
+    evidence: &Evidence,
+) -> hastmon_replica::Facts {
+    let (ancestry, position) = (&facts.last.ancestry, facts.last.position.unwrap_or_default());
+    let is_in_generation = host_index(answer.upstream, primary).is_some() && primary.generation == position.generation;
+    let relation = match ancestry.compare(position.offset, &evidence.primary, u64::MAX) {
+        // A primary of an earlier release sends no ancestry. Only that primary has written in its generation.
+        Relation::Unknown if is_in_generation && ancestry.origin == Origin::Cluster => Relation::Behind,
+        relation => relation,
+    };
+    hastmon_replica::Facts {
+        is_empty: ancestry.branches.is_empty() || answer.keys == 0,
+        relation,
+        origin: ancestry.origin,
+        position: facts.last.position,
+        has_left_set: !matches!(goal, Goal::Follow { rebuild: Rebuild::Forbidden, .. }),
+        has_room: answer.has_room,
+        is_ordered: is_ordered(goal, facts.last),
+    }
+}
+
+fn connecting(primary: &Upstream, facts: &Facts<'_>, answer: &Answer<'_>) -> Decision {
+    let node = &primary.member.node;
+    let detail = match answer.copied {
+        Some(bytes) => format!("copying all data from {node}: {} MB", bytes >> 20),
+        None => format!("connecting to {node}; if this lasts, see the server's log"),
+    };
+    facts.report(facts.last.state, detail)
+}
+
+fn discard(facts: &Facts<'_>, approval: Approval) -> Decision {
+    facts.report(CopyState::Preparing, "starting the server without data").announcing(approval, Step::Discard(approval))
+}
+
+fn may_end(goal: &Goal, facts: &Facts<'_>, is_saved: bool, evidence: &Evidence) -> Result<Approval, Refusal> {
+    let (origin, is_ordered) = (facts.last.ancestry.origin, is_ordered(goal, facts.last));
+    let judged = hastmon_replica::Facts { is_empty: is_saved, origin, is_ordered, ..Default::default() };
+    let has_spare = has_spare(goal, facts.was_alone, evidence);
+    authorize(Act::EndServer, &judged, &Evidence { has_spare, ..evidence.clone() })
+}
+
+fn kill(facts: &Facts<'_>, approval: Approval, state: CopyState, why: &str) -> Decision {
+    facts.report(state, format!("{why}, and is killed")).announcing(approval, Step::Kill(approval))
+}
+
+fn terminate(facts: &Facts<'_>, approval: Approval, evidence: &Evidence) -> Decision {
+    if evidence.confirmed == Some(Act::EndServer) {
+        return kill(facts, approval, CopyState::Preparing, "the server has not saved");
+    }
+    let decision = facts.report(CopyState::Preparing, "waiting for the server to save and exit");
+    if facts.terminated_for.is_some_and(|time| time < TERMINATE_AGAIN_AFTER) {
+        return decision;
+    }
+    decision.announcing(approval, Step::Terminate(approval))
+}
+
+/// Stops a read-only server. Unless a primary has its data, it saves first, even without persistence.
+fn stop(facts: &Facts<'_>, answer: &Answer<'_>, evidence: &Evidence) -> Decision {
+    let is_on_disk = answer.save == Save::Done || (answer.save == Save::Disabled && answer.saves_at_exit);
+    let is_saved = answer.keys == 0 || answer.is_loading || (is_on_disk && answer.upstream.is_none());
+    let refusal = match may_end(&Goal::Stop, facts, is_saved, evidence) {
+        Ok(approval) => return terminate(facts, approval, evidence),
+        Err(refusal) => refusal,
+    };
+    let step = detach(answer).or((answer.save == Save::Due).then_some(Step::Save));
+    if (step.is_some() || answer.save == Save::Running) && !facts.was_refused {
+        return facts.report(CopyState::Preparing, "saving the data before the server stops").taking(step);
+    }
+    facts.refuse(facts.last.state, "saving has failed (see the server's log)", refusal).taking(step)
+}
+
+/// A suspended server still has its data, and `start` resumes it. It is killed only once another node has taken over.
+fn decide_while_suspended(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Decision {
+    let what = "the server did not become read-only in time and was suspended";
+    let state = if facts.last.position.is_some() { CopyState::Standby } else { CopyState::Failed };
+    let is_wanted = state == CopyState::Standby && !matches!(goal, Goal::Follow { .. } | Goal::Stop);
+    if is_wanted || *goal == Goal::Observe {
+        return facts.report(state, format!("{what}; it continues if this node becomes primary again"));
+    }
+    match may_end(goal, facts, false, evidence) {
+        Ok(approval) => kill(facts, approval, CopyState::Preparing, what),
+        Err(refusal) => facts.refuse(state, what, refusal),
+    }
+}
+
+/// A slow command cannot be told from a hang. A primary is given up only if a replica can take its place.
+fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, evidence: &Evidence) -> Decision {
+    let Silence { error, process, is_promoted, .. } = *silence;
+    let what = format!("{error} (process {process})");
+    let is_hung = silence.lasted >= HUNG_AFTER && !silence.is_locked_out;
+    let is_primary = is_promoted && facts.last.copy.is_some();
+    let state = if is_primary { facts.last.state } else { CopyState::Preparing };
+    let is_stop = *goal == Goal::Stop && !is_promoted;
+    let is_due = is_hung && is_promoted && matches!(goal, Goal::Lead { .. });
+    // A server that has not answered since its launch has taken no writes.
+    let is_new = silence.is_own_child && facts.last.copy.is_none();
+    let may_fail = !is_promoted || (!is_primary && has_spare(goal, facts.was_alone, evidence));
+    match may_end(goal, facts, is_stop && (is_new || facts.terminated_for.is_some()), evidence) {
+        Ok(approval) if is_stop => terminate(facts, approval, evidence),
+        Ok(approval) if is_due => kill(facts, approval, CopyState::Failed, &what),
+        Err(refusal) if is_due || (is_stop && is_hung) => facts.refuse(state, &what, refusal),
+        _ if is_hung && may_fail => facts.report(CopyState::Failed, what),
+        _ => match facts.launch_error {
+            Some(why) => facts.report(CopyState::Failed, why),
+            None if silence.is_unreachable && !is_promoted => facts.report(state, "waiting for the server"),
+            None => facts.report(state, error),
+        },
+    }
+}
