@@ -183,3 +183,24 @@ fn writes_without_hastmon_do_not_belong_to_the_cluster() {
         assert_eq!(node.see(3, offset, &promoted(2, 500, PRIMARY), Duty::PromotedByHand).ancestry().origin, origin);
     }
 }
+
+/// An unreadable file counts as missing, so a renamed field would silently turn the data into outside data.
+#[test]
+fn files_of_03cf0667_keep_their_meaning() {
+    const LINEAGE: &str = r#"{"branches":[{"generation":3,"begin":100,"id":2}],"offset":500,"origin":"Cluster"}"#;
+    let record = format!(
+        r#"{{"run_id":5,"replication_id":2,"losses":1,"lineage":{LINEAGE},"keys":9,"uncounted":4,
+        "is_anonymous":true,"was_attached":true,"has_exited":true}}"#
+    );
+    let mark = format!(r#"{{"files":{{"content":1077,"series":1,"bytes":1000,"modified":10}},"lineage":{LINEAGE}}}"#);
+    let node = Node::new();
+    fs::write(node.0.path().join("redis-lineage"), &record).unwrap();
+    fs::write(node.0.path().join("redis-files"), &mark).unwrap();
+    let history = History::open(node.0.path());
+    assert_eq!((history.lineage().position(), history.lineage().origin), (at(3, 500), Origin::Cluster));
+    for (old, new) in [(record, serde_json::json!(history.record)), (mark, serde_json::json!(history.mark))] {
+        for (key, value) in serde_json::from_str::<serde_json::Map<_, _>>(&old).unwrap() {
+            assert_eq!(new[&key], value, "{key}");
+        }
+    }
+}
