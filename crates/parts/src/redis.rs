@@ -9,6 +9,7 @@
 //! - `history`: finds out where the server's data comes from; `lineage` is the result
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
+//! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
 //! - `audit`: whether the server is ready for the primary's clients
 
 mod audit;
@@ -19,6 +20,10 @@ mod hooks;
 mod instance;
 mod keep;
 mod lineage;
+mod logs;
+#[cfg(test)]
+mod model_tests;
+mod repair;
 mod replica;
 mod settings;
 mod snapshot;

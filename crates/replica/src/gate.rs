@@ -31,6 +31,8 @@ pub enum Act {
     DropUnreplicated,
     /// Writing the store's metadata to a block device, which also allows it to be overwritten later.
     Initialize,
+    /// Giving up data that the server cannot load, while no primary runs.
+    DropDamaged,
 }
 
 /// An operator's order for a block device that holds no copy yet.
@@ -54,6 +56,7 @@ impl fmt::Display for Act {
             Self::EndServer => "ending the server on this node",
             Self::DropUnreplicated => "emptying the data that is not replicated",
             Self::Initialize => "initializing the device on this node",
+            Self::DropDamaged => "giving up the data that the server cannot load",
         })
     }
 }
@@ -205,6 +208,9 @@ impl Refusal {
             Self::OnlyCopy(Act::EndServer) => {
                 format!("the server is left running, because it has unsaved data that no other node has. {confirm}")
             }
+            Self::OnlyCopy(Act::DropDamaged) => {
+                format!("the damaged files may have data that no other node has. {confirm}")
+            }
             Self::OnlyCopy(_) => format!("data that is not replicated would be emptied. {confirm}"),
         }
     }
@@ -224,6 +230,8 @@ pub fn authorize(act: Act, facts: &Facts, evidence: &Evidence) -> Result<Approva
             Ground::Redundant
         }
         Act::EndServer | Act::DropUnreplicated => return Err(Refusal::OnlyCopy(act)),
+        Act::DropDamaged if evidence.confirmed == Some(act) => Ground::Ordered,
+        Act::DropDamaged => return Err(Refusal::OnlyCopy(act)),
         Act::Initialize => match evidence.initialization {
             Some(Initialization::Source) => Ground::Ordered,
             Some(_) if facts.is_empty => Ground::Ordered,
@@ -287,9 +295,16 @@ mod tests {
 
     #[test]
     fn unknown_facts_refuse_every_act() {
-        for act in
-            [Act::Rewind, Act::Clone, Act::Follow, Act::TrimLog, Act::EndServer, Act::DropUnreplicated, Act::Initialize]
-        {
+        for act in [
+            Act::Rewind,
+            Act::Clone,
+            Act::Follow,
+            Act::TrimLog,
+            Act::EndServer,
+            Act::DropUnreplicated,
+            Act::Initialize,
+            Act::DropDamaged,
+        ] {
             assert!(decide(act, Facts { has_left_set: true, has_room: true, ..Facts::default() }).is_err(), "{act:?}");
         }
         assert!(authorize(Act::Rewind, &former_primary(6), &Evidence::default()).is_err());

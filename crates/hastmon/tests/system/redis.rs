@@ -462,3 +462,105 @@ fn server_that_cannot_save_gives_way_or_is_reported_and_stops_once_it_can() {
     fs::remove_dir(file(replica, "dump.rdb")).unwrap();
     wait_for("the server has exited", || !process::alive(pid));
 }
+
+/// Changes the append-only file whose name has this ending, and returns its new content.
+fn damage(cluster: &Replicated, node: &str, ending: &str, change: fn(&mut Vec<u8>)) -> Vec<u8> {
+    let files = fs::read_dir(cluster.lab.node_dir(node).join("data/appendonlydir")).unwrap();
+    let path = files.map(|file| file.unwrap().path()).find(|path| path.to_str().unwrap().ends_with(ending)).unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    change(&mut bytes);
+    fs::write(path, &bytes).unwrap();
+    bytes
+}
+
+fn has_kept_file(cluster: &Replicated, node: &str, content: &[u8]) -> bool {
+    let entries = fs::read_dir(cluster.lab.node_dir(node).join("data/dump.rdb.kept")).unwrap();
+    let mut files = entries.flat_map(|entry| fs::read_dir(entry.unwrap().path().join("data")).unwrap());
+    files.any(|file| fs::read(file.unwrap().path()).unwrap() == content)
+}
+
+/// Waits until both nodes have the same keys in their append-only files, and then cuts their power.
+fn write_and_lose_power(cluster: &Replicated) -> &str {
+    let primary = cluster.wait_in_sync();
+    let is_rewriting =
+        |node| ["in_progress", "scheduled"].map(|how| info(cluster, node, &format!("aof_rewrite_{how}")));
+    wait_for("the replica has its files", || is_rewriting(cluster.other(primary)) == [0, 0]);
+    wait_for("the replica has the keys", || {
+        call(cluster, primary, "SET x 1\r\nSET y 1\r\nSET z 1\r\nWAIT 1 1000").contains(":1")
+    });
+    assert!(call(cluster, cluster.other(primary), "EXISTS x y z").contains(":3"));
+    [cluster.other(primary), primary].iter().for_each(|node| cluster.lab.power_off(node));
+    cluster.lab.hosts().heal();
+    primary
+}
+
+#[test]
+fn torn_log_and_lost_manifest_are_repaired_without_a_primary() {
+    let Some(cluster) = &redis::cluster(PAIR, "appendonly yes", LEASE) else { return };
+    cluster.lab.start_all();
+    write_and_lose_power(cluster);
+    let torn = ["a", "b"].map(|node| damage(cluster, node, "incr.aof", |log| log.extend([0; 60])));
+    fs::remove_file(cluster.lab.node_dir("b").join("data/appendonlydir/appendonly.aof.manifest")).unwrap();
+    cluster.data_nodes().for_each(|node| cluster.lab.start(node));
+    assert!(call(cluster, cluster.wait_in_sync(), "EXISTS x y z").contains(":3"));
+    assert!(has_kept_file(cluster, "a", &torn[0]) && has_kept_file(cluster, "b", &torn[1]));
+}
+
+#[test]
+fn unloadable_files_wait_for_a_decision_unless_a_primary_runs() {
+    let Some(cluster) = &redis::cluster(PAIR, "appendonly yes", LEASE) else { return };
+    cluster.lab.start_all();
+    let first = write_and_lose_power(cluster);
+    let second = cluster.other(first);
+    let garble = |log: &mut Vec<u8>| {
+        let at = log.windows(4).rposition(|bytes| bytes == b"\ny\r\n").unwrap();
+        // The sign before the length of the key.
+        log[at - 3] = b'?';
+    };
+    let log = damage(cluster, first, "incr.aof", garble);
+    let base = damage(cluster, second, "base.rdb", |base| base.truncate(20));
+    cluster.data_nodes().for_each(|node| cluster.lab.start(node));
+    wait_detail(cluster, first, "to cut the log there");
+    wait_detail(cluster, second, "Short read");
+    cluster.ctl(first, &["replica", "confirm", "--yes"]);
+    wait_for("the rest is loaded", || cluster.copy(first, first)["state"] == "standby");
+    wait_for("the other copy is given up", || {
+        cluster.lab.ctl(second, &["replica", "rebuild", "--yes", cluster.name()]).code == 0
+    });
+    assert_eq!(cluster.wait_in_sync(), first);
+    assert!(call(cluster, second, "EXISTS x").contains(":1"));
+    assert!(has_kept_file(cluster, first, &log) && has_kept_file(cluster, second, &base));
+
+    cluster.lab.power_off(second);
+    cluster.lab.hosts().heal();
+    let directory = cluster.lab.node_dir(second).join("data/appendonlydir");
+    assert_eq!(run(Command::new("chown").args(["-R", "0"]).arg(directory)).code, 0);
+    cluster.lab.start(second);
+    assert_eq!(cluster.wait_in_sync(), first);
+    assert!(cluster.lab.log_text(second).contains("appendonlydir.kept-"));
+}
+
+#[test]
+fn server_that_refuses_commands_without_a_link_is_set_aside_and_a_hung_one_is_rebuilt() {
+    let Some(cluster) = &redis::cluster(PAIR, "replica-serve-stale-data no", LEASE) else { return };
+    let (first, writer) = start(cluster);
+    let second = cluster.other(first);
+    let rule = |how| ["-w", how, "OUTPUT", "-o", "eth0", "-p", "tcp", "--sport", "6379", "-j", "DROP"];
+    let filter = |how| assert_eq!(run(cluster.lab.hosts().command(first, "iptables").args(rule(how))).code, 0);
+    filter("-I");
+    assert!(call(cluster, first, "INCR unreplicated").contains(":1"));
+    cluster.lab.hosts().isolate(first);
+    writer.wait_writes(second);
+    filter("-D");
+    cluster.lab.hosts().heal();
+    assert_eq!(cluster.wait_in_sync(), second);
+    assert!(is_kept(cluster, first, "unreplicated"));
+    assert!(call(cluster, first, "CONFIG GET replica-serve-stale-data").contains("\nno\r"));
+
+    let hung = server(cluster, first);
+    process::freeze(hung);
+    wait_detail(cluster, first, "replica rebuild");
+    cluster.ctl(first, &["replica", "rebuild", "--yes"]);
+    assert_eq!(cluster.wait_in_sync(), second);
+    assert_ne!(server(cluster, first), hung);
+}

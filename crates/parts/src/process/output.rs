@@ -137,8 +137,13 @@ impl LogFile {
 
     /// The last lines printed since the file had this length.
     pub(super) fn since(&self, length: u64) -> String {
+        last_lines(&self.text_since(length))
+    }
+
+    /// The end of the text printed since the file had this length.
+    pub(super) fn text_since(&self, length: u64) -> String {
         let file = Place::find(&self.0).and_then(|place| place.open(OFlags::RDONLY, Mode::empty()));
-        last_lines(&file.and_then(|file| files::tail_of(file, length)).unwrap_or_default())
+        file.and_then(|file| files::tail_of(file, length)).unwrap_or_default()
     }
 }
 

@@ -102,6 +102,12 @@ impl Server {
         record.map(|record| self.0.output.since(record.printed_before)).unwrap_or_default()
     }
 
+    /// The end of what the latest instance printed, line by line.
+    pub(crate) fn last_text(&self) -> String {
+        let record = self.0.record_file.read().ok().flatten();
+        record.map(|record| self.0.output.text_since(record.printed_before)).unwrap_or_default()
+    }
+
     /// Limits the size of the log file. Call it every few seconds.
     pub fn maintain_log(&self) {
         // A server works without its log.

@@ -36,6 +36,11 @@ impl Error {
         matches!(self, Self::Refused(reply) if reply.starts_with("MISCONF"))
     }
 
+    /// Whether the server is a replica without a link, and has `replica-serve-stale-data no`.
+    pub(super) fn is_stale(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("MASTERDOWN"))
+    }
+
     /// Whether the command is renamed, or forbidden by an ACL.
     pub(super) fn is_disabled(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR unknown command") || reply.starts_with("NOPERM"))
@@ -97,14 +102,32 @@ impl Client {
     }
 
     pub(super) fn call(&mut self, words: &[&str]) -> Result<String, Error> {
+        self.request(&encode(words))?;
+        self.read_reply(true)
+    }
+
+    /// Runs a command that the server has refused as [stale](Error::is_stale). The server reads the three commands at once,
+    /// so no client gets stale data in between, and the setting is restored even if this process dies.
+    pub(super) fn call_while_stale(&mut self, words: &[&str]) -> Result<String, Error> {
+        let allow = |value| encode(&["CONFIG", "SET", "replica-serve-stale-data", value]);
+        self.request(&[allow("yes"), encode(words), allow("no")].concat())?;
+        let mut reply = || match self.read_reply(true) {
+            Err(error @ Error::Io(_)) => Err(error),
+            reply => Ok(reply),
+        };
+        let [_, result, _] = [reply()?, reply()?, reply()?];
+        result
+    }
+
+    fn request(&mut self, commands: &str) -> io::Result<()> {
         let left = self.deadline.saturating_sub(now());
         if left.is_zero() {
-            return Err(Error::Io(ErrorKind::WouldBlock.into()));
+            return Err(ErrorKind::WouldBlock.into());
         }
         self.stream.get_ref().set_read_timeout(Some(left))?;
         // A server that has closed the connection may have sent its reason, so the read decides.
-        let _ = self.send(words);
-        self.read_reply(true)
+        let _ = self.stream.get_mut().write_all(commands.as_bytes());
+        Ok(())
     }
 
     fn read_reply(&mut self, may_be_array: bool) -> Result<String, Error> {
@@ -125,9 +148,7 @@ impl Client {
 
     /// Sends a command without waiting for its reply.
     pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        let mut request = format!("*{}\r\n", words.len());
-        words.iter().for_each(|word| _ = write!(request, "${}\r\n{word}\r\n", word.len()));
-        self.stream.get_mut().write_all(request.as_bytes())
+        self.stream.get_mut().write_all(encode(words).as_bytes())
     }
 
     fn read_string(&mut self, length: &str) -> io::Result<String> {
@@ -166,6 +187,12 @@ impl Client {
             Err(error) => Err(error),
         }
     }
+}
+
+fn encode(words: &[&str]) -> String {
+    let mut request = format!("*{}\r\n", words.len());
+    words.iter().for_each(|word| _ = write!(request, "${}\r\n{word}\r\n", word.len()));
+    request
 }
 
 /// The reply to `INFO`.

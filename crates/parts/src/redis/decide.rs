@@ -3,17 +3,25 @@
 //! The data is in the server's memory, and a server that is attached to a primary may replace it at any moment. Attaching
 //! a server and ending one therefore need the gate's approval.
 
+mod down;
+
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Approval, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Relation, Report, Upstream, authorize,
+    Act, Approval, CopyId, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Relation, Report, Upstream,
+    authorize,
 };
 
+pub(super) use self::down::{Damage, Diagnosis, Down, Trial, wants_server};
+use self::down::{decide_in_trial, decide_while_down, starting};
 use super::instance::HUNG_AFTER;
 use super::keep::Save;
 
 /// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
 const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);
+/// That time doubles after each round of addresses, at most so often. A primary may delay the synchronization for longer,
+/// for example while it rewrites a large log, and each change of the address begins that wait again.
+const MAX_DOUBLINGS: usize = 4;
 /// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.
 const TERMINATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
@@ -25,7 +33,9 @@ pub(super) struct Facts<'a> {
     pub(super) server: Server<'a>,
     /// The state of the server that is running now, as of its last answer.
     pub(super) last: &'a Report,
-    /// Whether the server was a primary without a streaming replica then.
+    /// The ID of the copy while no server has answered for it.
+    pub(super) idle_copy: CopyId,
+    /// Whether the server was a primary without a streaming replica at its last answer.
     pub(super) was_alone: bool,
     /// Whether the gate refused the previous step.
     pub(super) was_refused: bool,
@@ -38,6 +48,8 @@ pub(super) struct Facts<'a> {
 /// The server's process.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Server<'a> {
+    Down(Down<'a>),
+    Trial(Trial),
     Suspended,
     Silent(Silence<'a>),
     Answering(Answer<'a>),
@@ -76,8 +88,10 @@ pub(super) struct Answer<'a> {
     /// The time since the link to the primary last worked, or was given a new address.
     pub(super) unlinked_for: Duration,
     /// How often in a row an address of the primary has been given up.
-    pub(super) retries: u32,
+    pub(super) retries: usize,
     pub(super) save: Save,
+    /// Why the last attempt to save the data or to set it aside has failed.
+    pub(super) save_error: Option<&'a str>,
     pub(super) saves_at_exit: bool,
     /// The present data has been set aside.
     pub(super) is_set_aside: bool,
@@ -87,6 +101,14 @@ pub(super) struct Answer<'a> {
 /// An action on the copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    Launch,
+    /// Launches the server without its files, to find out whether they keep it from starting.
+    LaunchTrial,
+    EndTrial,
+    /// Reads the append-only files.
+    Examine,
+    /// Repairs the damage that `Examine` has found.
+    Repair(Approval),
     /// Ends the delay of writes that follows a promotion.
     Unblock,
     /// Takes the primary's address from the server, so that its data no longer changes.
@@ -102,7 +124,7 @@ pub(super) enum Step {
         port: u16,
         is_retry: bool,
     },
-    /// Kills the server and removes its files. The next server is empty, so it copies everything.
+    /// Kills the server, and moves its files aside or removes them. The next server is empty, so it copies everything.
     Discard(Approval),
     /// Asks the server to exit. It saves first if it is configured to.
     Terminate(Approval),
@@ -146,6 +168,8 @@ impl Facts<'_> {
 
 pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Decision {
     let answer = match &facts.server {
+        Server::Down(down) => return decide_while_down(goal, facts, down, evidence),
+        Server::Trial(trial) => return decide_in_trial(goal, facts, *trial),
         Server::Suspended => return decide_while_suspended(goal, facts, evidence),
         Server::Silent(silence) => return decide_while_silent(goal, facts, silence, evidence),
         Server::Answering(answer) => answer,
@@ -156,7 +180,7 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
         }
         _ if answer.is_writable => facts.unchanged(),
         Goal::Stop => stop(facts, answer, evidence),
-        _ if answer.is_loading => facts.unchanged(),
+        _ if answer.is_loading => discard_unasked(goal, facts, evidence).unwrap_or_else(|| facts.unchanged()),
         // A link that is up stays, because a primary that is stopping may still send its last writes.
         Goal::Standby if !answer.is_linked => facts.unchanged().taking(detach(answer)),
         Goal::Follow { primary, .. } => follow((goal, primary), facts, answer, evidence),
@@ -164,9 +188,9 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
     }
 }
 
-/// Whether an operator wants the copy in this report replaced.
-pub(super) fn is_ordered(goal: &Goal, report: &Report) -> bool {
-    matches!(goal, Goal::Follow { rebuild: Rebuild::Replace(copy), .. } if Some(*copy) == report.copy)
+/// Whether an operator wants this very copy replaced.
+pub(super) fn is_ordered(goal: &Goal, copy: Option<CopyId>) -> bool {
+    matches!(goal, Goal::Follow { rebuild: Rebuild::Replace(unwanted), .. } if Some(*unwanted) == copy)
 }
 
 /// Whether another copy has the data. A replica stays in the set without a link, until it lacks `max_lag`.
@@ -191,7 +215,7 @@ fn follow(
     answer: &Answer<'_>,
     evidence: &Evidence,
 ) -> Decision {
-    let act = if is_ordered(goal, facts.last) { Act::Clone } else { Act::Follow };
+    let act = if is_ordered(goal, facts.last.copy) { Act::Clone } else { Act::Follow };
     if act == Act::Follow && facts.last.state == CopyState::Streaming {
         return facts.unchanged();
     }
@@ -200,9 +224,11 @@ fn follow(
         Ok(approval) => approval,
         Err(refusal) => {
             let state = if refusal.needs_operator() { CopyState::Failed } else { CopyState::Diverged };
-            return facts
-                .refuse(state, &format!("the server has {} keys", answer.keys), refusal)
-                .taking(detach(answer));
+            let what = match answer.save_error.filter(|_| refusal == Refusal::NoRoom) {
+                Some(why) => format!("the server has {} keys; {why}", answer.keys),
+                None => format!("the server has {} keys", answer.keys),
+            };
+            return facts.refuse(state, &what, refusal).taking(detach(answer));
         }
     };
     // A server that was replicating a moment ago usually continues where it was, and a failover must not wait for a
@@ -227,7 +253,9 @@ fn follow(
         return discard(facts, approval);
     }
     let decision = connecting(primary, facts, answer);
-    if index.is_some() && (answer.copied.is_some() || answer.unlinked_for < NEXT_HOST_AFTER) {
+    let rounds = answer.retries / primary.hosts.len().max(1);
+    let patience = NEXT_HOST_AFTER * (1 << rounds.min(MAX_DOUBLINGS));
+    if index.is_some() && (answer.copied.is_some() || answer.unlinked_for < patience) {
         return decision;
     }
     let host = index.and_then(|index| primary.hosts.get(index + 1)).or(primary.hosts.first());
@@ -259,7 +287,7 @@ fn judge(
         position: facts.last.position,
         has_left_set: !matches!(goal, Goal::Follow { rebuild: Rebuild::Forbidden, .. }),
         has_room: answer.has_room,
-        is_ordered: is_ordered(goal, facts.last),
+        is_ordered: is_ordered(goal, facts.last.copy),
     }
 }
 
@@ -276,8 +304,16 @@ fn discard(facts: &Facts<'_>, approval: Approval) -> Decision {
     facts.report(CopyState::Preparing, "starting the server without data").announcing(approval, Step::Discard(approval))
 }
 
+/// Carries out an operator's rebuild on a server that cannot be asked for its data. Only its files can be kept.
+fn discard_unasked(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Option<Decision> {
+    let is_ordered = is_ordered(goal, facts.last.copy.or(Some(facts.idle_copy)));
+    // The daemon passes the order on only after the copy has left the set.
+    let judged = hastmon_replica::Facts { is_ordered, has_left_set: is_ordered, ..Default::default() };
+    authorize(Act::Clone, &judged, evidence).ok().map(|approval| discard(facts, approval))
+}
+
 fn may_end(goal: &Goal, facts: &Facts<'_>, is_saved: bool, evidence: &Evidence) -> Result<Approval, Refusal> {
-    let (origin, is_ordered) = (facts.last.ancestry.origin, is_ordered(goal, facts.last));
+    let (origin, is_ordered) = (facts.last.ancestry.origin, is_ordered(goal, facts.last.copy));
     let judged = hastmon_replica::Facts { is_empty: is_saved, origin, is_ordered, ..Default::default() };
     let has_spare = has_spare(goal, facts.was_alone, evidence);
     authorize(Act::EndServer, &judged, &Evidence { has_spare, ..evidence.clone() })
@@ -310,7 +346,7 @@ fn stop(facts: &Facts<'_>, answer: &Answer<'_>, evidence: &Evidence) -> Decision
     if (step.is_some() || answer.save == Save::Running) && !facts.was_refused {
         return facts.report(CopyState::Preparing, "saving the data before the server stops").taking(step);
     }
-    facts.refuse(facts.last.state, "saving has failed (see the server's log)", refusal).taking(step)
+    facts.refuse(facts.last.state, answer.save_error.unwrap_or("the data is not saved"), refusal).taking(step)
 }
 
 /// A suspended server still has its data, and `start` resumes it. It is killed only once another node has taken over.
@@ -331,6 +367,12 @@ fn decide_while_suspended(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -
 fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, evidence: &Evidence) -> Decision {
     let Silence { error, process, is_promoted, .. } = *silence;
     let what = format!("{error} (process {process})");
+    if silence.lasted >= HUNG_AFTER
+        && !is_promoted
+        && let Some(decision) = discard_unasked(goal, facts, evidence)
+    {
+        return decision;
+    }
     let is_hung = silence.lasted >= HUNG_AFTER && !silence.is_locked_out;
     let is_primary = is_promoted && facts.last.copy.is_some();
     let state = if is_primary { facts.last.state } else { CopyState::Preparing };
@@ -343,11 +385,20 @@ fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, ev
         Ok(approval) if is_stop => terminate(facts, approval, evidence),
         Ok(approval) if is_due => kill(facts, approval, CopyState::Failed, &what),
         Err(refusal) if is_due || (is_stop && is_hung) => facts.refuse(state, &what, refusal),
+        _ if is_hung && !is_promoted && matches!(goal, Goal::Follow { .. }) => {
+            let advice = format!("If this lasts, run on {}: hastmonctl replica rebuild {}", facts.node, facts.resource);
+            let mut decision = facts.report(CopyState::Failed, format!("{what}. {advice}"));
+            decision.report.copy.get_or_insert(facts.idle_copy);
+            decision
+        }
         _ if is_hung && may_fail => facts.report(CopyState::Failed, what),
         _ => match facts.launch_error {
-            Some(why) => facts.report(CopyState::Failed, why),
+            Some(_) => starting(facts),
             None if silence.is_unreachable && !is_promoted => facts.report(state, "waiting for the server"),
             None => facts.report(state, error),
         },
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -75,6 +75,8 @@ pub(super) struct History {
     is_record_saved: bool,
     mark: Option<Mark>,
     earlier_position: Position,
+    /// How often this process has discarded the data.
+    discards: u64,
 }
 
 impl History {
@@ -90,6 +92,7 @@ impl History {
             is_record_saved: true,
             mark: serde_json::from_str(&read(MARK)).ok(),
             earlier_position: Position { generation: generation.parse().unwrap_or_default(), offset },
+            discards: 0,
         }
     }
 
@@ -105,6 +108,26 @@ impl History {
     /// The run ID is random, and new at each start.
     pub(super) fn copy(&self, info: &Info) -> CopyId {
         CopyId(info.id("run_id").wrapping_add(if self.knows(info) { self.record.losses } else { 0 }))
+    }
+
+    /// The ID of the copy while no server answers for it. It is not that of the last server, which may be a member.
+    pub(super) fn idle_copy(&self) -> CopyId {
+        CopyId(self.record.run_id.unwrap_or_default().wrapping_sub(1 + self.discards))
+    }
+
+    /// Changes the idle ID, so that the order to replace a copy does not apply to a successor that is slow to start.
+    pub(super) const fn note_discard(&mut self) {
+        self.discards += 1;
+    }
+
+    /// The lineage of files that the server cannot load. They may have any writes beyond those that were recorded.
+    pub(super) fn of_unloadable(&self, files: Fingerprint) -> Lineage {
+        let (record, mark) = (&self.record, self.mark.as_ref());
+        let is_as_left = mark.is_some_and(|mark| mark.files.series == files.series && files.bytes <= mark.files.bytes);
+        // An operator may have put other files in place.
+        let origin = if record.has_exited && !is_as_left { Origin::Unknown } else { record.lineage.origin };
+        let marked = mark.map(|mark| &mark.lineage).filter(|lineage| lineage.position() > record.lineage.position());
+        Lineage { origin, ..marked.unwrap_or(&record.lineage).clone().extended(files.content, 1) }
     }
 
     fn generation(&self, id: &str) -> Option<u64> {

@@ -6,7 +6,9 @@ use hastmon_replica::{Act, Evidence, Facts, authorize};
 use rustix::process::Signal;
 
 use super::client::{Client, Error, Info};
-use super::instance::{BLOCKED, BY_HAND, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
+use super::instance::{
+    BLOCKED, BY_HAND, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL,
+};
 use super::settings::RedisLine;
 use crate::process::Launcher;
 use crate::program::{now, sleep};
@@ -160,7 +162,8 @@ impl Part for Redis {
     }
 
     fn start(&self) -> Result<(), String> {
-        self.0.server.main()?.ok_or("the server is not running, so there is nothing to promote")?;
+        let main = self.0.server.main()?.filter(|_| !self.0.has(TRIAL));
+        main.ok_or("the server is not running, so there is nothing to promote")?;
         let _lock = self.0.lock()?;
         self.0.remove(HUNG);
         if self.0.has(SUSPENDED) {

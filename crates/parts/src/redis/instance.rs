@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, DETACH, Error};
-use super::settings::{RedisLine, Settings, quote, split};
+use super::settings::{RedisLine, Settings, WITHOUT_FILES, quote, split};
 use super::storage::Storage;
 use crate::account::Account;
 use crate::files::{self, Replace, replace_file};
@@ -37,6 +37,8 @@ pub(super) const HUNG: &str = "hung";
 pub(super) const SUSPENDED: &str = "suspended";
 /// The file that exists from the demotion of a server that somebody else promoted, until the replica helper has seen it.
 pub(super) const BY_HAND: &str = "promoted-by-hand";
+/// The file that exists if the latest server was launched without its data files.
+pub(super) const TRIAL: &str = "trial";
 /// The file with the latest [`Observation`].
 pub(super) const OBSERVED: &str = "observed";
 /// The file with the server's [`Storage`].
@@ -92,11 +94,16 @@ impl Instance {
     /// The user and the files of the latest server. Earlier releases did not record them.
     pub(super) fn storage(&self) -> Result<Storage, String> {
         let configured = || {
-            let storage = self.line.load().map(|(settings, account)| Storage::new(&settings, account))?;
+            let storage = self.configured_storage()?;
             let _ = self.write_json(STORAGE, &storage);
             Ok(storage)
         };
         self.read_json(STORAGE).map_or_else(configured, Ok)
+    }
+
+    /// The user and the files of the next server.
+    pub(super) fn configured_storage(&self) -> Result<Storage, String> {
+        self.line.load().map(|(settings, account)| Storage::new(&settings, account))
     }
 
     /// Sends the server a signal that ends it.
@@ -175,7 +182,7 @@ impl Instance {
     }
 
     /// Launches the server as a replica of nothing. Its configuration has passwords, so it is passed as its input.
-    pub(super) fn launch(&self, setup: &ReplicaSetup) -> Result<Child, String> {
+    pub(super) fn launch(&self, setup: &ReplicaSetup, is_trial: bool) -> Result<Child, String> {
         let ((settings, account), program) = (self.line.load()?, self.line.program()?);
         self.line.stopped_units()?.iter().try_for_each(|unit| unit::keep_off(unit, &setup.resource))?;
         self.server.kill(CLEANUP_TIMEOUT)?;
@@ -191,7 +198,14 @@ impl Instance {
         let created = parent.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&self.directory));
         created.map_err(|error| self.failed(&error))?;
         self.write(ACCESS, &[&settings.socket(), user, password, &settings.port().to_string()].map(quote).join(" "))?;
-        self.write("config", &settings.launch_text(&self.line.config, &random, setup.password.as_deref()))?;
+        let mut text = settings.launch_text(&self.line.config, &random, setup.password.as_deref());
+        if is_trial {
+            text += WITHOUT_FILES;
+            self.write(TRIAL, "")?;
+        } else {
+            files::remove(&self.directory.join(TRIAL)).map_err(|error| self.failed(&error))?;
+        }
+        self.write("config", &text)?;
         self.write_json(STORAGE, &Storage::new(&settings, account.clone()))?;
         [PROMOTED, BLOCKED, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
         let input = File::open(self.directory.join("config")).map_err(|error| self.failed(&error))?;
@@ -200,27 +214,37 @@ impl Instance {
 
     /// The last messages of a server that has exited, without the quoted configuration line, which may have a password.
     pub(super) fn last_messages(&self) -> String {
-        let output = self.server.last_output();
-        match output.split_once(">>> ") {
-            Some((before, line)) => format!("{before}{}", line.rsplit_once("'; ").map_or("", |(_, after)| after)),
-            // The server prints this line before it knows of its log file.
-            None if output.is_empty() || output.ends_with("config from stdin") => {
-                self.log_tail().unwrap_or_else(|| "no output".to_owned())
-            }
-            None => output,
+        let text = self.server.last_text();
+        let output = last_lines(&text);
+        if let Some((before, line)) = output.split_once(">>> ") {
+            return format!("{before}{}", line.rsplit_once("'; ").map_or("", |(_, after)| after));
         }
+        // The server prints these lines even if it has a log file.
+        let is_routine =
+            output.is_empty() || output.ends_with("config from stdin") || text.contains("Checking RDB file");
+        let text = if is_routine { self.log_tail().unwrap_or(text) } else { text };
+        last_errors(&text).unwrap_or_else(|| "no output".to_owned())
     }
 
     fn log_tail(&self) -> Option<String> {
         let (settings, account) = self.line.load().ok()?;
         let path = settings.path("logfile")?;
-        let tail = account.act(|| Ok(files::tail(&path, 0))).ok()?;
-        // `#` marks errors, and also advice on tuning the host. The last error often only says that the server gives up.
-        let errors = tail.lines().rev().map_while(|line| Some(line.split_once(" # ")?.1));
-        let mut errors: Vec<&str> = errors.take_while(|text| !text.starts_with("WARNING")).take(2).collect();
-        errors.reverse();
-        Some(if errors.is_empty() { last_lines(tail.lines().last()?) } else { last_lines(&errors.join("\n")) })
+        account.act(|| Ok(files::tail(&path, 0))).ok()
     }
+}
+
+/// The errors at the end of a server's log, or else its last lines.
+fn last_errors(log: &str) -> Option<String> {
+    // Each entry begins with a process ID. The report on a damaged snapshot follows the error without one.
+    let entries = log.lines().rev().filter(|line| line.starts_with(|first: char| first.is_ascii_digit()));
+    // `#` marks errors, and also advice on tuning the host. The last error often only says that the server gives up.
+    let errors = entries.map_while(|line| Some(line.split_once(" # ")?.1));
+    let is_error =
+        |text: &&str| !["WARNING", "Server initialized", "Reading config"].iter().any(|word| text.starts_with(word));
+    let mut errors: Vec<&str> = errors.take_while(is_error).take(2).collect();
+    errors.reverse();
+    Some(last_lines(&if errors.is_empty() { log.to_owned() } else { errors.join("\n") }))
+        .filter(|text| !text.is_empty())
 }
 
 /// Creates the directory of a file like /run/redis/redis.sock, as the distribution's unit would.
@@ -236,4 +260,18 @@ fn create_runtime_directory(file: &Path, settings: &Settings, account: &Account)
     }
     fs::create_dir(directory)?;
     lchown(directory, Some(account.uid), Some(account.gid))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_is_quoted_without_the_notices_before_it_or_the_report_after_it() {
+        let log = "7:S 00:45:14.491 * RDB age 3 seconds\n7:S 00:45:14.491 # Short read or OOM loading DB.\n\
+                   [offset 0] Checking RDB file dump.rdb\n[info] 2 keys read\n";
+        assert_eq!(last_errors(log).unwrap(), "Short read or OOM loading DB");
+        assert_eq!(last_errors("redis-server: not found\n").unwrap(), "redis-server: not found");
+        assert_eq!(last_errors("\n"), None);
+    }
 }

@@ -1,16 +1,21 @@
 //! Keeps the server running as a replica of the present primary, and reports its state.
 
+mod startup;
+
 use std::process::Child;
 use std::time::Duration;
 
-use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Ground, Origin, Replica, Report};
+use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Replica, Report};
 use rustix::process::{Pid, Signal};
 
+use self::startup::Startup;
 use super::audit;
 use super::client::{Client, Error, Info};
-use super::decide::{Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered};
+use super::decide::{
+    Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered, wants_server,
+};
 use super::history::{Duty, History};
-use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED};
+use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL};
 use super::keep::Keeper;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
@@ -20,8 +25,6 @@ use crate::replica::ReplicaSetup;
 
 /// The time limit for the commands of one step.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The least time between two launches of a server that does not come up.
-const RELAUNCH_PAUSE: Duration = Duration::from_secs(3);
 /// The most seconds between the last write to a snapshot and the server's record of it. The file is synced in between.
 const MAX_SAVE_DELAY: u64 = 10;
 /// The interval for recording the data files and limiting the log. An append-only file is synced as often by default.
@@ -47,12 +50,10 @@ pub struct RedisReplica {
     has_log: Option<bool>,
     was_refused: bool,
     /// How often in a row an address of the primary has been given up.
-    retries: u32,
+    retries: usize,
     /// When the server was last asked to exit.
     terminated: Option<Duration>,
-    /// Why the last launch failed.
-    launch_error: Option<String>,
-    next_launch: Duration,
+    startup: Startup,
     next_upkeep: Duration,
     next_login: Duration,
     observation: Observation,
@@ -66,10 +67,12 @@ impl Replica for RedisReplica {
         let mut keeper = self.instance.storage().map(|storage| {
             self.keeper.take().filter(|keeper| keeper.storage == storage).unwrap_or_else(|| Keeper::new(storage))
         });
+        let present = keeper.as_mut().map_err(|why| why.clone());
         let report = self.instance.server.main().and_then(|main| match main {
             Some(_) if self.instance.has(SUSPENDED) => self.step_suspended(goal),
-            Some(main) => self.step_running(goal, main, keeper.as_mut().map_err(|why| why.clone())?),
-            None => self.step_down(goal, keeper.as_mut().ok()),
+            Some(_) if self.instance.has(TRIAL) => self.step_trial(goal, present?),
+            Some(main) => self.step_running(goal, main, present?),
+            None => self.step_down(goal, present),
         });
         let report = report.unwrap_or_else(|why| self.last_with(CopyState::Failed, why));
         self.share_observation(goal);
@@ -121,8 +124,7 @@ impl RedisReplica {
             retries: 0,
             observation: Observation::default(),
             terminated: None,
-            launch_error: None,
-            next_launch: Duration::ZERO,
+            startup: Startup::default(),
             next_upkeep: Duration::ZERO,
             next_login: Duration::ZERO,
             answered_at: now(),
@@ -151,10 +153,11 @@ impl RedisReplica {
             node: &self.setup.node,
             server,
             last: &self.last,
+            idle_copy: self.history.idle_copy(),
             was_alone: self.was_alone,
             was_refused: self.was_refused,
             terminated_for: self.terminated.map(|at| now() - at),
-            launch_error: self.launch_error.as_deref(),
+            launch_error: self.startup.error.as_deref(),
         };
         decide(goal, &facts, &self.evidence)
     }
@@ -172,7 +175,7 @@ impl RedisReplica {
         Ok(report)
     }
 
-    fn step_silent(&mut self, goal: &Goal, error: &Error, main: Pid) -> Result<Report, String> {
+    fn step_silent(&mut self, goal: &Goal, error: &Error, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
         let silence = Silence {
             error: &error.to_string(),
             process: main.as_raw_pid(),
@@ -183,38 +186,12 @@ impl RedisReplica {
             lasted: now() - self.answered_at,
         };
         let Decision { step, report } = self.decide(goal, Server::Silent(silence));
-        step.iter().for_each(|step| self.signal(step));
+        match step {
+            Some(Step::Discard(approval)) => self.discard(approval, keeper)?,
+            Some(step) => self.signal(&step),
+            None => {}
+        }
         Ok(report)
-    }
-
-    fn step_down(&mut self, goal: &Goal, keeper: Option<&mut Keeper>) -> Result<Report, String> {
-        if let Some((keeper, has_log)) = keeper.zip(self.has_log.take()) {
-            keeper.forget_save();
-            if self.terminated.is_some() {
-                self.history.note_exit(keeper.storage.fingerprint(has_log)?);
-                // A full disk must not keep the server from starting again. The next step with a server reports it.
-                let _ = self.history.save();
-            }
-        }
-        let was_up = std::mem::take(&mut self.last).position.is_some() | self.terminated.take().is_some();
-        self.client = None;
-        let exit = self.child.take().and_then(|mut child| child.wait().ok());
-        if was_up {
-            self.next_launch = Duration::ZERO;
-        } else if let Some(exit) = exit {
-            self.launch_error = Some(format!("the server does not start ({exit}): {}", self.instance.last_messages()));
-        }
-        if !matches!(goal, Goal::Standby | Goal::Follow { .. }) {
-            return Ok(Report::default());
-        }
-        if now() >= self.next_launch {
-            match self.instance.launch(&self.setup) {
-                Ok(child) => self.child = Some(child),
-                Err(why) => self.launch_error = Some(why),
-            }
-            (self.next_launch, self.answered_at) = (now() + RELAUNCH_PAUSE, now());
-        }
-        self.launch_error.clone().map_or_else(|| Ok(self.last_with(CopyState::Preparing, "starting the server")), Err)
     }
 
     fn step_running(&mut self, goal: &Goal, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
@@ -224,9 +201,15 @@ impl RedisReplica {
             self.next_login = now() + UPKEEP_INTERVAL;
         }
         let was_demoted = self.instance.has(BY_HAND) && !self.instance.has(PROMOTED);
-        let (mut client, info) = match self.query() {
+        let answer = self.query();
+        let is_unloaded =
+            answer.as_ref().map_or_else(|error| matches!(error, Error::Io(_)), |(_, info)| info.is_loading());
+        if is_unloaded && wants_server(goal) && self.check_diagnosis(keeper) {
+            return self.step_unloaded(goal, keeper, false);
+        }
+        let (mut client, info) = match answer {
             Ok(answer) => answer,
-            Err(error) => return self.step_silent(goal, &error, main),
+            Err(error) => return self.step_silent(goal, &error, main, keeper),
         };
         self.answered_at = now();
         self.terminated.take_if(|_| *goal != Goal::Stop);
@@ -301,7 +284,7 @@ impl RedisReplica {
             self.history.identify(info, storage.fingerprint(info.has_log())?, storage.place_of_logs(info));
         }
         self.history.observe(info, duty);
-        (self.launch_error, self.has_log) = (None, Some(info.has_log()));
+        (self.startup, self.has_log) = (Startup::default(), Some(info.has_log()));
         self.was_alone = info.is_writable() && info.replica_offsets().next().is_none();
         let advice = "the server cannot save, and by default refuses writes; see its log, and check its disk";
         let (lineage, copy) = (self.history.lineage(), Some(self.history.copy(info)));
@@ -337,11 +320,13 @@ impl RedisReplica {
         if is_streaming {
             self.retries = 0;
         }
-        if is_streaming || info.is_copying() {
+        if is_streaming || info.is_copying() || info.is_loading() {
             self.linked_at = now();
         }
         // Finding the room reads the disk.
-        let may_need_room = matches!(goal, Goal::Follow { .. }) && (!is_streaming || is_ordered(goal, &self.last));
+        let may_need_room = matches!(goal, Goal::Follow { .. }) && (!is_streaming || is_ordered(goal, self.last.copy));
+        let save = keeper.check_save(info);
+        let has_room = may_need_room && keeper.has_room(info);
         let answer = Answer {
             is_writable: info.is_writable(),
             is_blocked: self.instance.has(BLOCKED),
@@ -353,10 +338,11 @@ impl RedisReplica {
             keys: info.keys(),
             unlinked_for: now() - self.linked_at,
             retries: self.retries,
-            save: keeper.check_save(info),
+            save,
+            save_error: keeper.error.as_deref(),
             saves_at_exit: keeper.storage.saves_at_exit,
             is_set_aside: keeper.is_set_aside,
-            has_room: may_need_room && keeper.has_room(info),
+            has_room,
         };
         let Decision { step, report } = self.decide(goal, Server::Answering(answer));
         match step {
@@ -367,13 +353,13 @@ impl RedisReplica {
                 self.instance.remove(BLOCKED);
             }
             Some(Step::Detach) => self.unless_promoted(|| client.detach())?,
-            Some(Step::Save) => keeper.begin_save(client)?,
+            Some(Step::Save) => keeper.begin_save(client, info)?,
             Some(Step::SetAside(ground)) => keeper.set_aside(ground, info)?,
             Some(Step::Attach { host, port, is_retry, .. }) => {
                 (self.linked_at, self.retries) = (now(), if is_retry { self.retries.saturating_add(1) } else { 0 });
                 self.unless_promoted(|| client.call(&["REPLICAOF", &host, &port.to_string()]).map(drop))?;
             }
-            Some(Step::Discard(approval)) => self.discard(approval, keeper, info)?,
+            Some(Step::Discard(approval)) => self.discard(approval, keeper)?,
             Some(step) => self.signal(&step),
         }
         Ok(report)
@@ -391,12 +377,17 @@ impl RedisReplica {
         }
     }
 
-    fn discard(&self, approval: Approval, keeper: &mut Keeper, info: &Info) -> Result<(), String> {
-        if !approval.keeps && approval.ground != Ground::Empty {
-            // The memory could not be saved. The older files can stay until their space is needed.
-            let _ = keeper.keep_files(approval.ground, info);
-        }
-        self.unless_promoted(|| self.instance.server.kill(TIMEOUT).and_then(|()| keeper.storage.remove_all(approval)))
+    fn discard(&mut self, approval: Approval, keeper: &mut Keeper) -> Result<(), String> {
+        self.unless_promoted(|| {
+            self.instance.server.main()?;
+            // A large server needs longer to exit, but does nothing more after SIGKILL. The next launch waits for it.
+            let _ = self.instance.server.kill(TIMEOUT);
+            keeper.clear(approval)
+        })?;
+        self.history.note_discard();
+        // The server's exit must not count as a failed launch.
+        (self.startup, self.terminated, self.has_log) = (Startup::default(), Some(now()), None);
+        Ok(())
     }
 
     fn unless_promoted<E: Into<String>>(&self, change: impl FnOnce() -> Result<(), E>) -> Result<(), String> {

@@ -21,6 +21,10 @@ const MAX_SOCKET_PATH: usize = 103;
 /// The commands that must keep their names.
 const NEEDED_COMMANDS: [&str; 4] = ["AUTH", "CLIENT", "INFO", "REPLICAOF"];
 
+/// The settings with which a server neither reads nor writes its data files.
+pub(super) const WITHOUT_FILES: &str =
+    "appendonly no\nsave \"\"\ndbfilename hastmon-trial.rdb\nappendfilename hastmon-trial.aof\n";
+
 /// A `redis` line of hastmon's configuration.
 #[derive(Clone, Debug)]
 pub struct RedisLine {
@@ -182,8 +186,12 @@ impl Settings {
         Path::new(self.directory()).join(self.get(name).unwrap_or(default))
     }
 
+    pub(super) fn has_log(&self) -> bool {
+        self.is("appendonly", "yes")
+    }
+
     pub(super) fn saves_at_exit(&self) -> bool {
-        self.is("appendonly", "yes") || self.get("save").is_some() || self.all("save").next().is_none()
+        self.has_log() || self.get("save").is_some() || self.all("save").next().is_none()
     }
 
     pub(super) fn socket(&self) -> String {

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_replica::Approval;
-use rustix::fs::OFlags;
+use rustix::fs::{Access, AtFlags, CWD, OFlags, accessat};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -25,8 +25,11 @@ pub(super) struct Storage {
     user: (String, u32, u32, Vec<u32>),
     pub(super) snapshot: PathBuf,
     /// The append-only file of Redis 6. Later versions have several in `log_directory`, which begin with its name.
-    log: PathBuf,
+    pub(super) log: PathBuf,
     log_directory: PathBuf,
+    /// Whether the server loads the append-only files instead of the snapshot.
+    #[serde(default)]
+    pub(super) has_log: bool,
     /// Whether the configuration makes the server save before it exits.
     pub(super) saves_at_exit: bool,
 }
@@ -42,6 +45,23 @@ pub(super) struct Fingerprint {
     pub(super) modified: u64,
 }
 
+/// The attributes of a file that change when it is written, replaced or given to another user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    pub(super) bytes: u64,
+    inode: u64,
+    modified: (i64, i64),
+    access: (u32, u32),
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Option<Self> {
+        let file = fs::symlink_metadata(path).ok()?;
+        let (modified, access) = ((file.mtime(), file.mtime_nsec()), (file.uid(), file.mode()));
+        Some(Self { bytes: file.len(), inode: file.ino(), modified, access })
+    }
+}
+
 impl Storage {
     pub(super) fn new(settings: &Settings, account: Account) -> Self {
         Self {
@@ -49,6 +69,7 @@ impl Storage {
             snapshot: settings.path_or("dbfilename", "dump.rdb"),
             log: settings.path_or("appendfilename", "appendonly.aof"),
             log_directory: settings.path_or("appenddirname", "appendonlydir"),
+            has_log: settings.has_log(),
             saves_at_exit: settings.saves_at_exit(),
         }
     }
@@ -63,18 +84,71 @@ impl Storage {
         files::sibling(&self.snapshot, "", ".kept")
     }
 
-    fn logs(&self) -> Vec<PathBuf> {
+    /// The names of this server's files in the log directory. Call it as the server's user.
+    pub(super) fn log_names(&self) -> Vec<String> {
         let prefix = format!("{}.", self.log.file_name().unwrap_or_default().display());
         let entries = fs::read_dir(&self.log_directory).into_iter().flatten().flatten();
-        let own = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-        let mut logs: Vec<PathBuf> = own.map(|entry| entry.path()).chain([self.log.clone()]).collect();
+        let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        names.filter(|name| name.starts_with(&prefix)).collect()
+    }
+
+    fn logs(&self) -> Vec<PathBuf> {
+        let own = self.log_names().into_iter().map(|name| self.log_directory.join(name));
+        let mut logs: Vec<PathBuf> = own.chain([self.log.clone()]).collect();
         logs.sort();
         logs
     }
 
-    /// All data files. Call it as the server's user.
+    pub(super) fn manifest(&self) -> PathBuf {
+        files::sibling(&self.log_directory.join(self.log.file_name().unwrap_or_default()), "", ".manifest")
+    }
+
+    /// The path of the manifest, if there are append-only files without one.
+    pub(super) fn missing_manifest(&self) -> Option<PathBuf> {
+        let manifest = self.manifest();
+        let is_missing = || Ok(manifest.try_exists().is_ok_and(|exists| !exists) && !self.log_names().is_empty());
+        (self.has_log && self.act(is_missing) == Ok(true)).then_some(manifest)
+    }
+
+    /// All data files, and whatever is in the place of one. The manifest follows the files that it lists, so the server
+    /// rejects the rest if their removal is interrupted. Call it as the server's user.
     pub(super) fn all(&self) -> Vec<PathBuf> {
-        self.logs().into_iter().chain([self.snapshot.clone()]).filter(|path| path.is_file()).collect()
+        [self.snapshot.clone()].into_iter().chain(self.logs()).filter(|path| path.symlink_metadata().is_ok()).collect()
+    }
+
+    /// The log directory, if the server needs it and may not use it. Call it as the server's user.
+    fn foreign_directory(&self) -> Option<&Path> {
+        let rights = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
+        let is_denied = accessat(CWD, &self.log_directory, rights, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS);
+        (self.has_log && is_denied).then_some(&self.log_directory)
+    }
+
+    /// Makes way for a new log directory. The server's user can rename one of root, but can neither move nor empty it.
+    pub(super) fn rename_foreign_directory(&self) -> Result<(), String> {
+        self.act(|| {
+            let Some(from) = self.foreign_directory() else { return Ok(()) };
+            let to = files::sibling(from, "", &format!(".kept-{}", Stamp::of(from).map_or(0, |stamp| stamp.inode)));
+            fs::rename(from, &to).map_err(|error| format!("cannot rename {}: {error}", from.display()))?;
+            eprintln!(
+                "{} may not use {}, which is kept as {} until you remove it",
+                self.user.0,
+                from.display(),
+                to.display()
+            );
+            Ok(())
+        })
+    }
+
+    /// The stamps of everything that can keep the server from loading its data.
+    pub(super) fn stamps(&self) -> Vec<Stamp> {
+        let stamps = || {
+            Ok(self.all().iter().map(PathBuf::as_path).chain(self.foreign_directory()).filter_map(Stamp::of).collect())
+        };
+        self.act(stamps).unwrap_or_default()
+    }
+
+    pub(super) fn snapshot_stamp(&self) -> Option<Stamp> {
+        self.act(|| Ok(Stamp::of(&self.snapshot))).ok()?
     }
 
     /// Whether there is a snapshot to which the server's user may make a hard link.
@@ -108,8 +182,7 @@ impl Storage {
     pub(super) fn remove_all(&self, _: Approval) -> Result<(), String> {
         let remove =
             |path: &PathBuf| files::remove(path).map_err(|why| format!("cannot remove {}: {why}", path.display()));
-        // The manifest goes before the files that it lists, without which the server would not start.
-        self.act(|| self.all().iter().rev().try_for_each(remove))
+        self.act(|| self.all().iter().try_for_each(remove))
     }
 }
 

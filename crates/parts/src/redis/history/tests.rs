@@ -204,3 +204,18 @@ fn files_of_03cf0667_keep_their_meaning() {
         }
     }
 }
+
+#[test]
+fn unloadable_files_are_never_redundant_and_are_foreign_if_replaced_after_a_stop() {
+    let other = Fingerprint { series: 2, ..files(5) };
+    for (found, has_exited, origin) in
+        [(other, false, Origin::Cluster), (files(900), true, Origin::Cluster), (other, true, Origin::Unknown)]
+    {
+        let (node, before) = Node::replica();
+        if has_exited {
+            node.with(|history| history.note_exit(files(1000)));
+        }
+        let lineage = History::open(node.0.path()).of_unloadable(found);
+        assert_eq!((lineage.origin, relation(&lineage, &before)), (origin, Relation::Ahead(at(3, 500))));
+    }
+}
