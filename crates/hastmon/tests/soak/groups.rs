@@ -28,10 +28,14 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Creates as many groups as this machine allows. All hosts of a cluster together get one processor share.
+    /// Creates as many groups as this machine allows.
     pub(crate) fn create(cluster: &str, host: &str) -> Self {
         let unified = create_version_2(cluster, host);
         let [cpu, memory] = ["cpu", "memory"].map(|controller| create_version_1(controller, cluster, host));
+        // When processors are scarce, a cluster gets three times the share of another test, as it has three resources.
+        for (group, file, weight) in [(&unified, "../cpu.weight", "300"), (&cpu, "../cpu.shares", "3072")] {
+            group.iter().for_each(|group| _ = fs::write(group.join(file), weight));
+        }
         let limit = |group: &Option<PathBuf>, name, unlimited| {
             Some(Limit { file: group.as_ref()?.join(name), unlimited }).filter(|limit| limit.file.exists())
         };
@@ -83,6 +87,11 @@ impl Groups {
     /// How often the host has had to read a page again that was taken from it.
     pub(crate) fn pages_read_again(&self) -> u64 {
         sum(&read_beside(self.memory.as_ref(), "memory.stat"), &["workingset_refault", "workingset_refault_file"])
+    }
+
+    /// How many processes the kernel has killed for lack of memory. Only version 1 does that here.
+    pub(crate) fn memory_kills(&self) -> u64 {
+        sum(&read_beside(self.memory.as_ref(), "memory.oom_control"), &["oom_kill"])
     }
 
     pub(crate) fn lift_limits(&self) {

@@ -29,6 +29,8 @@ pub(crate) const CONFIG_DIRECTORY: &str = "/var/lib/config";
 /// The name, size in MB and mount point of each disk. With one disk, the servers' syncs would also save the
 /// configuration.
 const DISKS: [(&str, u32, &str); 2] = [("data", 1500, "/var/lib"), ("config", 16, CONFIG_DIRECTORY)];
+/// The images are in memory, so a barrier would only cost time, and discarded blocks give memory back.
+const MOUNT_OPTIONS: &str = "loop,nobarrier,discard,noinit_itable,X-mount.mkdir";
 /// How much longer a program start takes on a slow host.
 pub(crate) const START_DELAY: Duration = Duration::from_millis(800);
 /// A thawed host may run a service for this long, although another has taken over. See docs/limits.md.
@@ -125,7 +127,7 @@ impl Machine {
         let mut script = format!("hostname {}\nmount -t tmpfs -o mode=755 none /run\n", self.name);
         script += &format!("mount -t tmpfs none /dev/shm\nmount --bind '{}' /var/log\n", self.logs.display());
         for (disk, _, at) in DISKS {
-            script += &format!("mount -o loop,discard,noinit_itable,X-mount.mkdir '{}-{disk}' {at}\n", self.images);
+            script += &format!("mount -o {MOUNT_OPTIONS} '{}-{disk}' {at}\n", self.images);
         }
         if with_groups && self.groups.has_version_2() {
             script += "mount -t cgroup2 none /sys/fs/cgroup\n";

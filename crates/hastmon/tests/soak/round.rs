@@ -66,7 +66,12 @@ impl Round {
         } else {
             case.command = Some(cluster.begin(host, words));
         }
+        let memory_kills = || cluster.site.members().map(|member| member.groups.memory_kills()).sum::<u64>();
+        let kills_before = memory_kills();
         title += &self.strike_all(&mut scene, &mut case, primary);
+        if memory_kills() > kills_before {
+            title += &format!(", {} killed for memory", memory_kills() - kills_before);
+        }
         judge(&mut scene, case, title)
     }
 
