@@ -191,7 +191,12 @@ fn install(member: &Machine) {
     let programs = std::env::var_os("HASTMON_TEST_PROGRAMS").map_or_else(|| built.to_owned(), PathBuf::from);
     fs::create_dir(member.path(PROGRAMS)).unwrap();
     for program in ["hastmon", "hastmonctl"] {
-        fs::copy(programs.join(program), member.path(PROGRAMS).join(program)).unwrap();
+        let copy = member.path(PROGRAMS).join(program);
+        fs::copy(programs.join(program), &copy).unwrap();
+        // Cached pages count as the memory of whoever has used them first, which must be the host.
+        let file = fs::File::open(copy).unwrap();
+        file.sync_all().unwrap();
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     }
 }
 

@@ -3,8 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::support::command::wrap_command;
+use crate::waiting::Repeater;
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// A fifth of the default period of 100 ms, in microseconds.
@@ -12,6 +14,9 @@ const PROCESSOR_QUOTA: &str = "20000";
 /// What a host under memory pressure has left for its programs' code, its files and new processes. The code alone needs
 /// more, so it is read from the disk again and again.
 const SPARE_BYTES: u64 = 6 << 20;
+/// How often the memory limit follows the host's need. With a fixed limit, the start of a server would kill processes
+/// until none is left.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A limit's file, and the value that lifts it.
 struct Limit {
@@ -65,18 +70,19 @@ impl Groups {
         true
     }
 
-    /// Leaves the host little more memory than it cannot free. If it needs more, version 2 slows it down, and version 1
-    /// kills its largest process. Returns false if this machine has no such controller.
-    pub(crate) fn limit_memory(&self) -> bool {
-        let Some(limit) = &self.memory else { return false };
-        let read = |name| fs::read_to_string(limit.file.with_file_name(name));
-        let used: u64 =
-            read("memory.current").or_else(|_| read("memory.usage_in_bytes")).unwrap().trim().parse().unwrap();
-        let cached = sum(&read("memory.stat").unwrap(), &["active_file", "inactive_file"]);
-        // Version 1 refuses a limit that it cannot reach at once, such as while pages are being written.
-        let is_set = |spare: u64| fs::write(&limit.file, (used.saturating_sub(cached) + spare).to_string()).is_ok();
-        assert!((0..10).any(|doublings| is_set(SPARE_BYTES << doublings)), "{} is refused", limit.file.display());
-        true
+    /// Keeps the host's memory limit a little above what it cannot free, while the result exists. If the host needs more
+    /// at once, version 2 slows it down, and version 1 kills its largest process. Returns `None` if this machine has no
+    /// such controller.
+    pub(crate) fn limit_memory(&self) -> Option<Repeater> {
+        let file = self.memory.as_ref()?.file.clone();
+        Some(Repeater::start(MEMORY_INTERVAL, move || {
+            let read = |name| fs::read_to_string(file.with_file_name(name));
+            let used = read("memory.current").or_else(|_| read("memory.usage_in_bytes")).unwrap();
+            let cached = sum(&read("memory.stat").unwrap(), &["active_file", "inactive_file"]);
+            let needed = used.trim().parse::<u64>().unwrap().saturating_sub(cached);
+            // Version 1 refuses a limit that it cannot reach at once, such as while pages are being written.
+            let _ = fs::write(&file, (needed + SPARE_BYTES).to_string());
+        }))
     }
 
     /// How often the host has had to wait for processor time.

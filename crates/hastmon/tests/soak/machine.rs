@@ -21,7 +21,7 @@ use crate::support::command::{exit_code, run};
 use crate::support::hosts::Hosts;
 use crate::support::process;
 use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
-use crate::waiting::{now, within};
+use crate::waiting::{Repeater, now, within};
 
 /// The directory of hastmon's programs. Each host has a copy, so that memory pressure can take their code away.
 pub(crate) const PROGRAMS: &str = "/var/lib/bin";
@@ -82,6 +82,7 @@ struct State {
     thawed: Option<Duration>,
     /// The strace that delays program starts.
     tracer: Option<Child>,
+    pressure: Option<Repeater>,
     is_disconnected: bool,
 }
 
@@ -229,7 +230,13 @@ impl Machine {
                 true
             }
             Shortage::Processor => self.groups.limit_processor(),
-            Shortage::Memory => self.groups.limit_memory(),
+            Shortage::Memory => {
+                let pressure = self.groups.limit_memory();
+                let is_possible = pressure.is_some();
+                let earlier = std::mem::replace(&mut self.state().pressure, pressure);
+                drop(earlier);
+                is_possible
+            }
         };
         if !is_possible {
             println!(
@@ -258,6 +265,8 @@ impl Machine {
     }
 
     fn end_shortages(&self) {
+        let pressure = self.state().pressure.take();
+        drop(pressure);
         self.groups.lift_limits();
         let tracer = self.state().tracer.take();
         if let Some(mut tracer) = tracer {
@@ -335,7 +344,8 @@ impl Machine {
         self.spawn(self.groups.wrap(self.entering(words)))
     }
 
-    /// Runs a command. Returns its exit code, or `None` if it has not ended in time, and its output.
+    /// Runs a command outside the control groups, because joining one delays all forks on the machine. Returns the exit
+    /// code, or `None` if the command has not ended in time, and the output.
     pub(crate) fn run(&self, words: &[&str], limit: Duration) -> (Option<i32>, String) {
         let job = self.spawn(self.entering(words));
         (job.wait(limit), job.output())
@@ -343,7 +353,8 @@ impl Machine {
 
     #[track_caller]
     pub(crate) fn shell(&self, script: &str) -> String {
-        let (code, output) = self.run(&["sh", "-ec", script], WAIT_TIMEOUT);
+        let job = self.begin(&["sh", "-ec", script]);
+        let (code, output) = (job.wait(WAIT_TIMEOUT), job.output());
         assert_eq!(code, Some(0), "{script} on {}: {output}", self.name);
         output
     }
