@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use hastmon_replica::{Branch, CopyId, Origin, Position};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ use super::client::Info;
 use super::lineage::Lineage;
 use super::storage::Fingerprint;
 use crate::files::{self, Replace, replace_file};
+use crate::program::now;
 
 /// The number of replication IDs that are kept. A snapshot from before so many promotions counts as outside data.
 const MAX_ENTRIES: usize = 64;
@@ -25,6 +27,10 @@ const POSITION: &str = "redis-position";
 const RECORD: &str = "redis-lineage";
 /// The file with the [`Mark`].
 const MARK: &str = "redis-files";
+/// The file with an older [`Mark`] that is known to be on disk. A power loss may leave the other file empty.
+const SYNCED_MARK: &str = "redis-files-synced";
+/// The longest time between two synced marks. A log lacks the primary's pings, so an older mark gives a lower position.
+const SYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// Takes the place of the ID for a primary that has never had a replica. Its snapshots contain no ID.
 const NO_ID: &str = "-";
 
@@ -74,6 +80,7 @@ pub(super) struct History {
     record: Record,
     is_record_saved: bool,
     mark: Option<Mark>,
+    next_sync: Duration,
     earlier_position: Position,
     /// How often this process has discarded the data.
     discards: u64,
@@ -90,7 +97,8 @@ impl History {
             are_entries_saved: true,
             record: serde_json::from_str(&read(RECORD)).unwrap_or_default(),
             is_record_saved: true,
-            mark: serde_json::from_str(&read(MARK)).ok(),
+            mark: [MARK, SYNCED_MARK].into_iter().find_map(|file| serde_json::from_str(&read(file)).ok()),
+            next_sync: Duration::ZERO,
             earlier_position: Position { generation: generation.parse().unwrap_or_default(), offset },
             discards: 0,
         }
@@ -166,6 +174,7 @@ impl History {
         self.is_record_saved = false;
         if !info.has_backlog() && !info.is_writable() {
             self.set_mark(files, Replace::DURABLE);
+            self.next_sync = Duration::ZERO;
         }
     }
 
@@ -270,9 +279,19 @@ impl History {
 
     /// Records the files that the server has written. An append-only file changes too often to wait for the disk.
     pub(super) fn note_files(&mut self, files: Fingerprint) {
-        if self.mark.as_ref().is_none_or(|mark| mark.files.content != files.content) {
-            self.set_mark(files, Replace::UNSYNCED);
+        let before = self.mark.as_ref();
+        if before.is_some_and(|mark| mark.files.content == files.content) {
+            return;
         }
+        // The growth of a log gives its position only from a mark of the same series and branch.
+        let tip = self.record.lineage.tip();
+        let is_continued = before.is_some_and(|mark| (mark.files.series, mark.lineage.tip()) == (files.series, tip));
+        if is_continued && now() < self.next_sync {
+            return self.set_mark(files, Replace::UNSYNCED);
+        }
+        self.set_mark(files, Replace::DURABLE);
+        let _ = self.write_json(SYNCED_MARK, &self.mark, Replace::DURABLE);
+        self.next_sync = now() + SYNC_INTERVAL;
     }
 
     /// Records the files that the server has left. Whoever changes them after this is not part of the cluster.

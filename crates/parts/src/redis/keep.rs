@@ -157,8 +157,8 @@ impl Keeper {
     }
 
     pub(super) fn move_aside(&mut self, worth: Worth, what: &str, paths: &[PathBuf]) -> Result<(), String> {
-        let exists = |path: &PathBuf| path.symlink_metadata().is_ok();
-        let paths: Vec<PathBuf> = self.storage.act(|| Ok(paths.iter().cloned().filter(exists).collect()))?;
+        let exists = |path: &&PathBuf| path.symlink_metadata().is_ok();
+        let paths: Vec<PathBuf> = self.storage.act(|| Ok(paths.iter().filter(exists).cloned().collect()))?;
         self.add_entry((worth, what), &paths, 0, |from, to| fs::rename(from, to)).map(drop)
     }
 

@@ -295,7 +295,8 @@ impl RedisReplica {
     }
 
     fn upkeep(&mut self, info: &Info, storage: &Storage) {
-        if now() < self.next_upkeep || info.is_loading() {
+        // The writes of a new primary must not wait for the disk.
+        if now() < self.next_upkeep || info.is_loading() || (info.is_writable() && self.instance.has(BLOCKED)) {
             return;
         }
         self.next_upkeep = now() + UPKEEP_INTERVAL;

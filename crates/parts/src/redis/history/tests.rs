@@ -219,3 +219,14 @@ fn unloadable_files_are_never_redundant_and_are_foreign_if_replaced_after_a_stop
         assert_eq!((lineage.origin, relation(&lineage, &before)), (origin, Relation::Ahead(at(3, 500))));
     }
 }
+
+#[test]
+fn log_keeps_its_position_if_a_power_loss_empties_the_mark() {
+    let (mut node, _) = Node::replica();
+    node.with(|history| {
+        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &[]));
+        history.note_files(files(5500));
+    });
+    fs::write(node.0.path().join("redis-files"), "").unwrap();
+    assert_eq!(node.start(7, 0, LOG, files(5600)).position(), at(3, 5100));
+}
