@@ -81,6 +81,8 @@ pub(super) struct History {
     is_record_saved: bool,
     mark: Option<Mark>,
     next_sync: Duration,
+    /// The log was read after the position, so it may have writes beyond the mark's.
+    is_mark_early: bool,
     earlier_position: Position,
     /// How often this process has discarded the data.
     discards: u64,
@@ -99,6 +101,7 @@ impl History {
             is_record_saved: true,
             mark: [MARK, SYNCED_MARK].into_iter().find_map(|file| serde_json::from_str(&read(file)).ok()),
             next_sync: Duration::ZERO,
+            is_mark_early: false,
             earlier_position: Position { generation: generation.parse().unwrap_or_default(), offset },
             discards: 0,
         }
@@ -292,6 +295,17 @@ impl History {
         self.set_mark(files, Replace::DURABLE);
         let _ = self.write_json(SYNCED_MARK, &self.mark, Replace::DURABLE);
         self.next_sync = now() + SYNC_INTERVAL;
+    }
+
+    /// Records the append-only files. Once they have stopped growing, the mark gets a position that covers all of them.
+    pub(super) fn note_logs(&mut self, files: Fingerprint) {
+        let has_changed = self.mark.as_ref().is_none_or(|mark| mark.files.content != files.content);
+        if has_changed {
+            self.note_files(files);
+        } else if self.is_mark_early {
+            self.set_mark(files, Replace::UNSYNCED);
+        }
+        self.is_mark_early = has_changed;
     }
 
     /// Records the files that the server has left. Whoever changes them after this is not part of the cluster.

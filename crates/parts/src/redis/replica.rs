@@ -310,7 +310,9 @@ impl RedisReplica {
             let delay = info.number("rdb_last_save_time").checked_sub(files.modified);
             info.text("rdb_saves") != "0" && delay.is_some_and(|delay| delay <= MAX_SAVE_DELAY)
         };
-        if are_current {
+        if are_current && info.has_log() {
+            self.history.note_logs(files);
+        } else if are_current {
             self.history.note_files(files);
         }
     }

@@ -230,3 +230,14 @@ fn log_keeps_its_position_if_a_power_loss_empties_the_mark() {
     fs::write(node.0.path().join("redis-files"), "").unwrap();
     assert_eq!(node.start(7, 0, LOG, files(5600)).position(), at(3, 5100));
 }
+
+#[test]
+fn writes_between_the_query_and_the_mark_count_for_the_log() {
+    let (mut node, _) = Node::replica();
+    node.with(|history| {
+        history.note_logs(files(5500));
+        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &[]));
+        history.note_logs(files(5500));
+    });
+    assert_eq!(node.start(7, 0, LOG, files(5500)).position(), at(3, 5000));
+}
