@@ -313,7 +313,7 @@ struct RunningHook {
 
 impl RunningHook {
     fn grant_overtime(&mut self) {
-        if self.timeout == self.limit && self.stage == SignalStage::NotSignalled {
+        if self.timeout == self.limit && self.stage == SignalStage::NotSignalled && !is_disabled(Rule::FinishKill) {
             self.timeout = self.limit + OVERTIME;
             self.slow_after = self.slow_after.map(|after| after.min(self.limit));
         }

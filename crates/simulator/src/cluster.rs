@@ -48,6 +48,8 @@ pub(crate) struct Cluster {
     pub(crate) fence: Option<&'static str>,
     /// Whether one run of the fence script counts for all resources.
     pub(crate) fence_shared: bool,
+    /// The configuration line of a proxy that holds clients. It does not work with `uses_node_lines`.
+    pub(crate) proxy: Option<&'static str>,
     /// The configuration lines for health probes.
     pub(crate) probes: String,
     /// Whether the configuration uses `node` lines and their defaults. The times, roles and priorities above are then
@@ -55,8 +57,8 @@ pub(crate) struct Cluster {
     pub(crate) uses_node_lines: bool,
     /// The number of identical resources. More than one requires the lease and does not work with `uses_node_lines`.
     pub(crate) resources: usize,
-    /// Set if the resource is a replicated database. It must then be the only one, without `uses_node_lines`, and
-    /// `resources` is the number of names that it can have.
+    /// Set if the resource is a replicated database. It must then be the only one, and `resources` is the number of
+    /// names that it can have.
     pub(crate) replication: Option<ReplicationMode>,
 }
 
@@ -96,6 +98,7 @@ impl Cluster {
             drift_ppm: 0,
             fence: None,
             fence_shared: false,
+            proxy: None,
             probes: String::new(),
             uses_node_lines: false,
             resources: 1,
@@ -122,7 +125,17 @@ impl Cluster {
         };
         let lines: String = self.nodes.iter().enumerate().filter(|(at, _)| is_voter(*at)).map(line).collect();
         let (fence, probes) = (self.fence.unwrap_or_default(), &self.probes);
-        format!("{lines}resource {RESOURCE} {{\n exec /bin/{RESOURCE}\n{fence}{probes}}}\n")
+        let secret =
+            if self.key || self.replication.is_some() { "secret \"a secret of the simulation\"\n" } else { "" };
+        format!("{secret}{lines}resource {RESOURCE} {{\n {}\n{fence}{probes}}}\n", self.program_lines())
+    }
+
+    fn program_lines(&self) -> String {
+        match self.replication {
+            Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}"),
+            Some(mode) => format!("postgresql /data\n replication {}", mode.as_str()),
+            None => format!("exec /bin/{RESOURCE}"),
+        }
     }
 
     /// The configuration text shared by all nodes. `is_voter` selects the voters by index.
@@ -133,11 +146,7 @@ impl Cluster {
         let mut text = String::new();
         let ms = |duration: Duration| format!("{}ms", duration.as_millis());
         let is_witness = |node: &Node| node.role == Role::Witness;
-        let program = match self.replication {
-            Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}"),
-            Some(mode) => format!("postgresql /data\n replication {}", mode.as_str()),
-            None => format!("exec /bin/{RESOURCE}"),
-        };
+        let program = self.program_lines();
         if self.key || self.replication.is_some() {
             text += "key { algorithm SHA256 secret \"a secret of the simulation\" }\n";
         }
@@ -156,6 +165,7 @@ impl Cluster {
             ms(self.hook_timeout),
         );
         text += self.fence.unwrap_or_default();
+        text += self.proxy.unwrap_or_default();
         text += &self.probes;
         text += if self.fence_shared { " fence_shared on\n" } else { "" };
         if let Some(limit) = self.kill_timeout {
@@ -217,6 +227,11 @@ impl Cluster {
             .map(|text| self.config(&text, self.nodes[0].name).resources.remove(0).exec)
     }
 
+    /// The longest time between two steps of a database server or its helper.
+    pub(crate) fn store_period(&self) -> Duration {
+        (self.heartbeat / 2).min(MAX_STORE_PERIOD)
+    }
+
     /// Builds the simulation. All hosts are powered on within the first 100 ms.
     pub(crate) fn build(&self, seed: u64, detail: TraceLevel) -> World {
         let mut rng = Rng::new(seed);
@@ -244,7 +259,7 @@ impl Cluster {
         if let Some(mode) = self.replication {
             let has_data = |host: &HostId| self.nodes[host.0].role != Role::Witness;
             let hosts: Vec<HostId> = (0..self.nodes.len()).map(HostId).filter(has_data).collect();
-            kernel.create_database(&hosts, (self.heartbeat / 2).min(MAX_STORE_PERIOD));
+            kernel.create_database(&hosts, self.store_period());
             kernel.database.may_lose_writes = mode == ReplicationMode::Async;
             kernel.database.is_strict = mode == ReplicationMode::Strict;
         }

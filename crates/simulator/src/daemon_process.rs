@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use hastmon_core::hooks::{Exit, Hook, HookRun};
 use hastmon_core::lease::record::RecordLoadError;
-use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, StatusResult, WorkerId};
+use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, RemoteOperator, StatusResult, WorkerId};
 use hastmon_core::resource::recovery::RecoveredState;
 use hastmon_core::resource::recovery::saved_roles::SavedRoles;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::bundle;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::v0_session::LegacyReply;
 
@@ -25,7 +26,7 @@ use self::legacy::LegacyConnections;
 use self::links::SimLinks;
 use self::probes::SimProbes;
 use crate::event_queue::Time;
-use crate::kernel::ids::{HostId, Pid, ResourceId};
+use crate::kernel::ids::{CallId, HostId, Pid, ResourceId};
 use crate::kernel::network::EndpointId;
 use crate::kernel::{Kernel, ProcessEvent};
 use crate::process::{ProcessStatus, ProcessTimer};
@@ -55,6 +56,8 @@ pub(crate) struct DaemonProcess {
     /// The start time of each `status` run for a steady resource.
     checks: BTreeMap<u64, Time>,
     next_conn: u64,
+    /// The number of reloads that have succeeded.
+    pub(crate) reloads: u64,
     /// The last reply to an operator.
     pub(crate) last_reply: Option<List>,
 }
@@ -68,6 +71,7 @@ enum Conn {
     /// A peer that uses protocol 1.
     Peer(EndpointId),
     Control,
+    Call(CallId),
 }
 
 impl DaemonProcess {
@@ -93,6 +97,7 @@ impl DaemonProcess {
             startup_actions,
             checks: BTreeMap::new(),
             next_conn: 0,
+            reloads: 0,
             last_reply: None,
         }
     }
@@ -184,6 +189,8 @@ impl DaemonProcess {
                 let message = request.encode(Via::ControlSocket);
                 Some(message_input(kernel, conn, Client::ControlSocket(None), message))
             }
+            ProcessEvent::Request(id, request, from) => Some(self.call_input(kernel, id, &request, from)),
+            ProcessEvent::Clients(resource, report) => Some(Input::Clients(resource, report)),
             ProcessEvent::Terminate => Some(Input::Stop),
             ProcessEvent::Hangup => Some(Input::Hangup),
             ProcessEvent::Loaded(config) => Some(Input::Reload(config)),
@@ -196,7 +203,25 @@ impl DaemonProcess {
                 let resource = of.name();
                 Some(Input::PauseRecorded { resource, id, result })
             }
-            ProcessEvent::ToWorker | ProcessEvent::Beat(_) => unreachable!("not for a daemon"),
+            ProcessEvent::ToWorker | ProcessEvent::Beat(_) | ProcessEvent::Call(_) => unreachable!("not for the core"),
+        }
+    }
+
+    fn call_input(
+        &mut self,
+        kernel: &mut Kernel,
+        id: CallId,
+        request: &Request,
+        from: Option<Box<RemoteOperator>>,
+    ) -> Input {
+        let (conn, message) = (self.new_conn(Conn::Call(id)), request.encode(Via::ControlSocket));
+        // A drain is recorded only when all of its requests have succeeded, but any request can end it.
+        if matches!(request, Request::Operate { operation: Operation::Lift(_), .. }) {
+            kernel.record_command((self.pid, conn), request);
+        }
+        match from {
+            Some(from) => Input::RemoteRequest { conn, from, message, unix_now_s: UNIX_TIME_S + kernel.now.as_secs() },
+            None => message_input(kernel, conn, Client::ControlSocket(None), message),
         }
     }
 
@@ -312,8 +337,7 @@ impl DaemonProcess {
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
             Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order),
-            // Simulated resources have no clients.
-            Action::Clients(..) => {}
+            Action::Clients(resource, order) => kernel.client_orders.push((self.host, resource, order)),
             Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),
@@ -343,9 +367,9 @@ impl DaemonProcess {
                 let config = Box::new(kernel.host(self.host).config.clone());
                 kernel.deliver_after(LOAD_TIME, self.pid, ProcessEvent::Loaded(config));
             }
-            Action::CommitConfig if kernel.has_store(self.host) => kernel.deliver_now(self.pid, ProcessEvent::Started),
+            Action::CommitConfig => self.commit_config(kernel),
             // The simulation has no host names and no metrics.
-            Action::CommitConfig | Action::SaveDnsCache(_) | Action::CountStatus(..) => {}
+            Action::SaveDnsCache(_) | Action::CountStatus(..) => {}
             Action::Event(resource, event) => kernel.log(self.host, "daemon", || {
                 format!("{}{event}", resource.as_deref().map_or(ResourceId::FIRST, ResourceId::of).prefix())
             }),
@@ -356,6 +380,13 @@ impl DaemonProcess {
             }
         }
         ProcessStatus::Running
+    }
+
+    fn commit_config(&mut self, kernel: &mut Kernel) {
+        self.reloads += 1;
+        if kernel.has_store(self.host) {
+            kernel.deliver_now(self.pid, ProcessEvent::Started);
+        }
     }
 
     fn fence(&self, kernel: &mut Kernel, name: &str, node: String) {
@@ -375,9 +406,11 @@ impl DaemonProcess {
 
     fn reply(&mut self, kernel: &mut Kernel, conn: ConnId, message: List, keep: bool) {
         let Some(Conn::Open(end)) = self.clients.get(&conn) else {
-            if let Some(Conn::Control) = self.clients.remove(&conn) {
-                kernel.record_reply((self.pid, conn), &message);
-                self.last_reply = Some(message);
+            kernel.record_reply((self.pid, conn), &message);
+            match self.clients.remove(&conn) {
+                Some(Conn::Control) => self.last_reply = Some(message),
+                Some(Conn::Call(id)) => kernel.call_replies.push((id, message)),
+                _ => {}
             }
             return;
         };

@@ -9,10 +9,12 @@ pub(crate) mod faults;
 pub(crate) mod fences;
 pub(crate) mod host;
 pub(crate) mod ids;
+pub(crate) mod late_starts;
 pub(crate) mod network;
 pub(crate) mod probes;
 pub(crate) mod scripts;
 pub(crate) mod store;
+pub(crate) mod variant;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,9 +22,11 @@ use std::time::Duration;
 use hastmon_core::config::Config;
 use hastmon_core::health::ProbeOutcome;
 use hastmon_core::hooks::Exit;
-use hastmon_core::node::{ConnId, WorkerId};
+use hastmon_core::io::clients::{ClientOrder, ClientReport};
+use hastmon_core::node::{ConnId, RemoteOperator, WorkerId};
 use hastmon_core::resource::WorkerExit;
 use hastmon_core::time::Instant;
+use hastmon_core::wire::nv::List;
 use hastmon_core::wire::request::Request;
 use hastmon_core::worker::{WorkerReport, WorkerSetup};
 
@@ -32,7 +36,8 @@ use crate::kernel::exclusion::ExclusionChecker;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{FenceId, Fences};
 use crate::kernel::host::{Host, LATENESS, SiteState};
-use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
+use crate::kernel::ids::{CallId, HostId, Pid, ResourceId, Site, TaskId};
+use crate::kernel::late_starts::LateStart;
 use crate::kernel::network::{Endpoint, EndpointId, Packet};
 use crate::kernel::scripts::{Script, ScriptId, ScriptStep};
 use crate::kernel::store::{Database, StoreEvent};
@@ -63,6 +68,9 @@ pub(crate) enum SimEvent {
         setup: Box<WorkerSetup>,
     },
     Store(HostId, StoreEvent),
+    Task(TaskId),
+    /// A client hold may have passed its limit.
+    CheckProxies,
     Fault(Fault),
 }
 
@@ -98,6 +106,11 @@ pub(crate) enum ProcessEvent {
     /// A worker without a daemon notifies a legacy node over this connection that it is stopping.
     Beat(EndpointId),
     Control(Request),
+    /// A call arrives at a daemon.
+    Call(CallId),
+    /// The request of a call that the core answers, and its sender if that is on another node.
+    Request(CallId, Request, Option<Box<RemoteOperator>>),
+    Clients(String, ClientReport),
     Terminate,
     Hangup,
     /// The read of a resource's vote record completes.
@@ -136,6 +149,13 @@ pub(crate) struct Kernel {
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
     pub(crate) commands: Vec<commands::Command>,
+    /// The core's replies to calls, until they are sent.
+    pub(crate) call_replies: Vec<(CallId, List)>,
+    /// The core's orders about the clients of a resource, until they are passed on.
+    pub(crate) client_orders: Vec<(HostId, String, ClientOrder)>,
+    pub(crate) late_starts: Vec<LateStart>,
+    /// When and where a node has reported that a resource may still run.
+    pub(crate) late_reports: Vec<(Time, Site)>,
     pub(crate) database: Database,
     /// Tracks where the first resource runs.
     pub(crate) exclusion: ExclusionChecker,
@@ -182,6 +202,10 @@ impl Kernel {
             checks: 0,
             adoptions: 0,
             commands: Vec::new(),
+            call_replies: Vec::new(),
+            client_orders: Vec::new(),
+            late_starts: Vec::new(),
+            late_reports: Vec::new(),
             probe_attempts: 0,
             next_id: 0,
         }

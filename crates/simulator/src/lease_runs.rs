@@ -12,6 +12,8 @@ use std::time::Duration;
 use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
+use crate::ctl;
+use crate::extras::Extra;
 use crate::fair_runs;
 use crate::kernel::faults::{Fault, FaultMode};
 use crate::kernel::ids::HostId;
@@ -19,9 +21,11 @@ use crate::operations;
 use crate::operator;
 use crate::probe_faults::ProbeFaults;
 use crate::probe_runs;
+use crate::proxy_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
 use crate::replicated_runs;
 use crate::rng::Rng;
+use crate::slow_starts;
 use crate::trace::TraceLevel;
 use crate::world::World;
 
@@ -193,7 +197,8 @@ fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
     let runs = |at: &usize| !spare.contains(at) && nodes.get(*at).is_some_and(|node| node.role != Role::Witness);
     let runners = (0..nodes.len()).filter(runs).map(HostId).collect();
     let mut cluster = Cluster::new(&nodes);
-    cluster.heartbeat = random_heartbeat(&mut rng);
+    let has_slow_starts = Extra::SlowStarts.is_in(seed);
+    cluster.heartbeat = if has_slow_starts { slow_starts::HEARTBEAT } else { random_heartbeat(&mut rng) };
     let mut probes = optional_rng(seed ^ 0x9e0b_e500, PROBE_PERCENT).map(ProbeFaults::new);
     cluster.probes = probes.as_mut().map(|probes| probes.config_lines(cluster.heartbeat)).unwrap_or_default();
     cluster.complaint_count = rng.pick(&[2, 3, 3, 4]);
@@ -241,6 +246,9 @@ fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
         probes,
         is_mixed: mixed.is_some(),
     };
+    if has_slow_starts {
+        slow_starts::configure(&mut generator);
+    }
     generator.cluster.script_profile = generator.normal_profile();
     generator
 }
@@ -262,12 +270,13 @@ pub(crate) fn run_one(
     if mode == FaultMode::Replicated {
         replicated_runs::configure(seed, &mut generator);
     }
-    let has_operations = seed & operations::SEED_BIT != 0;
+    let has_operations = Extra::Operations.is_in(seed);
     let has_operator = has_operations && mode == FaultMode::Replicated;
     if has_operator {
         operator::configure(seed, &mut generator);
     }
-    generator.cluster.key |= has_operations;
+    generator.cluster.proxy = Extra::Proxy.is_in(seed).then_some(proxy_runs::CONFIG_LINE);
+    generator.cluster.key |= has_operations || Extra::Proxy.is_in(seed);
     let mut world = generator.cluster.build(seed, detail);
     let beat = generator.cluster.heartbeat;
     // A fenced host is powered on again, automatically or by an administrator.
@@ -280,10 +289,7 @@ pub(crate) fn run_one(
     if mode == FaultMode::Replicated {
         replicated_runs::plan_faults(seed, &mut world, beat, beat * FAULT_BEATS);
     }
-    // Stops and drains leave little time for writes, so half of the operator's runs do without them.
-    if has_operations && (!has_operator || seed.is_multiple_of(2)) {
-        operations::schedule(&mut world, seed, beat, &generator.voters, beat * FAULT_BEATS);
-    }
+    plan_extras(seed, &mut world, &generator);
     generator.inject_until(&mut world, beat * FAULT_BEATS);
     world.run_for(beat * SETTLE_BEATS);
     generator.settle_voters(&mut world);
@@ -299,6 +305,9 @@ pub(crate) fn run_one(
         // Role changes are refused during a pause, so set the roles again.
         world.recover(&roles, &off, beat);
     }
+    if has_operations {
+        ctl::await_end(&mut world, &generator.voters);
+    }
     if has_operator {
         operations::lift_all(&mut world, beat);
     }
@@ -306,6 +315,28 @@ pub(crate) fn run_one(
         return finish_replicated(world, &mut generator);
     }
     finish(world, generator, (&roles, &off), has_operations)
+}
+
+/// Schedules the additions that the seed asks for.
+fn plan_extras(seed: u64, world: &mut World, generator: &FaultGenerator) {
+    let (beat, is_replicated) = (generator.cluster.heartbeat, generator.mode == FaultMode::Replicated);
+    let until = beat * FAULT_BEATS;
+    // Stops and drains leave little time for writes, so half of the runs with a database do without them.
+    if Extra::Operations.is_in(seed) && (!is_replicated || seed.is_multiple_of(2)) {
+        operations::schedule(world, seed, beat, &generator.voters, until);
+    }
+    if Extra::Operations.is_in(seed) && !is_replicated {
+        operations::schedule_applies(world, seed, beat, &generator.voters, until);
+    }
+    if Extra::SlowStarts.is_in(seed) {
+        slow_starts::plan_faults(seed, world, &generator.runners, until);
+    }
+    if Extra::Proxy.is_in(seed) {
+        proxy_runs::plan_faults(seed, world, beat, &generator.runners, until);
+    }
+    if Extra::Unloadable.is_in(seed) {
+        replicated_runs::plan_unloadable_copies(seed, world, beat, until);
+    }
 }
 
 /// The last phase of a run without replication. The hosts in `off` are no longer voters.
@@ -331,6 +362,7 @@ fn finish(
         lives = live(&mut world);
     }
     operations::verify(&mut world);
+    slow_starts::judge_overlaps(&mut world);
     let last_start = world.kernel.exclusions().map(|of| of.since()).max().unwrap_or_default();
     let recovered_in = last_start.saturating_sub(since).as_secs_f64() / beat.as_secs_f64();
     let failure = match lives {
@@ -353,6 +385,7 @@ fn finish(
 /// The last phase of a run whose resource replicates.
 fn finish_replicated(mut world: World, generator: &mut FaultGenerator) -> (World, RunOutcome) {
     let result = replicated_runs::verify(&mut world, generator);
+    slow_starts::judge_overlaps(&mut world);
     let recovered_in = result.clone().ok().flatten().map(|took| took.div_duration_f64(generator.cluster.heartbeat));
     let violations = world.kernel.violations().into_iter().chain(result.err()).collect();
     let outcome = RunOutcome { violations, recovered_in, ..RunOutcome::of(&world) };
@@ -365,6 +398,18 @@ fn verify_probes(world: &mut World, generator: &mut FaultGenerator) -> Result<()
     let may_run = |host: &HostId| generator.cluster.nodes[host.0].role != Role::Witness;
     let candidates: Vec<HostId> = generator.voters.iter().copied().filter(may_run).collect();
     probe_runs::verify(world, probes, generator.cluster.heartbeat, &candidates)
+}
+
+/// Executes the first seeds with these additions, asserts that none violates a guarantee, and adds up one count.
+#[cfg(test)]
+pub(crate) fn count_in_runs(runs: u64, mode: FaultMode, extras: &[Extra], what: &str) -> usize {
+    let mut count = 0;
+    for seed in (0..runs).map(|number| extras.iter().fold(number, |seed, extra| seed | extra.bit())) {
+        let (_, outcome) = run_one(seed, mode, None, TraceLevel::Off);
+        assert!(outcome.violations.is_empty(), "seed {seed}: {:?}", outcome.violations);
+        count += outcome.faults.get(what).or(outcome.replication.get(what)).unwrap_or(&0);
+    }
+    count
 }
 
 /// The command-line options.
@@ -496,7 +541,7 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     println!("seeds from {}", options.seed);
     let mut summary = run_many(options);
     summary.print();
-    if options.mode == FaultMode::Fair {
+    if options.mode == FaultMode::Fair && options.seed < Extra::Operations.bit() {
         print_takeover_times();
     }
     match &summary.first_failure {

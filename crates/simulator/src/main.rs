@@ -16,13 +16,17 @@
 //! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
 //!   `operator`, `gate_scenarios`: the actions that could destroy its data.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
-//! - `operations`: random stops and drains, and their guarantee.
+//! - `operations`: random stops, drains and applies, and their guarantees. [`ctl`] runs the real machines of these commands.
+//! - `proxy_runs`: proxies that hold clients, which must be released in time.
+//! - `slow_starts`: hosts on which programs begin late. [`extras`] lists the optional additions to a run.
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
 
 mod cluster;
+mod ctl;
 mod daemon_process;
 mod event_queue;
+mod extras;
 mod failed_stop_runs;
 mod fair_runs;
 #[cfg(any(test, feature = "mutations"))]
@@ -41,6 +45,7 @@ mod operator;
 mod probe_faults;
 mod probe_runs;
 mod process;
+mod proxy_runs;
 mod random_faults;
 mod replicated_runs;
 mod restarts;
@@ -48,6 +53,7 @@ mod rng;
 #[cfg(any(test, feature = "mutations"))]
 mod rule_scenarios;
 mod second_faults;
+mod slow_starts;
 mod state_loss;
 mod trace;
 mod worker_process;
@@ -85,25 +91,31 @@ use std::num::NonZero;
 use std::process::ExitCode;
 use std::thread::available_parallelism;
 
+use extras::Extra;
 use kernel::faults::FaultMode;
 use lease_runs::Options;
 
 const USAGE: &str = "\
-usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond | --replicated] [--mixed]
-                         [--resources N] [--trace]
+usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--replicated] [--mixed]
+                         [--operations] [--slow-starts] [--unloadable] [--proxy] [--resources N] [--trace]
   --hours N      simulate N cluster hours (default: 10)
   --seed S       use the seeds S, S + 1, ... for the runs (default: random)
   --threads N    execute N runs in parallel (default: one per processor)
   --fair         simulate maintenance and everyday faults, and check the manual's limits on downtime
   --beyond       add faults outside the lease's guarantee; two primaries are counted but are not a failure
-  --replicated   simulate one database with writing clients, and check that no acknowledged write is lost
+  --replicated   simulate one database with writing clients, and check that no acknowledged write is lost;
+                 with --fair, check the limits on downtime and on waiting writes instead
   --mixed        use only the seeds that combine fencing with wrong configurations (one in 28)
-  --operations   add stop, start, restart, drain and undrain (sets bit 48 of the seeds); with --replicated also
-                 changes, renames, rollbacks, rebuilds and first starts over existing copies
+  --operations   add stop, start, restart, drain, undrain and apply; with --replicated also renames, rollbacks,
+                 rebuilds and first starts over existing copies; with --fair only drain and apply
+  --slow-starts  add hosts on which programs begin late; an overlap must be within that delay, and be reported
+  --unloadable   with --replicated, add copies that cannot be loaded after a power loss
+  --proxy        add a proxy that holds the clients during planned moves, and check that it is released in time
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
   --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;
-                 R+S: both together; R,S: one after the other; all: each in turn (needs --features mutations)";
+                 R+S: both together; R,S: one after the other; all: each in turn (needs --features mutations)
+--operations, --slow-starts, --unloadable and --proxy set high bits of the seeds, so a seed alone replays them.";
 
 fn main() -> ExitCode {
     match parse_args(std::env::args().skip(1)) {
@@ -126,7 +138,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
         mutation: None,
         resources: None,
     };
-    let mut seed_bits = 0;
+    let (mut seed_bits, mut is_replicated) = (0, false);
     while let Some(arg) = args.next() {
         let mut number = || -> Result<String, String> { args.next().ok_or(format!("{arg} needs a value")) };
         let wrong = |value: String| format!("{arg} {value}: not a number");
@@ -138,14 +150,29 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--mutation" => options.mutation = Some(number()?),
             "--fair" => options.mode = FaultMode::Fair,
             "--beyond" => options.mode = FaultMode::Beyond,
-            "--replicated" => options.mode = FaultMode::Replicated,
-            "--operations" => seed_bits = operations::SEED_BIT,
+            "--replicated" => is_replicated = true,
+            "--operations" => seed_bits |= Extra::Operations.bit(),
+            "--slow-starts" => seed_bits |= Extra::SlowStarts.bit(),
+            "--unloadable" => seed_bits |= Extra::Unloadable.bit(),
+            "--proxy" => seed_bits |= Extra::Proxy.bit(),
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: unknown option")),
         }
     }
-    if options.mode == FaultMode::Replicated && options.resources.is_some() {
+    match options.mode {
+        _ if !is_replicated => {}
+        FaultMode::Fair => seed_bits |= Extra::FairDatabase.bit(),
+        FaultMode::Beyond => return Err("--beyond cannot be combined with --replicated".to_string()),
+        FaultMode::Covered | FaultMode::Replicated => options.mode = FaultMode::Replicated,
+    }
+    if Extra::Unloadable.is_in(seed_bits) && options.mode != FaultMode::Replicated {
+        return Err("--unloadable needs --replicated, without --fair".to_string());
+    }
+    if (Extra::SlowStarts.is_in(seed_bits) || Extra::Proxy.is_in(seed_bits)) && options.mode == FaultMode::Fair {
+        return Err("--slow-starts and --proxy cannot be combined with --fair".to_string());
+    }
+    if is_replicated && options.resources.is_some() {
         return Err("--replicated simulates one resource; omit --resources".to_string());
     }
     options.seed |= seed_bits;

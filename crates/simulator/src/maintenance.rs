@@ -6,11 +6,17 @@ use std::time::Duration;
 
 use hastmon_core::config::Config;
 use hastmon_core::lease::timing;
+use hastmon_core::rollout::LOCK_TIME;
 
 use crate::cluster::Cluster;
+use crate::ctl;
+use crate::ctl::apply::{Method, apply};
+use crate::ctl::drain::{drain, undrain};
 use crate::kernel::faults::{Fault, FreezeTarget};
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::ScriptProfile;
+use crate::kernel::store::START_PERIODS;
+use crate::kernel::variant::Variant;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -37,6 +43,12 @@ pub(crate) enum Operation {
     Cut,
     /// A firewall silently drops the existing connections of a host.
     DropConnections,
+    /// `hastmonctl drain`, and later `undrain`.
+    Drain,
+    /// `hastmonctl apply` of a change that restarts the resource.
+    Apply,
+    /// The same, but nothing starts with the new files, so the change must be undone.
+    ApplyBroken,
 }
 
 impl Operation {
@@ -60,6 +72,21 @@ impl Operation {
         Self::Cut,
         Self::DropConnections,
     ];
+    pub(crate) const COMMANDS: [Self; 3] = [Self::Drain, Self::Apply, Self::ApplyBroken];
+
+    /// Whether a replica may be lost although the primary stays.
+    pub(crate) const fn may_lose_replica(self) -> bool {
+        matches!(
+            self,
+            Self::PowerLoss
+                | Self::NewHost
+                | Self::Isolation
+                | Self::Cut
+                | Self::ChangeNodes
+                | Self::Apply
+                | Self::ApplyBroken
+        )
+    }
 }
 
 /// The disruption that an operation is allowed to cause.
@@ -87,6 +114,10 @@ pub(crate) const MAX_RESTART_TIME: Duration = Duration::from_millis(100);
 const PAUSE_BEATS: u32 = 4;
 /// A reload is accepted within this many heartbeats after the previous change.
 const RETRY_BEATS: u32 = 100;
+/// The longest outage that a failed `apply` and its undo may cause, without the time of the scripts.
+const UNDO_TIME: Duration = Duration::from_secs(10);
+/// A server reports a change of its state within one period, and the other nodes learn of it within another.
+const REPORT_PERIODS: u32 = 2;
 /// The maximum duration of a temporary fault, in heartbeats.
 const MAX_FAULT_BEATS: u32 = 40;
 
@@ -99,6 +130,8 @@ pub(crate) struct Admin {
     pub(crate) voters: Vec<HostId>,
     /// How often the voter set has been changed.
     pub(crate) config_version: u32,
+    /// The wrong result of a command, if there was one.
+    pub(crate) wrong_result: Option<String>,
 }
 
 impl Admin {
@@ -125,6 +158,11 @@ impl Admin {
                 // A new daemon must first learn the epoch.
                 return AllowedDisruption::once(self.max_handover_time() + self.cluster.heartbeat);
             }
+            Operation::Drain => {
+                self.drain(world, host, lasts);
+                return if host == runner { moves } else { none };
+            }
+            Operation::Apply | Operation::ApplyBroken => return self.apply(world, operation, host),
             Operation::ChangeNodes => return self.change_nodes(world, runner),
             Operation::Pause => self.pause(world, host, lasts),
             Operation::Switchover => {
@@ -133,7 +171,8 @@ impl Admin {
             }
             Operation::ResourceDies => {
                 world.apply(Fault::ResourceDies(runner));
-                return AllowedDisruption::once(self.cluster.heartbeat * 2 + self.max_handover_time());
+                let recovery = world.kernel.database.period * (START_PERIODS + REPORT_PERIODS);
+                return AllowedDisruption::once(self.cluster.heartbeat * 2 + recovery + self.max_handover_time());
             }
             Operation::Stop => {
                 apply_temporarily(
@@ -147,6 +186,8 @@ impl Admin {
             Operation::FreezeDaemon | Operation::Cut if is_pair => {}
             Operation::PowerLoss | Operation::NewHost | Operation::Isolation
                 if is_pair && self.cluster.fence.is_none() => {}
+            // One of two nodes that has lost its in-sync set cannot vote, and the manual then asks for `--force`.
+            Operation::NewHost if is_pair && self.cluster.replication.is_some() => {}
             Operation::FreezeDaemon => return self.freeze_daemon(world, host, runner, lasts),
             Operation::Cut => {
                 let other = self.rng.pick(&self.others(host));
@@ -166,6 +207,10 @@ impl Admin {
             .map(HostId)
             .filter(has_left)
             .for_each(|host| world.apply(Fault::StopDaemon(host)));
+        if operation == Operation::Apply {
+            // An interrupted command keeps the next one out for this long.
+            world.run_for(LOCK_TIME);
+        }
         for host in &self.voters {
             world.run_for(self.cluster.heartbeat * 2);
             match operation {
@@ -173,8 +218,45 @@ impl Admin {
                 Operation::ChangeNodes => {
                     self.reload(world, *host, &world.kernel.host(*host).config.clone(), Fault::Hangup(*host))
                 }
+                Operation::Drain => {
+                    let target = *host;
+                    let _ = ctl::run(world, self.voters[0], async move |task| undrain(task, target).await);
+                }
                 _ => {}
             }
+        }
+    }
+
+    /// Drains a host from any host, and undrains it after `lasts`.
+    fn drain(&mut self, world: &mut World, target: HostId, lasts: Duration) {
+        let on = self.rng.pick(&self.voters);
+        let drained = ctl::run(world, on, async move |task| drain(task, target).await);
+        world.run_for(lasts);
+        let undrained = ctl::run(world, on, async move |task| undrain(task, target).await);
+        self.wrong_result = drained.and(undrained).err().map(|failure| format!("the command has failed: {failure}"));
+    }
+
+    fn apply(&mut self, world: &mut World, operation: Operation, on: HostId) -> AllowedDisruption {
+        let files = match (operation, world.variant_on(on)) {
+            (Operation::ApplyBroken, _) => Variant::Broken,
+            (_, Variant::First) => Variant::Second,
+            _ => Variant::First,
+        };
+        self.wrong_result =
+            match (ctl::run(world, on, async move |task| apply(task, files, Method::Trial).await), files) {
+                (Ok(()), Variant::Broken) => Some("a change that does not work was confirmed".to_string()),
+                (Err(_), Variant::Broken) | (Ok(()), _) => None,
+                (Err(failure), _) => Some(format!("the command has failed: {failure}")),
+            };
+        // A new worker must first learn the epoch.
+        let restart = self.max_handover_time() + self.cluster.heartbeat;
+        match files {
+            // A standby is changed first, so the primary is never touched.
+            Variant::Broken if self.cluster.replication.is_some() => AllowedDisruption::default(),
+            Variant::Broken => {
+                AllowedDisruption { interruptions: 2, ..AllowedDisruption::once(UNDO_TIME + restart * 2) }
+            }
+            _ => AllowedDisruption::once(restart),
         }
     }
 
@@ -194,7 +276,12 @@ impl Admin {
     pub(crate) fn max_handover_time(&self) -> Duration {
         let ScriptProfile { stop_takes, start_takes, status_takes, notification_takes, .. } =
             self.cluster.script_profile;
-        HANDOVER_OVERHEAD + stop_takes.1 + start_takes.1 + status_takes.1 * 3 + notification_takes.1 * 5
+        let reports = if self.cluster.replication.is_some() {
+            self.cluster.store_period() * REPORT_PERIODS
+        } else {
+            Duration::ZERO
+        };
+        HANDOVER_OVERHEAD + reports + stop_takes.1 + start_takes.1 + status_takes.1 * 3 + notification_takes.1 * 5
     }
 
     fn others(&self, host: HostId) -> Vec<HostId> {

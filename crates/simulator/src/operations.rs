@@ -1,19 +1,30 @@
-//! Random `stop`, `start`, `restart`, `drain` and `undrain` commands among the faults of a run, and their guarantee:
-//! once a stop or a drain has succeeded, the resource does not run there until an operator asks for the opposite.
+//! Random `stop`, `start`, `restart`, `drain`, `undrain` and `apply` commands among the faults of a run. This module
+//! checks that once a stop or a drain has succeeded, the resource does not run there until an operator asks for the
+//! opposite. `world/trials.rs` checks the result of `apply`.
 
 use std::time::Duration;
 
 use hastmon_core::restriction::Scope;
 use hastmon_core::wire::operation::Operation;
 
+use crate::ctl::apply::{Method, apply};
+use crate::ctl::drain::{drain, undrain};
 use crate::event_queue::Time;
 use crate::kernel::faults::Fault;
-use crate::kernel::ids::HostId;
+use crate::kernel::ids::{HostId, ResourceId};
+use crate::kernel::variant::Variant;
 use crate::rng::Rng;
+use crate::slow_starts::is_known_late;
 use crate::world::World;
+use crate::world::tasks::Owner;
 
-/// The seeds with this bit have these commands, so the seed alone replays a run.
-pub(crate) const SEED_BIT: u64 = 1 << 48;
+/// Percentage of the drains and applies that the operator interrupts, and the longest time until then.
+const INTERRUPT_PERCENT: u64 = 20;
+const MAX_INTERRUPT_TIME: Duration = Duration::from_secs(6);
+/// Percentage of the applies that use `--at-once`.
+const AT_ONCE_PERCENT: u64 = 15;
+/// The longest time between two applies, in heartbeats.
+const MAX_APPLY_GAP_BEATS: u32 = 40;
 /// The longest time between two commands, in heartbeats.
 const MAX_GAP_BEATS: u32 = 14;
 /// The longest time for which a restriction is meant to last, in heartbeats.
@@ -28,23 +39,42 @@ fn scope_of(world: &World, host: HostId) -> Scope {
     Scope::Node(world.kernel.host(host).name.clone())
 }
 
-/// Schedules commands on random hosts up to `until`.
+/// A hastmonctl that begins at this time, and may be interrupted.
+fn command_at(rng: &mut Rng, at: Time) -> Owner {
+    Owner::Command(at, rng.percent(INTERRUPT_PERCENT).then(|| at + rng.between((Duration::ZERO, MAX_INTERRUPT_TIME))))
+}
+
+/// Schedules one `apply` on a random host.
+pub(crate) fn schedule_apply(world: &mut World, rng: &mut Rng, hosts: &[HostId], at: Time) {
+    let files = rng.pick(&[Variant::First, Variant::Second]);
+    let method = if rng.percent(AT_ONCE_PERCENT) { Method::AtOnce } else { Method::Trial };
+    world.spawn_task(rng.pick(hosts), command_at(rng, at), async move |task| _ = apply(&task, files, method).await);
+}
+
+/// Schedules applies up to `until`.
+pub(crate) fn schedule_applies(world: &mut World, seed: u64, beat: Duration, hosts: &[HostId], until: Time) {
+    let (mut rng, mut at) = (Rng::new(seed ^ 0x0a99_11e5), world.now());
+    while at < until {
+        schedule_apply(world, &mut rng, hosts, at);
+        at += rng.between((Duration::ZERO, beat * MAX_APPLY_GAP_BEATS));
+    }
+}
+
+/// Schedules the other commands on random hosts up to `until`.
 pub(crate) fn schedule(world: &mut World, seed: u64, beat: Duration, hosts: &[HostId], until: Time) {
     let (mut rng, mut at) = (Rng::new(seed ^ 0x0be2_a7e5), world.now());
     while at < until {
         let (on, target) = (rng.pick(hosts), rng.pick(hosts));
+        let ends = at + rng.between((Duration::ZERO, beat * MAX_RESTRICTED_BEATS));
         if rng.percent(20) {
             hosts.iter().for_each(|host| world.at(at, Fault::Operate(*host, Operation::Restart)));
+        } else if rng.percent(35) {
+            world.at(at, Fault::Operate(on, Operation::Restrict(Scope::Everywhere)));
+            world.at(ends, Fault::Operate(rng.pick(hosts), Operation::Lift(Scope::Everywhere)));
         } else {
-            let scope = if rng.percent(35) { Scope::Everywhere } else { scope_of(world, target) };
-            if scope != Scope::Everywhere {
-                // As in hastmonctl, a drain begins with a switchover.
-                world.at(at, Fault::Switchover(target, None));
-            }
-            at += rng.between((Duration::ZERO, beat * 2));
-            world.at(at, Fault::Operate(on, Operation::Restrict(scope.clone())));
-            let lasts = rng.between((Duration::ZERO, beat * MAX_RESTRICTED_BEATS));
-            world.at(at + lasts, Fault::Operate(rng.pick(hosts), Operation::Lift(scope)));
+            world.spawn_task(on, command_at(&mut rng, at), async move |task| _ = drain(&task, target).await);
+            let owner = command_at(&mut rng, ends);
+            world.spawn_task(rng.pick(hosts), owner, async move |task| _ = undrain(&task, target).await);
         }
         at += rng.between((Duration::ZERO, beat * MAX_GAP_BEATS));
     }
@@ -78,11 +108,14 @@ pub(crate) fn verify(world: &mut World) {
         if until <= from {
             continue;
         }
-        *world.faults.entry("verified stops and drains").or_default() += 1;
+        world.count("verified stops and drains");
         for host in (0..world.kernel.hosts.len()).map(HostId) {
-            let is_barred = *scope == Scope::Everywhere || *scope == scope_of(world, host);
+            // The drain of a node ends when that node leaves the configuration.
+            let is_drained = *scope == scope_of(world, host) && !world.kernel.host(host).was_unlisted;
+            let is_barred = *scope == Scope::Everywhere || is_drained;
             let changes = || world.kernel.exclusion.changes.iter().filter(|(_, on, _)| is_barred && *on == host);
             let still_runs = changes().rfind(|(at, ..)| *at <= from).filter(|(.., runs)| *runs);
+            let still_runs = still_runs.filter(|_| !is_known_late(world, (host, ResourceId::FIRST), from));
             let starts = changes().find(|(at, _, runs)| *runs && (from..until).contains(at));
             if let Some(at) = still_runs.or(starts).map(|(at, ..)| from.max(*at)) {
                 let what = format!("it runs on {host:?} although `{}` succeeded at {from:?}", command.operation);
@@ -95,18 +128,90 @@ pub(crate) fn verify(world: &mut World) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::Cluster;
+    use crate::ctl;
+    use crate::extras::Extra;
     use crate::kernel::faults::FaultMode;
-    use crate::lease_runs::run_one;
+    use crate::lease_runs::count_in_runs;
     use crate::trace::TraceLevel;
+
+    const A: HostId = HostId(0);
+    const B: HostId = HostId(1);
+    const W: HostId = HostId(2);
+    const ALL: [HostId; 3] = [A, B, W];
+    const LONG: Duration = Duration::from_secs(30);
+
+    fn running() -> World {
+        let mut world = Cluster { key: true, ..Cluster::three().with_lease() }.build(0, TraceLevel::Normal);
+        world.run_for(LONG);
+        assert!(world.runs_on(A));
+        world
+    }
+
+    /// Starts an `apply` on the witness, and runs until all nodes use the new files.
+    fn applying() -> World {
+        let mut world = running();
+        let command = async |task| _ = apply(&task, Variant::Second, Method::Trial).await;
+        world.spawn_task(W, Owner::Command(world.now(), None), command);
+        world.until(LONG, "all have reloaded", |world| {
+            ALL.iter().all(|host| world.variant_on(*host) == Variant::Second)
+        });
+        world
+    }
 
     #[test]
     fn stops_and_drains_hold_among_random_faults() {
-        let mut verified = 0;
-        for seed in (0..100).map(|number| number | SEED_BIT) {
-            let (_, outcome) = run_one(seed, FaultMode::Covered, None, TraceLevel::Off);
-            assert!(outcome.violations.is_empty(), "seed {seed}: {:?}", outcome.violations);
-            verified += outcome.faults.get("verified stops and drains").unwrap_or(&0);
-        }
+        let verified = count_in_runs(100, FaultMode::Covered, &[Extra::Operations], "verified stops and drains");
         assert!(verified > 50, "{verified}");
+    }
+
+    #[test]
+    fn resource_on_a_drained_node_is_detected() {
+        for is_known in [true, false] {
+            let mut world = running();
+            ctl::run(&mut world, W, async |task| drain(task, A).await).unwrap();
+            assert!(world.runs_on(B));
+            world.run_for(LONG);
+            ctl::run(&mut world, W, async |task| undrain(task, A).await).unwrap();
+            world.kernel.commands.retain(|command| is_known || matches!(command.operation, Operation::Restrict(_)));
+            world.run_for(LONG);
+            world.apply(Fault::Switchover(B, Some(A)));
+            world.run_for(LONG);
+            assert!(world.runs_on(A));
+            verify(&mut world);
+            assert_eq!(world.kernel.violations().is_empty(), is_known);
+        }
+    }
+
+    #[test]
+    fn all_nodes_undo_a_change_whose_command_loses_its_host() {
+        let mut world = applying();
+        world.apply(Fault::PowerLoss(W));
+        world.run_for(LONG);
+        world.apply(Fault::Boot(W));
+        ctl::await_end(&mut world, &ALL);
+        world.run_for(LONG);
+        assert_eq!(ALL.map(|host| world.variant_on(host)), [Variant::First; 3]);
+        assert_eq!((world.faults["trials that a node undid"], world.kernel.violations()), (3, Vec::new()));
+    }
+
+    #[test]
+    fn node_that_does_not_use_a_confirmed_change_is_detected() {
+        let mut world = applying();
+        Variant::First.write_to(&mut world.kernel.host_mut(B).config);
+        world.apply(Fault::Hangup(B));
+        world.run_for(LONG);
+        let violations = world.kernel.violations().concat();
+        assert!(violations.contains("HostId(1) does not use Second"), "{violations}");
+        assert!(violations.contains("has kept a change that HostId(1) has undone"), "{violations}");
+    }
+
+    #[test]
+    fn trial_that_does_not_end_is_detected() {
+        let mut world = applying();
+        world.apply(Fault::PowerLoss(W));
+        world.apply(Fault::Freeze(B, crate::kernel::faults::FreezeTarget::Daemon));
+        ctl::await_end(&mut world, &ALL);
+        assert!(world.kernel.violations().concat().contains("the trial on HostId(1) does not end"));
     }
 }

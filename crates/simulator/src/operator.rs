@@ -1,5 +1,5 @@
-//! The operator of a replicated database. Among the usual faults, the operator changes and renames the resource, takes
-//! that back, rebuilds and restarts replicas, and makes mistakes with the copies. `operations.rs` adds drains, stops
+//! The operator of a replicated database. Among the usual faults, the operator changes the resource with `apply`, renames it
+//! with reloads, takes that back, rebuilds and restarts replicas, and makes mistakes with the copies. `operations.rs` adds drains, stops
 //! and restarts of the resource.
 
 use std::time::Duration;
@@ -10,6 +10,7 @@ use hastmon_replica::Refusal;
 use crate::event_queue::Time;
 use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::{HostId, ResourceId};
+use crate::operations;
 use crate::random_faults::FaultGenerator;
 use crate::rng::Rng;
 use crate::world::World;
@@ -41,13 +42,18 @@ pub(crate) fn begin(seed: u64, world: &mut World, generator: &FaultGenerator, un
         decide_conflicts(world, &hosts);
     }
     let (lines, kinds) = (generator.cluster.database_lines(), if rng.percent(MISTAKE_PERCENT) { 10 } else { 7 });
+    let renames = generator.cluster.resources > 1;
     let choose = |rng: &mut Rng| (ResourceId(rng.index(generator.cluster.resources)), rng.pick(&lines));
     let (all, mut at) = ((0..world.kernel.hosts.len()).map(HostId), world.now() + beat * 8);
     while at + beat * 2 < until {
         let (host, end) = (rng.pick(&hosts), at + rng.between((beat, beat * 20)));
         let store = |fault| Fault::Store(host, fault);
         let plan = match rng.below(kinds) {
-            // Any order of nodes includes those of `apply`, and choosing an earlier definition is a rollback.
+            0..=2 if !renames => {
+                operations::schedule_apply(world, &mut rng, &generator.voters, at);
+                Vec::new()
+            }
+            // `apply` refuses to rename a database, so each node is reloaded. An earlier definition is a rollback.
             0..=2 => {
                 let (name, line) = choose(&mut rng);
                 let reload = |host| {
@@ -67,8 +73,10 @@ pub(crate) fn begin(seed: u64, world: &mut World, generator: &FaultGenerator, un
         plan.into_iter().for_each(|(at, fault)| world.at(at, fault));
         at += rng.between((Duration::ZERO, beat * MAX_GAP_BEATS));
     }
-    let (name, line) = choose(&mut rng);
-    all.for_each(|host| world.at(until, Fault::Redefine(host, name, line.clone())));
+    if renames {
+        let (name, line) = choose(&mut rng);
+        all.for_each(|host| world.at(until, Fault::Redefine(host, name, line.clone())));
+    }
 }
 
 /// Runs `replica rebuild` where the gate asks for it. Without a primary, runs it on the copies that conflict with the best.
@@ -76,7 +84,9 @@ pub(crate) fn decide_conflicts(world: &mut World, hosts: &[HostId]) {
     let best = world.most_advanced_copy(hosts).filter(|_| world.kernel.exclusion.running().is_empty());
     for &host in hosts {
         let Some(data) = world.data(host) else { continue };
-        let conflicts = best.and_then(|best| world.data(best)).is_some_and(|best| !best.log.has(data.log.tip()));
+        let conflicts = best
+            .and_then(|best| world.data(best))
+            .is_some_and(|best| data.damage.is_some() || !best.log.has(data.log.tip()));
         if conflicts || world.kernel.store(host).refused.is_some_and(Refusal::needs_operator) {
             world.kernel.count("conflicts that an operator decided", 1);
             world.apply(Fault::Replica(host, ReplicaCommand::Rebuild));

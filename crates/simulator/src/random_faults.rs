@@ -27,12 +27,19 @@ pub(crate) struct BudgetSplit {
 }
 
 impl BudgetSplit {
-    pub(crate) fn new(rng: &mut Rng, budget: Duration) -> Self {
+    /// Gives the whole budget to `stop`.
+    pub(crate) fn tight(budget: Duration) -> Self {
         // Leave a margin: a hook that is killed first exits within 10 ms, and each process and timer takes a
         // millisecond. The budget also ends slightly sooner on the node with the fastest clock.
-        let budget = (budget * 199 / 200).saturating_sub(Duration::from_millis(25));
+        let stop = (budget * 199 / 200).saturating_sub(Duration::from_millis(25));
+        Self { late: Duration::ZERO, suspended: Duration::ZERO, stop }
+    }
+
+    pub(crate) fn new(rng: &mut Rng, budget: Duration) -> Self {
+        let tight = Self::tight(budget);
+        let budget = tight.stop;
         match rng.below(3) {
-            0 => Self { late: Duration::ZERO, suspended: Duration::ZERO, stop: budget },
+            0 => tight,
             1 => Self { late: budget / 2, suspended: Duration::ZERO, stop: budget / 2 },
             _ => Self { late: budget / 3, suspended: budget / 3, stop: budget / 3 },
         }

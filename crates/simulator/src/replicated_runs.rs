@@ -29,6 +29,9 @@ const FAILOVER_EXTRA: Duration = Duration::from_secs(14);
 /// The operator's last repairs are over after this many heartbeats.
 const SETTLE_BEATS: u32 = 22;
 
+/// The longest time between two power losses that damage a copy, in heartbeats. Most copies are rebuilt in between.
+const MAX_DAMAGE_GAP_BEATS: u32 = 120;
+
 /// Turns a random cluster into one that replicates.
 pub(crate) fn configure(seed: u64, generator: &mut FaultGenerator) {
     use ReplicationMode::{Async, Strict, Sync};
@@ -56,6 +59,20 @@ pub(crate) fn plan_faults(seed: u64, world: &mut World, beat: Duration, until: D
         };
         plan.into_iter().zip([at, at + lasts]).for_each(|(fault, at)| world.at(at, Fault::Store(host, fault)));
         at += rng.between((Duration::ZERO, beat * 30));
+    }
+}
+
+/// Schedules power losses until `until` after which the host's copy cannot be loaded.
+pub(crate) fn plan_unloadable_copies(seed: u64, world: &mut World, beat: Duration, until: Duration) {
+    let mut rng = Rng::new(seed ^ 0x7024_1060);
+    let hosts: Vec<HostId> = world.kernel.database.stores.keys().copied().collect();
+    let mut at = rng.between((world.now(), until));
+    while at < until {
+        let (host, damage) = (rng.pick(&hosts), rng.pick(&[StoreFault::TearLog, StoreFault::Corrupt]));
+        world.at(at, Fault::PowerLoss(host));
+        world.at(at, Fault::Store(host, damage));
+        world.at(at + rng.between((beat / 10, beat * 10)), Fault::Boot(host));
+        at += rng.between((Duration::ZERO, beat * MAX_DAMAGE_GAP_BEATS));
     }
 }
 
@@ -127,9 +144,17 @@ fn check_lag(world: &mut World, generator: &mut FaultGenerator) -> Result<(), St
 
 /// Whether a fault has destroyed data or vote records, or may have removed the only in-sync node.
 fn has_lost_state(world: &World) -> bool {
-    ["lost copies", "restored copies", "replaced copies", "lost records", "damaged disks", "membership changes"]
-        .iter()
-        .any(|name| world.faults.contains_key(name))
+    [
+        "lost copies",
+        "restored copies",
+        "replaced copies",
+        "unloadable copies",
+        "lost records",
+        "damaged disks",
+        "membership changes",
+    ]
+    .iter()
+    .any(|name| world.faults.contains_key(name))
 }
 
 /// The manual's way out when no in-sync copy is left, or another copy is newer.
@@ -174,4 +199,70 @@ fn survive_one_fault(world: &mut World, rng: &mut Rng, cluster: &Cluster, voters
         world.try_until(limit, |world| world.runs_on(replica)).ok_or("a switchover in a healthy cluster fails")?;
     }
     world.await_write(limit).map(drop).ok_or_else(|| format!("writes do not resume within {limit:?} after {fault:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::extras::Extra;
+    use crate::kernel::faults::FaultMode;
+    use crate::lease_runs::count_in_runs;
+    use crate::trace::TraceLevel;
+    use hastmon_core::replication::ReplicaCommand;
+
+    const A: HostId = HostId(0);
+    const B: HostId = HostId(1);
+    const LONG: Duration = Duration::from_secs(30);
+
+    /// A host has lost power, and returned with a copy that cannot be loaded.
+    fn damaged(mode: ReplicationMode, host: HostId, damage: StoreFault) -> World {
+        let cluster = Cluster { replication: Some(mode), ..Cluster::three().with_lease() };
+        let mut world = Cluster { kill_timeout: Some(cluster.heartbeat), ..cluster }.build(0, TraceLevel::Normal);
+        world.run_for(LONG);
+        assert!(world.runs_on(A) && world.is_in_sync(&[A, B]));
+        [Fault::PowerLoss(host), Fault::Store(host, damage), Fault::Boot(host)]
+            .into_iter()
+            .for_each(|it| world.apply(it));
+        world.run_for(LONG * 2);
+        world
+    }
+
+    #[test]
+    fn unloadable_copy_is_rebuilt_by_itself_if_the_gate_can_judge_it_and_otherwise_by_one_command() {
+        for mode in [ReplicationMode::Sync, ReplicationMode::Strict, ReplicationMode::Async] {
+            for (host, damage) in
+                [A, B].into_iter().flat_map(|host| [(host, StoreFault::TearLog), (host, StoreFault::Corrupt)])
+            {
+                let mut world = damaged(mode, host, damage);
+                if matches!(damage, StoreFault::Corrupt) {
+                    assert!(!world.is_in_sync(&[A, B]));
+                    decide_conflicts(&mut world, &[A, B]);
+                    world.run_for(LONG);
+                }
+                assert!(world.is_in_sync(&[A, B]), "{mode:?}, {host:?}, {damage:?}");
+                assert!(world.await_write(LONG).is_some() && world.kernel.violations().is_empty());
+            }
+        }
+    }
+
+    #[test]
+    fn unloadable_copy_with_the_only_acknowledged_writes_is_protected_by_the_check() {
+        let mut world = damaged(ReplicationMode::Sync, B, StoreFault::Corrupt);
+        [Fault::PowerLoss(A), Fault::Store(A, StoreFault::TearLog), Fault::Boot(A)]
+            .into_iter()
+            .for_each(|it| world.apply(it));
+        world.apply(Fault::Replica(B, ReplicaCommand::Rebuild));
+        world.run_for(LONG);
+        assert!(world.data(A).is_some() && world.kernel.violations().is_empty());
+        world.kernel.discard(A, None, true);
+        assert!(world.kernel.violations().concat().contains("destroys the acknowledged"));
+    }
+
+    #[test]
+    fn unloadable_copies_among_random_faults_are_rebuilt() {
+        assert!(
+            count_in_runs(20, FaultMode::Replicated, &[Extra::Unloadable], "unloadable copies rebuilt automatically")
+                > 0
+        );
+    }
 }

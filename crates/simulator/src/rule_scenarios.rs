@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::{Behaviour, ScriptProfile};
+use crate::slow_starts;
 use crate::trace::TraceLevel;
 use crate::world::World;
 
@@ -36,6 +37,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
     let scenario: fn(&mut World) = match rule {
         Rule::MakeWay => hook_ignores_term,
         Rule::KillAtEnd => slow_stop,
+        Rule::FinishKill => return Some((0..SEEDS).flat_map(slow_starts::scenario::violations).collect()),
         Rule::NewTerms => longer_lease,
         Rule::KeepVotes => lost_round,
         Rule::PendingVoters => two_reloads,

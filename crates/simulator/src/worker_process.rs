@@ -1,13 +1,15 @@
 //! A simulated worker process. It executes the actions of [`Worker`], as the real program does with its scripts, and
 //! makes no decisions.
 
+use hastmon_core::event::Event;
 use hastmon_core::hooks::started_by::StartedBy;
 use hastmon_core::hooks::{Hook, HookRun, HookTimeouts};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::v0_session::Heartbeat;
-use hastmon_core::worker::{Action, Input, Worker, WorkerRequest, WorkerSetup};
+use hastmon_core::worker::{Action, CutOff, Input, Worker, WorkerRequest, WorkerSetup};
 
 use crate::kernel::ids::{HostId, Pid, ResourceId};
+use crate::kernel::variant::Variant;
 use crate::kernel::{FromWorker, Kernel, ProcessEvent};
 use crate::process::{ProcessStatus, ProcessTimer};
 
@@ -83,9 +85,19 @@ impl WorkerProcess {
                 Action::FenceSelf | Action::Reboot => {
                     unreachable!("no host of the simulator does anything when `stop` fails")
                 }
-                // The simulation has only scripts, so there is no process to monitor or cut off.
-                Action::Monitor { .. } | Action::CutOff(_) => {}
-                Action::Event(event) => kernel.log(self.host, &self.log_name, || event.to_string()),
+                // The simulation has only scripts, so there is no process to monitor.
+                Action::Monitor { .. } => {}
+                // Where programs start promptly, the hook must end the server in time without this help.
+                Action::CutOff(CutOff::Everything) if !kernel.late_starts.is_empty() => {
+                    kernel.set_runs((self.host, self.resource), false, "cut off by the worker");
+                }
+                Action::CutOff(_) => {}
+                Action::Event(event) => {
+                    if event == Event::MayStillRun {
+                        kernel.late_reports.push((kernel.now, (self.host, self.resource)));
+                    }
+                    kernel.log(self.host, &self.log_name, || event.to_string());
+                }
                 Action::Exit => return ProcessStatus::Exited,
             }
         }
@@ -119,6 +131,8 @@ impl WorkerProcess {
         } else {
             kernel.log(self.host, &self.log_name, describe);
         }
+        let is_broken = Variant::of(&self.core.resource().exec) == Variant::Broken;
+        kernel.site_state_mut((self.host, self.resource)).has_broken_script = is_broken;
         kernel.run_script((self.host, self.resource), self.pid, call);
     }
 

@@ -17,17 +17,21 @@ use crate::event_queue::Time;
 use crate::kernel::faults::Fault;
 use crate::kernel::fences::{self, FenceId};
 use crate::kernel::host::RESOURCE;
-use crate::kernel::ids::{HostId, Pid, ResourceId};
+use crate::kernel::ids::{CallId, HostId, Pid, ResourceId, TaskId};
 use crate::kernel::{FromWorker, Kernel, ProcessEvent, SimEvent};
 use crate::process::ProcessStatus;
 use crate::worker_process::WorkerProcess;
 use crate::worker_startup::{StartingWorker, StartupStep};
 
+pub(crate) mod calls;
+mod client_holds;
 mod daemons;
 mod faults;
 mod probes;
 mod recovery;
 mod replication;
+pub(crate) mod tasks;
+mod trials;
 mod unsupported_faults;
 
 /// More events than this per resource in one simulated second indicate a busy loop.
@@ -45,6 +49,10 @@ pub(crate) struct World {
     pub(crate) skips_unsupported_faults: bool,
     /// How often each kind of fault has happened.
     pub(crate) faults: BTreeMap<&'static str, usize>,
+    tasks: BTreeMap<TaskId, tasks::Running>,
+    calls: BTreeMap<CallId, calls::OpenCall>,
+    pub(crate) trials: trials::Trials,
+    pub(crate) client_holds: client_holds::ClientHolds,
     events: (u64, u64),
 }
 
@@ -84,6 +92,10 @@ impl World {
             skips_abandoning_faults: false,
             skips_unsupported_faults: false,
             faults: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            trials: trials::Trials::default(),
+            client_holds: client_holds::ClientHolds::default(),
             events: (0, 0),
         };
         for at in (0..world.kernel.hosts.len()).filter(|at| !off.contains(at)) {
@@ -95,6 +107,11 @@ impl World {
 
     pub(crate) const fn now(&self) -> Time {
         self.kernel.now
+    }
+
+    /// Counts a fault or a checked result, for the summary.
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.faults.entry(what).or_default() += 1;
     }
 
     /// Schedules a fault.
@@ -138,6 +155,12 @@ impl World {
         while let Some(pid) = self.kernel.to_kill.pop() {
             self.kill(pid);
         }
+        for (host, resource, order) in std::mem::take(&mut self.kernel.client_orders) {
+            self.take_client_order(host, &resource, order);
+        }
+        while let Some((id, reply)) = self.kernel.call_replies.pop() {
+            self.answer_call(id, Ok(calls::Reply::Core(reply)));
+        }
         true
     }
 
@@ -147,7 +170,8 @@ impl World {
             SimEvent::Packet { host, .. } | SimEvent::Spawn { host, .. } | SimEvent::Disk { host, .. } => Some(*host),
             SimEvent::Script(id, _) => self.kernel.host_of_script(*id),
             SimEvent::Fence(id, _) => self.kernel.host_of_fence(*id),
-            SimEvent::Store(..) | SimEvent::Fault(_) => None,
+            SimEvent::Task(id) => self.host_of_task(*id),
+            SimEvent::Store(..) | SimEvent::CheckProxies | SimEvent::Fault(_) => None,
         };
         if let Some(host) = host
             && self.kernel.host(host).paused
@@ -175,6 +199,8 @@ impl World {
                 }
             }
             SimEvent::Store(host, event) => self.kernel.advance_store(host, event),
+            SimEvent::Task(id) => self.continue_task(id),
+            SimEvent::CheckProxies => self.check_proxies(),
             SimEvent::Fault(fault) => self.apply(fault),
         }
     }
@@ -184,13 +210,23 @@ impl World {
             waiting.push(event);
             return;
         }
+        if let ProcessEvent::Call(id) = event {
+            return self.serve_call(pid, id);
+        }
         if let Some(Process::StartingWorker(starting)) = self.processes.get_mut(&pid) {
             let next = starting.handle(&mut self.kernel, &event);
             return self.apply_startup_step(pid, next);
         }
         let may_crash = self.processes.get(&pid).is_some_and(|process| self.may_crash(process.host()));
         let status = match self.processes.get_mut(&pid) {
-            Some(Process::Daemon(daemon)) => daemon.handle(&mut self.kernel, event, may_crash),
+            Some(Process::Daemon(daemon)) => {
+                let (host, reloads) = (daemon.host, daemon.reloads);
+                let status = daemon.handle(&mut self.kernel, event, may_crash);
+                if daemon.reloads != reloads {
+                    self.note_reload(host);
+                }
+                status
+            }
             Some(Process::Worker(worker)) => worker.handle(&mut self.kernel, event),
             Some(Process::StartingWorker(_)) | None => return self.discard(event),
         };

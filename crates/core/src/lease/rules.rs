@@ -48,6 +48,8 @@ pub enum Rule {
     MakeWay,
     /// When the lease expires, a slow `stop` is interrupted by a `kill`.
     KillAtEnd,
+    /// A `kill` that passes its limit is allowed to finish.
+    FinishKill,
     /// The lease is released after `stop`, not before.
     StopThenRelease,
     /// A resource left running by a role machine that died continues no longer than that lease.

@@ -9,7 +9,8 @@ use hastmon_core::time::Instant;
 use hastmon_core::worker::{Input, WorkerSetup};
 
 use crate::event_queue::Time;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
+use crate::kernel::late_starts::ProgramKind;
 use crate::kernel::{FromWorker, Kernel, ProcessEvent, SimEvent};
 
 /// How long a message between processes of one host takes.
@@ -36,7 +37,8 @@ impl Kernel {
             return None;
         }
         let pid = Pid(self.new_id());
-        let begins = self.now + self.rng.between(SPAWN_DELAY);
+        let late = self.start_delay((host, ResourceId::of(&setup.resource.name)), ProgramKind::Worker);
+        let begins = self.now + late + self.rng.between(SPAWN_DELAY);
         self.open_channel(daemon, id, pid);
         self.spawning.insert(pid, host);
         self.events.add(begins, SimEvent::Spawn { pid, host, setup });

@@ -12,7 +12,8 @@ use crate::kernel::ids::Pid;
 
 #[derive(Debug)]
 pub(crate) struct Command {
-    client: (Pid, ConnId),
+    /// `None` for a whole run of hastmonctl.
+    client: Option<(Pid, ConnId)>,
     pub(crate) operation: Operation,
     pub(crate) at: Time,
     /// The time of the reply, and whether it reports success.
@@ -29,12 +30,19 @@ impl Command {
 impl Kernel {
     pub(crate) fn record_command(&mut self, client: (Pid, ConnId), request: &Request) {
         if let Request::Operate { operation, .. } = request {
-            self.commands.push(Command { client, operation: operation.clone(), at: self.now, reply: None });
+            let (client, operation) = (Some(client), operation.clone());
+            self.commands.push(Command { client, operation, at: self.now, reply: None });
         }
     }
 
+    /// Records that a command of several requests, which began at `at`, has just succeeded.
+    pub(crate) fn record_success(&mut self, operation: Operation, at: Time) {
+        let index = self.commands.partition_point(|earlier| earlier.at < at);
+        self.commands.insert(index, Command { client: None, operation, at, reply: Some((self.now, true)) });
+    }
+
     pub(crate) fn record_reply(&mut self, client: (Pid, ConnId), reply: &List) {
-        let Some(command) = self.commands.iter_mut().find(|command| command.client == client) else { return };
+        let Some(command) = self.commands.iter_mut().find(|command| command.client == Some(client)) else { return };
         let entries = PauseReply::decode(reply).unwrap().entries;
         command.reply = Some((self.now, entries.iter().all(Result::is_ok)));
         self.trace.log(self.now, "####", || format!("{}: {entries:?}", command.operation));

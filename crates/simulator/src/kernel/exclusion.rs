@@ -9,6 +9,8 @@ pub(crate) struct ExclusionChecker {
     since: Time,
     /// The intervals in which the resource ran on more than one host. The end is `None` while an overlap lasts.
     pub(crate) overlaps: Vec<(Time, Option<Time>)>,
+    /// The beginnings of the overlaps that slow program starts explain.
+    pub(crate) excused: Vec<Time>,
     /// Each start and stop: the time, the host, and whether the resource runs there afterwards.
     pub(crate) changes: Vec<(Time, HostId, bool)>,
     /// The epoch of the last start.
@@ -55,7 +57,7 @@ impl ExclusionChecker {
 
     /// Describes every violated guarantee.
     pub(crate) fn describe_violations(&self) -> Vec<String> {
-        let twice = self.overlaps.iter().map(|(from, to)| {
+        let twice = self.overlaps.iter().filter(|(from, _)| !self.excused.contains(from)).map(|(from, to)| {
             let to = to.map_or("the end".to_string(), |to| format!("{:.6}", to.as_secs_f64()));
             (*from, format!("the resource runs on two hosts until {to}"))
         });

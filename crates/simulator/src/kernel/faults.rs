@@ -63,6 +63,10 @@ pub(crate) enum Fault {
     SetScriptProfile(HostId, Box<ScriptProfile>),
     /// Whether the host is unable to start processes.
     NoProcesses(HostId, bool),
+    /// Sets how late each new hook, worker or helper may begin.
+    SlowStarts(HostId, Duration),
+    /// Whether the host is cut off from the proxies of the clients.
+    CutProxies(HostId, bool),
     /// Whether all disk reads and writes fail.
     DiskFails(HostId, bool),
     /// Whether all disk writes fail.
@@ -113,6 +117,10 @@ pub(crate) enum StoreFault {
     Crash,
     /// The server dies, and its data is gone.
     LoseData,
+    /// A power loss has torn the end of the log, so the server cannot start. The position of the copy is still known.
+    TearLog,
+    /// The same, but nothing can be read of the copy except its ID.
+    Corrupt,
     BackUp,
     /// The last backup replaces the data, with the ID that the copy had then.
     Restore,
@@ -168,6 +176,8 @@ impl Fault {
                 (**profile != ScriptProfile::healthy()).then_some("slow or bad scripts")
             }
             Self::NoProcesses(_, none) => none.then_some("hosts out of processes"),
+            Self::SlowStarts(_, delay) => (!delay.is_zero()).then_some("hosts with slow program starts"),
+            Self::CutProxies(_, is_cut) => is_cut.then_some("unreachable proxies"),
             Self::DiskFails(_, fails) => fails.then_some("failing disks"),
             Self::DiskFull(_, is_full) => is_full.then_some("full disks"),
             Self::DiskDamaged(_) => Some("damaged disks"),
@@ -188,6 +198,7 @@ impl Fault {
             Self::Store(_, StoreFault::Full(is_full)) => is_full.then_some("disks without room to keep data"),
             Self::Store(_, StoreFault::Crash) => Some("database crashes"),
             Self::Store(_, StoreFault::LoseData | StoreFault::Unmount) => Some("lost copies"),
+            Self::Store(_, StoreFault::TearLog | StoreFault::Corrupt) => Some("unloadable copies"),
             Self::Store(_, StoreFault::Restore) => Some("restored copies"),
             Self::Store(_, StoreFault::Replace | StoreFault::OtherDatabase) => Some("replaced copies"),
             Self::Store(_, StoreFault::Block(is_blocked)) => is_blocked.then_some("blocked replications"),

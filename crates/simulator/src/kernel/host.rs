@@ -50,11 +50,17 @@ pub(crate) struct Host {
     pub(crate) script_profile: ScriptProfile,
     pub(crate) targets: Targets,
     pub(crate) no_processes_left: bool,
+    /// The host cannot reach the proxies of the clients.
+    pub(crate) misses_proxies: bool,
+    /// How late a new program may begin.
+    pub(crate) start_delay: Duration,
     /// How late the host's timers may fire.
     pub(crate) lateness: Duration,
     pub(crate) disk: Disk,
     /// The version of the node list in the host's configuration.
     pub(crate) config_version: u32,
+    /// Some configuration has omitted this host.
+    pub(crate) was_unlisted: bool,
     pub(crate) has_short_times: bool,
 }
 
@@ -75,6 +81,8 @@ pub(crate) struct SiteState {
     pub(crate) is_hung: bool,
     /// The resource has exited by itself, and no hook has started or stopped it since.
     pub(crate) has_crashed: bool,
+    /// The worker's script cannot start the resource.
+    pub(crate) has_broken_script: bool,
 }
 
 /// The files of one resource on a disk.
@@ -153,8 +161,11 @@ impl Host {
             script_profile,
             targets: Targets::default(),
             no_processes_left: false,
+            misses_proxies: false,
+            start_delay: Duration::ZERO,
             lateness: LATENESS,
             config_version: 0,
+            was_unlisted: false,
             has_short_times: false,
         }
     }

@@ -48,3 +48,11 @@ impl ResourceId {
 
 /// A resource on a host.
 pub(crate) type Site = (HostId, ResourceId);
+
+/// Identifies a piece of `async` code; never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TaskId(pub(crate) u64);
+
+/// Identifies a request of a task to a daemon; never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CallId(pub(crate) u64);

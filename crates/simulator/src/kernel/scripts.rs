@@ -7,6 +7,7 @@ use hastmon_core::hooks::{Exit, Hook, HookRun};
 
 use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId, Site};
+use crate::kernel::late_starts::ProgramKind;
 use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
 /// Identifies one script process; never reused.
@@ -28,6 +29,8 @@ pub(crate) struct Script {
     call: u64,
     hook: Hook,
     since: Time,
+    /// When the program begins to execute.
+    begins: Time,
     behaviour: Behaviour,
     /// The hook has had its effect on the resource.
     done: bool,
@@ -126,7 +129,12 @@ impl Kernel {
         let is_stuck = call.hook == Hook::Stop
             && self.site_state((host, resource)).is_hung
             && self.host(host).config.resources[0].kill_timeout.is_some();
-        let behaviour = if is_stuck { Behaviour::Hangs } else { behaviour };
+        let behaviour = match call.hook {
+            _ if is_stuck => Behaviour::Hangs,
+            Hook::Start if self.site_state((host, resource)).has_broken_script => Behaviour::Fails(1),
+            _ => behaviour,
+        };
+        let late = self.start_delay((host, resource), ProgramKind::Hook);
         let id = ScriptId(self.new_id());
         let (hook, since) = (call.hook, self.now);
         let (call_id, is_check) = (call.id, self.host(host).daemon == Some(worker));
@@ -137,6 +145,7 @@ impl Kernel {
             call: call_id,
             hook,
             since,
+            begins: since + late,
             behaviour,
             done: false,
             ended: false,
@@ -148,11 +157,11 @@ impl Kernel {
             Behaviour::Works => {
                 let is_last = call.hook.is_stop() && self.host(host).script_profile.stops_at_exit;
                 let effect = if is_last { takes } else { self.rng.between((Duration::ZERO, takes)) };
-                self.events.add(self.now + effect, SimEvent::Script(id, ScriptStep::Effect));
-                self.events.add(self.now + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(0))));
+                self.events.add(self.now + late + effect, SimEvent::Script(id, ScriptStep::Effect));
+                self.events.add(self.now + late + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(0))));
             }
             Behaviour::Fails(code) => {
-                self.events.add(self.now + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(code))));
+                self.events.add(self.now + late + takes, SimEvent::Script(id, ScriptStep::End(Exit::Code(code))));
             }
             Behaviour::Hangs | Behaviour::IgnoresTerm | Behaviour::Unkillable => {}
         }
@@ -181,7 +190,7 @@ impl Kernel {
         }
         script.ended = true;
         // Half of the killed `start` hooks have already started the resource.
-        let half_done = script.hook == Hook::Start && !script.done;
+        let half_done = script.hook == Hook::Start && !script.done && self.now >= script.begins;
         let id = *id;
         let at = self.now + self.rng.between(SIGNAL_EXIT_DELAY);
         if half_done && self.rng.percent(50) {

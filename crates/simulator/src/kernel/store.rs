@@ -21,13 +21,18 @@ use crate::kernel::faults::StoreFault;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{Kernel, SimEvent};
 
+/// A server starts within this many periods.
+pub(crate) const START_PERIODS: u32 = 3;
+/// A connection counts as lost after this many periods of silence.
+pub(crate) const SILENT_PERIODS: u32 = 4;
+
 /// The database of a cluster. It belongs to the only resource, under each of its names.
 #[derive(Debug, Default)]
 pub(crate) struct Database {
     /// The store of each data host. Empty if the resource does not replicate.
     pub(crate) stores: BTreeMap<HostId, Store>,
     /// The longest time between two steps of a store. All its other times are multiples of this.
-    period: Duration,
+    pub(crate) period: Duration,
     pub(crate) acknowledged: Acknowledged,
     /// The writes that an asynchronous or forced promotion left behind. A rebuild must keep them.
     given_up: Acknowledged,
@@ -45,6 +50,13 @@ pub(crate) struct Database {
     pub(crate) may_lose_writes: bool,
     /// Whether every acknowledged write must be on two copies.
     pub(crate) is_strict: bool,
+    /// Whether servers react as promptly as real ones usually do, so that downtime can be judged: a new list of copies
+    /// to wait for takes effect in the next step, and standbys notice at once that their primary has exited.
+    pub(crate) is_prompt: bool,
+    /// When a write was last acknowledged.
+    pub(crate) last_reply: Time,
+    /// The longest time between two acknowledgements since this value was reset.
+    pub(crate) longest_stall: Duration,
     pub(crate) counts: BTreeMap<&'static str, usize>,
 }
 
@@ -58,6 +70,10 @@ pub(crate) struct Store {
     upstream: Option<HostId>,
     /// The order of the helper process for each name of the resource, and the daemon that sent it.
     pub(crate) orders: BTreeMap<ResourceId, (Pid, Box<CopyOrder>)>,
+    /// When the newest helper process begins to execute.
+    helper_begins: Time,
+    /// The server cannot start with the options of the last order.
+    has_broken_options: bool,
     /// The gate's answer in the last step, if it refused.
     pub(crate) refused: Option<Refusal>,
     /// The copy on a disk that is not mounted.
@@ -82,6 +98,15 @@ pub(crate) struct Data {
     pub(crate) is_unwanted: bool,
     /// The copy was out of reach at some time since it last followed a primary, so a first start may have missed it.
     was_hidden: bool,
+    /// Set if no server can start on this copy.
+    pub(crate) damage: Option<Damage>,
+}
+
+/// Why a copy cannot be loaded. Its writes still count as present, because an expert could recover them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Damage {
+    TornLog,
+    Corrupt,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +116,8 @@ enum Server {
     Starting {
         until: Time,
     },
+    /// The server has exited during its start.
+    Failed,
     /// A rewind or a new clone. The data is unusable until that has ended.
     Rebuilding {
         until: Time,
@@ -157,7 +184,16 @@ impl Kernel {
 
     fn new_copy(&mut self, log: Log, origin: Origin) -> Data {
         let id = CopyId(self.new_id());
-        Data { id, log, before_restore: None, origin, has_gap: false, is_unwanted: false, was_hidden: false }
+        Data {
+            id,
+            log,
+            before_restore: None,
+            origin,
+            has_gap: false,
+            is_unwanted: false,
+            was_hidden: false,
+            damage: None,
+        }
     }
 
     /// Promotes a copy and writes to it, without this cluster's knowledge.
@@ -215,6 +251,9 @@ impl Kernel {
 
     /// Ends a writable server, and leaves a standby alone.
     pub(crate) fn end_writes(&mut self, host: HostId) {
+        if self.database.is_prompt && self.has_store(host) && self.host(host).up {
+            self.close_streams(host);
+        }
         let store = self.database.stores.get_mut(&host).filter(|store| matches!(store.server, Server::Writable(_)));
         store.into_iter().for_each(|store| store.server = Server::Down);
     }
@@ -235,6 +274,8 @@ impl Kernel {
         match fault {
             StoreFault::Crash => {}
             StoreFault::LoseData => store.data = None,
+            StoreFault::TearLog => store.data.iter_mut().for_each(|data| data.damage = Some(Damage::TornLog)),
+            StoreFault::Corrupt => store.data.iter_mut().for_each(|data| data.damage = Some(Damage::Corrupt)),
             StoreFault::Restore => {
                 let Some(backup) = store.backup.clone() else { return };
                 let before = store.data.take().filter(|data| data.log.database() == backup.log.database());

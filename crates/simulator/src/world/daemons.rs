@@ -23,9 +23,12 @@ impl World {
         let (pid, found) =
             (Pid(self.kernel.new_id()), RecoveredState { pauses: self.kernel.pauses_found(host), ..found });
         self.retire_sets(host);
+        self.recover_trial(host);
         let daemon = DaemonProcess::start(&mut self.kernel, pid, host, found);
         self.processes.insert(pid, Process::Daemon(Box::new(daemon)));
         self.deliver(pid, ProcessEvent::Started);
+        self.watch_trial(host);
+        self.recover_holds(host);
     }
 
     /// Retires the in-sync set of a name that left the configuration while no daemon was running.

@@ -32,7 +32,7 @@ impl World {
             fault => format!("{fault:?}"),
         });
         if let Some(name) = fault.name() {
-            *self.faults.entry(name).or_default() += 1;
+            self.count(name);
         }
         match fault {
             Fault::PowerLoss(host) => self.lose_power(host),
@@ -60,6 +60,8 @@ impl World {
             Fault::SetTarget(host, kind, behaviour) => *self.kernel.host_mut(host).targets.of(kind) = behaviour,
             Fault::SetScriptProfile(host, profile) => self.kernel.host_mut(host).script_profile = *profile,
             Fault::NoProcesses(host, none) => self.kernel.host_mut(host).no_processes_left = none,
+            Fault::SlowStarts(host, delay) => self.kernel.host_mut(host).start_delay = delay,
+            Fault::CutProxies(host, is_cut) => self.kernel.host_mut(host).misses_proxies = is_cut,
             Fault::DiskFails(host, fails) => self.kernel.host_mut(host).disk.fails = fails,
             Fault::DiskFull(host, is_full) => self.kernel.host_mut(host).disk.is_full = is_full,
             Fault::DiskDamaged(host) => self.kernel.host_mut(host).disk.files[0].is_damaged = true,
@@ -141,6 +143,9 @@ impl World {
                 self.notify_daemon(host, ProcessEvent::Hangup);
             }
             Fault::Voters(host, version, config) | Fault::TryVoters(host, version, config) => {
+                for other in &mut self.kernel.hosts {
+                    other.was_unlisted |= !config.resources[0].nodes.contains(&other.name);
+                }
                 self.kernel.host_mut(host).change_voters(version, &config);
                 self.notify_daemon(host, ProcessEvent::Hangup);
             }
@@ -185,6 +190,7 @@ impl World {
         self.kernel.interrupt_writes(host, None);
         self.kernel.discard_scripts(host);
         self.kernel.discard_fences(host);
+        self.discard_tasks(host);
         let lost = self.kernel.host_mut(host);
         lost.deferred.clear();
         lost.clock_stopped_at = None;

@@ -54,7 +54,7 @@ impl World {
         let newest = informed.iter().max_by_key(|host| self.recorded_set(**host).map(InSyncSet::id));
         let is_well = |host: &HostId| {
             newest.is_some_and(|voter| self.is_member(*voter, *host))
-                && self.data(*host).is_some_and(|data| data.before_restore.is_none())
+                && self.data(*host).is_some_and(|data| data.before_restore.is_none() && data.damage.is_none())
         };
         informed.len() > voters.len() / 2 && informed.iter().any(is_well)
     }
@@ -75,6 +75,10 @@ impl World {
     pub(crate) fn most_advanced_copy(&self, hosts: &[HostId]) -> Option<HostId> {
         let rank =
             |data: &Data| (self.kernel.database.acknowledged.missing_from(&data.log).is_none(), data.log.tip().end);
-        hosts.iter().filter_map(|host| Some((rank(self.data(*host)?), *host))).max().map(|(_, host)| host)
+        hosts
+            .iter()
+            .filter_map(|host| Some((rank(self.data(*host).filter(|data| data.damage.is_none())?), *host)))
+            .max()
+            .map(|(_, host)| host)
     }
 }

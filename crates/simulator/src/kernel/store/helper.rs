@@ -5,21 +5,19 @@ use std::time::Duration;
 
 use hastmon_core::replication::CopyOrder;
 use hastmon_replica::{
-    Act, Ancestry, Approval, CopyState, Evidence, Facts, Goal, LeaderReport, Member, Origin, Rebuild, Relation, Report,
-    Upstream, authorize,
+    Act, Ancestry, Approval, CopyState, Evidence, Facts, Goal, Ground, LeaderReport, Member, Origin, Rebuild, Refusal,
+    Relation, Report, Upstream, authorize,
 };
 
-use super::{Data, Server, Store, StoreEvent};
+use super::{Damage, Data, SILENT_PERIODS, START_PERIODS, Server, Store, StoreEvent};
 use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
+use crate::kernel::late_starts::ProgramKind;
+use crate::kernel::variant::Variant;
 use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 
-/// A server starts within this many periods.
-const START_PERIODS: u32 = 3;
 /// A rewind or a clone takes at most this many periods.
 const REBUILD_PERIODS: u32 = 10;
-/// A connection counts as lost after this many periods of silence.
-const SILENT_PERIODS: u32 = 4;
 /// The percentage of steps in which a new list of copies to wait for takes effect. A server reloads in its own time.
 const RELOAD_PERCENT: u64 = 60;
 /// The floor is this many writes old. A current one would hide faults of the other rules.
@@ -34,24 +32,28 @@ fn ancestry(data: &Data) -> Ancestry {
 fn rebuild_facts(store: &Store, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) -> Facts {
     let facts = Facts { has_left_set: rebuild != Rebuild::Forbidden, has_room: !store.is_full, ..Facts::default() };
     let Some(data) = &store.data else { return Facts { is_empty: true, ..facts } };
-    let end = data.log.tip().end;
+    let (end, is_ordered) = (data.log.tip().end, rebuild == Rebuild::Replace(data.id));
+    match data.damage {
+        // Only a running server can be compared with the primary.
+        Some(Damage::TornLog) => return Facts { origin: data.origin, position: Some(end), is_ordered, ..facts },
+        Some(Damage::Corrupt) => return Facts { is_ordered, ..facts },
+        None => {}
+    }
     let relation = match primary.database == Some(data.log.database().to_string()) {
         true => ancestry(data).compare(end.offset, &evidence.primary, u64::MAX),
         false => Relation::Unrelated,
     };
-    Facts {
-        relation,
-        origin: data.origin,
-        position: Some(end),
-        is_ordered: rebuild == Rebuild::Replace(data.id),
-        ..facts
-    }
+    Facts { relation, origin: data.origin, position: Some(end), is_ordered, ..facts }
 }
 
 impl Kernel {
     pub(crate) fn set_copy_goal(&mut self, host: HostId, daemon: Pid, order: Box<CopyOrder>) {
         self.log(host, "store", || format!("goal {}: {:?}, {:?}", order.id, order.goal, order.evidence.coverage));
-        self.store(host).orders.insert(ResourceId::of(&order.settings.name), (daemon, order));
+        let resource = ResourceId::of(&order.settings.name);
+        let earlier = self.store(host).orders.insert(resource, (daemon, order));
+        if earlier.is_none_or(|(sender, _)| sender != daemon) {
+            self.store(host).helper_begins = self.now + self.start_delay((host, resource), ProgramKind::Helper);
+        }
         let at = self.now + self.rng.between(GOAL_DELAY);
         self.events.add(at, SimEvent::Store(host, StoreEvent::NewGoal));
     }
@@ -60,7 +62,11 @@ impl Kernel {
         let (now, running) = (self.now, self.host(host).daemon);
         let store = self.store(host);
         if matches!(store.server, Server::Starting { until } if now >= until) {
-            store.server = Server::Standby { heard: None, has_diverged: false };
+            let fails = store.has_broken_options || store.data.as_ref().is_some_and(|data| data.damage.is_some());
+            store.server = if fails { Server::Failed } else { Server::Standby { heard: None, has_diverged: false } };
+        }
+        if now < store.helper_begins {
+            return;
         }
         let mut orders = std::mem::take(&mut store.orders);
         orders.retain(|_, (daemon, _)| Some(*daemon) == running);
@@ -81,6 +87,7 @@ impl Kernel {
 
     fn carry_out(&mut self, host: HostId, order: &CopyOrder) {
         self.store(host).refused = None;
+        self.store(host).has_broken_options = Variant::of(&order.settings.exec) == Variant::Broken;
         match (&order.goal, &self.store(host).server) {
             (Goal::Lead { wait_for: Some(members), .. }, _) => self.wait_for(host, members),
             // The rebuild has lost its source, and fails.
@@ -117,7 +124,7 @@ impl Kernel {
     }
 
     fn wait_for(&mut self, host: HostId, members: &[Member]) {
-        let reloads = self.rng.percent(RELOAD_PERCENT);
+        let reloads = self.rng.percent(RELOAD_PERCENT) || self.database.is_prompt;
         let Store { server: Server::Writable(leader), data: Some(data), .. } = self.store(host) else { return };
         if reloads && leader.wait_for.as_ref().is_none_or(|(old, _)| old != members) {
             let offset = data.log.tip().end.offset;
@@ -148,7 +155,9 @@ impl Kernel {
             store.server = Server::Standby { heard: None, has_diverged: false };
         }
         let needs_rebuild = matches!(store.server, Server::Standby { has_diverged: true, .. })
-            || store.data.as_ref().is_none_or(|data| rebuild == Rebuild::Replace(data.id));
+            || store.data.as_ref().is_none_or(|data| rebuild == Rebuild::Replace(data.id))
+            || (matches!(store.server, Server::Failed)
+                && store.data.as_ref().is_some_and(|data| data.damage.is_some()));
         match store.server {
             Server::Rebuilding { .. } if !has_source => store.server = Server::Down,
             Server::Rebuilding { until } if now < until => {}
@@ -165,6 +174,17 @@ impl Kernel {
                 if let Some(approval) = self.ask_gate(host, Act::Clone, &facts, evidence) {
                     self.log(host, "store", || format!("discards its copy: {approval:?}, {facts:?}"));
                     let source = self.store(from).data.as_ref().map(|data| data.log.clone());
+                    if self.store(host).data.as_ref().is_some_and(|data| data.damage.is_some()) {
+                        let by_operator = approval.ground == Ground::Ordered;
+                        self.count(
+                            if by_operator {
+                                "unloadable copies rebuilt by order"
+                            } else {
+                                "unloadable copies rebuilt automatically"
+                            },
+                            1,
+                        );
+                    }
                     self.discard(host, source.as_ref(), approval.keeps);
                     self.store(host).server = Server::Rebuilding { until };
                 }
@@ -183,6 +203,7 @@ impl Kernel {
         match store.server {
             Server::Down if store.data.is_none() => CopyState::Empty,
             Server::Down => CopyState::Down,
+            Server::Failed => CopyState::Failed,
             Server::Starting { .. } | Server::Rebuilding { .. } => CopyState::Preparing,
             Server::Standby { has_diverged: true, .. } => CopyState::Diverged,
             Server::Standby { heard: Some(at), .. } if self.is_recent(at) => CopyState::Streaming,
@@ -194,6 +215,11 @@ impl Kernel {
     fn report(&self, host: HostId, goal: &Goal) -> Report {
         let (store, state) = (&self.database.stores[&host], self.copy_state(host));
         let Some(data) = &store.data else { return Report { state, ..Report::default() } };
+        if data.damage.is_some() {
+            // With `replication strict`, the last replica leaves the in-sync set only if it has no usable data.
+            let state = if store.refused == Some(Refusal::Member) { CopyState::Empty } else { state };
+            return Report { state, copy: Some(data.id), refused: store.refused, ..Report::default() };
+        }
         let (copy, position) = (Some(data.id), data.log.tip().end);
         let (database, ancestry) = (Some(data.log.database().to_string()), ancestry(data));
         let report = Report {

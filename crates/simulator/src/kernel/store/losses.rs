@@ -46,7 +46,7 @@ impl Kernel {
     }
 
     /// Destroys a copy on hastmon's decision. `other` is the log that is meant to make it redundant.
-    pub(super) fn discard(&mut self, host: HostId, other: Option<&Log>, is_kept: bool) {
+    pub(crate) fn discard(&mut self, host: HostId, other: Option<&Log>, is_kept: bool) {
         let Some(data) = self.store(host).data.take().filter(|data| !data.is_unwanted) else { return };
         let database = &self.database;
         let protected =

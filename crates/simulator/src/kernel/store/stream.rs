@@ -25,6 +25,8 @@ pub(crate) enum Message {
         wants_log: bool,
     },
     Log(Log),
+    /// The primary has exited.
+    Closed,
 }
 
 impl Leader {
@@ -62,6 +64,14 @@ impl Kernel {
         messages.into_iter().for_each(|(to, message)| self.send_to_store(host, to, message));
     }
 
+    /// Closes the connections of a writable copy's standbys, after all that was sent on them.
+    pub(super) fn close_streams(&mut self, host: HostId) {
+        let Server::Writable(leader) = &self.database.stores[&host].server else { return };
+        for (to, ..) in leader.followers.values() {
+            self.events.add(self.now + self.delay.1, SimEvent::Store(*to, StoreEvent::Message(host, Message::Closed)));
+        }
+    }
+
     fn report_flushed(&mut self, host: HostId, wants_log: bool) {
         let Store { upstream: Some(to), data: Some(data), .. } = self.store(host) else { return };
         let (to, message) = (*to, Message::Flushed { copy: data.id, tip: data.log.tip(), wants_log });
@@ -94,6 +104,7 @@ impl Kernel {
                 reply.into_iter().for_each(|reply| self.send_to_store(host, from, reply));
                 self.acknowledge(host);
             }
+            (Server::Standby { heard, .. }, Message::Closed) if *upstream == Some(from) => *heard = None,
             (Server::Standby { heard, has_diverged }, Message::Log(log)) if *upstream == Some(from) => {
                 let is_new = !data.log.has(log.tip());
                 (*heard, *has_diverged) = (Some(now), is_new && (data.has_gap || !log.has(data.log.tip())));
@@ -116,6 +127,8 @@ impl Kernel {
         let Some((offset, made)) = leader.waiting.drain(..count).next_back() else { return };
         self.database.acknowledged.record(&data.log, offset);
         self.database.last_write = made;
+        let stall = self.now - std::mem::replace(&mut self.database.last_reply, self.now);
+        self.database.longest_stall = self.database.longest_stall.max(stall);
         self.count("acknowledged writes", count);
         if self.database.is_strict && self.synchronous_standbys(host) == 0 && !self.exclusion.has_lost_writes {
             self.lose_write(format!("{host:?} acknowledges a write alone despite `replication strict`"));

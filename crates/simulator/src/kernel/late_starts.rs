@@ -1,0 +1,37 @@
+//! Slow program starts: on a starved host, every hook, worker and helper begins late. Processes that already run are not
+//! affected. This module chooses and records the delays; `slow_starts.rs` judges their effect.
+
+use std::time::Duration;
+
+use crate::event_queue::Time;
+use crate::kernel::Kernel;
+use crate::kernel::ids::Site;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProgramKind {
+    Hook,
+    Worker,
+    Helper,
+}
+
+#[derive(Debug)]
+pub(crate) struct LateStart {
+    pub(crate) site: Site,
+    pub(crate) kind: ProgramKind,
+    /// When the start was requested.
+    pub(crate) at: Time,
+    pub(crate) delay: Duration,
+}
+
+impl Kernel {
+    /// How late a program begins that is started now.
+    pub(crate) fn start_delay(&mut self, site: Site, kind: ProgramKind) -> Duration {
+        let most = self.host(site.0).start_delay;
+        if most.is_zero() {
+            return Duration::ZERO;
+        }
+        let delay = self.rng.between((most / 2, most));
+        self.late_starts.push(LateStart { site, kind, at: self.now, delay });
+        delay
+    }
+}
