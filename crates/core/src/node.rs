@@ -271,6 +271,9 @@ impl Daemon {
 
     fn on_state_dir_writable(&mut self, step: &mut DaemonStep<'_>, writable: Result<(), String>) {
         self.for_each_resource(step, |supervisor, _| supervisor.set_state_dir_writable(&writable));
+        if writable.is_ok() {
+            self.for_each_resource(step, |supervisor, cx| supervisor.retry_pause_record(cx));
+        }
         let event = match &writable {
             Err(why) => Some(Event::NotRecorded { why: why.clone() }),
             Ok(()) => self.state_dir_writable.is_err().then_some(Event::VotesAgain),

@@ -6,7 +6,8 @@
 //!
 //! Pinned votes are what allows a worker to exit without `stop`. `Quorum::update_pinning` requests them,
 //! `RoleMachine::leave_running` checks that a quorum has granted them, and `Supervisor::record_pause` records that for
-//! the next daemon, whose primary then lets the resource continue without a time limit.
+//! the next daemon, whose primary then lets the resource continue without a time limit. Until that record is on disk,
+//! the worker stays.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -171,6 +171,7 @@ impl RoleMachine {
             successor: None,
             node,
             pause: lease.as_ref().map(|lease_setup| PauseFlag::new(now, lease_setup.pause.clone())).unwrap_or_default(),
+            lacks_pin_record: false,
             leaves_running: false,
             is_daemon_exiting: false,
             await_pins_until: None,

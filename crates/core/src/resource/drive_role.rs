@@ -28,6 +28,7 @@ impl Supervisor {
         // The other roles begin only after the stop, and would never confirm one.
         machine.base.is_unstopped |=
             self.exits.is_unstopped && matches!(machine.role(), Role::Primary | Role::Secondary);
+        machine.base.lacks_pin_record = !self.pause_state.has_pin_record;
         machine.base.has_passed_test =
             core::mem::take(&mut self.carryover.has_passed_test) && self.role == Role::Primary;
         cx.out.push(match worker_setup {
@@ -118,6 +119,7 @@ impl Supervisor {
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         (machine.base.check_history, machine.base.is_restarting) = (check_history, is_restarting);
+        machine.base.lacks_pin_record = !self.pause_state.has_pin_record;
         let actions = machine.finish_step();
         self.after_role_step(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));

@@ -26,6 +26,8 @@ pub(super) struct PauseState {
     written_id: u64,
     /// The digest of the restrictions in that write.
     written_restrictions: u64,
+    /// The record on disk says that the votes are pinned to this node, and no write that says otherwise has begun.
+    pub(super) has_pin_record: bool,
     /// When to warn that the pause has lasted a long time.
     pub(super) too_long_at: Option<Instant>,
 }
@@ -139,6 +141,7 @@ impl Supervisor {
         let id = cx.new_id();
         self.pause_state.recorded = Some((id, record.clone()));
         self.pause_state.write_error = None;
+        self.pause_state.has_pin_record &= pinned;
         let current = PauseRecord { pause: self.inbound.pause().current(cx.now), ..record };
         cx.out.push(Action::RecordPause { id, record: current });
     }
@@ -173,18 +176,29 @@ impl Supervisor {
 
     /// Handles the result of writing the pause record.
     pub(crate) fn on_pause_recorded(&mut self, cx: &mut Context<'_>, id: u64, result: Result<(), String>) {
-        if self.pause_state.recorded.as_ref().is_none_or(|(newest, _)| *newest != id) {
-            return;
-        }
+        let Some((_, record)) = self.pause_state.recorded.as_ref().filter(|(newest, _)| *newest == id) else { return };
         match result {
             Ok(()) => {
+                self.pause_state.has_pin_record = record.pinned;
                 self.pause_state.written_id = id;
                 self.pause_state.written_restrictions = self.restrictions().digest();
+                if self.pause_state.has_pin_record {
+                    // The worker no longer has to wait for the next daemon.
+                    self.update_role(cx, |_| {});
+                }
             }
             Err(why) => {
                 self.pause_state.write_error = Some(why.clone());
                 self.event(cx, Event::PauseNotRecorded { why });
             }
+        }
+    }
+
+    /// Repeats a failed write of the pause record, because the state directory is writable again.
+    pub(crate) fn retry_pause_record(&mut self, cx: &mut Context<'_>) {
+        if self.pause_state.write_error.is_some() {
+            self.pause_state.recorded = None;
+            self.record_pause(cx);
         }
     }
 
@@ -273,11 +287,17 @@ impl Supervisor {
         }
         let holder = self.pinned_votes();
         let pinned = holder.map_or(0, |(_, pinned)| usize::try_from(pinned).unwrap_or(usize::MAX));
-        let is_complete = is_recorded && missing.is_empty() && holder.is_none_or(|_| pinned >= of);
+        // A holder whose daemon is being replaced is not connected for a moment.
+        let unheard_holder = self.inbound.bound(now).filter(|bound| holder.is_none() && bound.holder != me);
+        let is_pinned = if holder.is_some() { pinned >= of } else { unheard_holder.is_none() };
+        let is_complete = is_recorded && missing.is_empty() && is_pinned;
         if !is_complete && !is_last {
             return None;
         }
         let on = alloc::format!("{name} is {}; on {}{unheard}", self.current_pause(now), list(&know));
+        if let Some(BoundVote { holder, .. }) = unheard_holder {
+            return Some(Ok(alloc::format!("{on}; its last primary {holder} does not answer, and may still run it")));
+        }
         Some(match holder {
             None => Ok(alloc::format!("{on}; no node holds its lease")),
             Some((holder, _)) if pinned >= needed => Ok(alloc::format!(

@@ -159,6 +159,19 @@ fn a_pause_that_cannot_be_recorded_is_an_error() {
 }
 
 #[test]
+fn failed_pause_record_is_written_when_the_disk_has_room_again() {
+    let mut bench = primary();
+    pause(&mut bench, None);
+    bench.wait(s(1));
+    let (id, record) = written(&bench).pop().unwrap();
+    bench.give(Input::PauseRecorded { resource: RESOURCE.to_string(), id, result: Err("no room".to_string()) });
+    bench.give(Input::StateDirWritable(Err("no room".to_string())));
+    bench.take();
+    bench.give(Input::StateDirWritable(Ok(())));
+    assert_eq!(on_disk(&mut bench), record);
+}
+
+#[test]
 fn role_changes_and_switchovers_are_refused_during_a_pause() {
     let mut bench = primary();
     pause(&mut bench, None);
@@ -324,6 +337,7 @@ fn daemon_shutdown_during_a_pause_leaves_the_resource_running() {
     let mut bench = primary();
     pause(&mut bench, None);
     bench.wait(s(1));
+    on_disk(&mut bench);
     bench.take();
     bench.give(Input::Stop);
     assert!(bench.runs());

@@ -45,6 +45,7 @@ impl Supervisor {
                 // The votes of a timed pause stay pinned only until it ends.
                 let until = self.inbound.pause().ends().map_or(FOREVER, |ends| ends + self.settings.lease);
                 *self.lease_mut() = LeaseHolder::recovered((pinned && before == Role::Primary).then_some(until), None);
+                self.pause_state.has_pin_record = pinned && before == Role::Primary;
                 role = (before, RoleReason::Paused);
                 self.keep_old_program(cx, started_by.or(leftover.take()));
             }

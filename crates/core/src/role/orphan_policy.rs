@@ -18,10 +18,10 @@ impl RoleMachine {
         match self.role_state {
             RoleState::Primary(_) => {
                 let pinned = quorum.filter(|quorum| quorum.is_pinned());
-                // A paused resource with a pinned quorum keeps running even without a worker. That does not apply if
-                // the vote of the other of two nodes is assumed, because the assumption is not on disk.
-                let leaves_running =
-                    leaves_running || (is_paused && pinned.is_some_and(|quorum| quorum.assumed_peer().is_none()));
+                // A paused resource with a pinned quorum keeps running even without a worker, if the next daemon can
+                // read that from the disk. The assumed vote of the other of two nodes is never on disk.
+                let is_on_disk = !base.lacks_pin_record && pinned.is_some_and(|quorum| quorum.assumed_peer().is_none());
+                let leaves_running = leaves_running || (is_paused && is_on_disk);
                 let snapshot = quorum.filter(|_| !leaves_running).map(Quorum::snapshot);
                 let await_daemon = snapshot.map(|lease| LeaseSnapshot { checks: base.check_history.clone(), ..lease });
                 OrphanPolicy {

@@ -61,6 +61,9 @@ pub(crate) struct RoleShared {
     pub(super) node: String,
     /// Whether the resource is paused.
     pub(crate) pause: PauseFlag,
+    /// The pause record on disk does not say that the votes are pinned, so the next daemon would stop a resource that
+    /// it finds without a worker. Set by the supervisor at each step.
+    pub(crate) lacks_pin_record: bool,
     /// The role machine is shutting down, and leaves the resource running.
     pub(super) leaves_running: bool,
     /// The daemon is shutting down too, which is announced to the peer of a two-node cluster.

@@ -55,6 +55,10 @@ impl RoleMachine {
                 self.base.await_pins_until = pinned_until.map(|until| until.min(now + self.base.resource.timeout));
                 quorum.pin_indefinitely(now, &mut self.base);
             }
+            RoleState::Primary(_) if quorum.is_pinned() && self.base.lacks_pin_record && !is_busy => {
+                self.base.leaves_running = true;
+                self.base.await_pins_until = Some(now + self.base.resource.timeout);
+            }
             RoleState::Primary(_) => {
                 self.base.leaves_running = (quorum.is_pinned() || is_disabled(Rule::KeptMajority)) && !is_busy;
                 self.log_left_running(is_busy);
@@ -72,15 +76,15 @@ impl RoleMachine {
         });
     }
 
-    /// Whether the shutdown is still waiting for a quorum to pin its votes without a time limit, so that the resource
-    /// can keep running. If the pins do not arrive, stops the resource.
+    /// Whether the shutdown is still waiting for a quorum to pin its votes without a time limit, and for the record of
+    /// that, so that the resource can keep running. If the pins do not arrive, stops the resource.
     pub(super) fn awaits_pins(&mut self, now: Instant) -> bool {
         let Some(until) = self.base.await_pins_until else { return false };
         // The pause may have ended in the meantime, and the lease with it.
         let is_open = self.base.worker.is_open();
         let is_pinned =
             is_open && (self.quorum.as_deref().is_some_and(Quorum::is_pinned) || is_disabled(Rule::KeptMajority));
-        if is_open && !is_pinned && now < until {
+        if is_open && (!is_pinned || self.base.lacks_pin_record) && now < until {
             return true;
         }
         self.base.await_pins_until = None;

@@ -10,6 +10,7 @@ use super::*;
 use crate::lease::Voters;
 use crate::lease::record::VoteRecord;
 use crate::node::{Action, Input};
+use crate::pause::PauseRecord;
 use crate::resource::Supervisor;
 use crate::resource::recovery::{LeftoverResource, RecoveredState};
 use connections::Wire;
@@ -51,7 +52,8 @@ pub(crate) struct Node {
     /// Incremented whenever the node's daemon exits.
     generation: u64,
     records: BTreeMap<String, VoteRecord>,
-    /// How long the disk takes for one vote record.
+    pauses: BTreeMap<String, PauseRecord>,
+    /// How long the disk takes for one vote record or pause record.
     pub(crate) write_time: Duration,
     disk_free_at: Instant,
     /// If set, the node does not support bundles.
@@ -113,7 +115,8 @@ impl Net {
                 (name.clone(), LeftoverResource { started_by: waits.started_by.clone(), is_being_stopped: true })
             })
             .collect();
-        let found = RecoveredState { waiting, leftovers, ..RecoveredState::default() };
+        let pauses = self.nodes[at].pauses.values().cloned().collect();
+        let found = RecoveredState { pauses, waiting, leftovers, ..RecoveredState::default() };
         let (daemon, actions) = Daemon::with_recovered(self.now, config, peers, self.count, found);
         self.nodes[at].daemon = Some(daemon);
         self.carry_out(at, actions);
@@ -175,9 +178,12 @@ impl Net {
             self.on_host(at, &action);
             let answer = self.answer(at, &action);
             let (node, mut takes) = (&mut self.nodes[at], s(0));
-            if matches!(action, Action::RecordVote { .. }) {
+            if matches!(action, Action::RecordVote { .. } | Action::RecordPause { .. }) {
                 node.disk_free_at = node.disk_free_at.max(self.now) + node.write_time;
                 takes = node.disk_free_at.since(self.now);
+            }
+            if let Action::RecordPause { record, .. } = &action {
+                self.write_pause(at, takes, record.clone());
             }
             answer.into_iter().for_each(|input| self.post(at, takes, input));
             if matches!(action, Action::Exit | Action::Leave) {
@@ -185,6 +191,16 @@ impl Net {
             }
             self.nodes[at].log.push(action);
         }
+    }
+
+    /// Stores a pause record after a delay, unless the daemon exits first.
+    fn write_pause(&mut self, at: usize, takes: Duration, record: PauseRecord) {
+        let generation = self.nodes[at].generation;
+        self.after(takes, move |net| {
+            if net.nodes[at].generation == generation {
+                net.nodes[at].pauses.insert(record.resource.clone(), record);
+            }
+        });
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {

@@ -3,11 +3,13 @@
 use alloc::vec;
 
 use crate::hooks::Hook;
-use crate::node::Action;
+use crate::node::{Action, Input};
 use crate::resource::WorkerExit;
-use crate::testing::net::{A, B, Net, file};
+use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{ms, s};
+use crate::time::Duration;
 use crate::types::Role;
+use crate::wire::reply::PauseReply;
 use crate::wire::request::Request;
 use crate::worker::WorkerCommand;
 
@@ -117,7 +119,7 @@ fn removed_resource_is_stopped_and_its_votes_are_released() {
 fn an_adopted_resource_is_handed_over_at_once() {
     let mut net = Net::steady(&["r"]);
     restart(&mut net, &["r"]);
-    net.give(A, crate::node::Input::Stop);
+    net.give(A, Input::Stop);
     net.until(ms(500), |net| net.runs(B, "r") && !net.is_up(A));
 }
 
@@ -195,6 +197,59 @@ fn removed_leftover_does_not_inherit_on_stop_failure_reboot() {
         crate::testing::DaemonBench::bare(Default::default(), config, crate::node::PeerProtocol::Lease, found);
     let old = daemon.resources().iter().find(|other| other.settings().name == "old").unwrap();
     assert_eq!(old.settings().on_stop_failure.as_str(), "log");
+}
+
+fn pause(span: Option<Duration>) -> Request {
+    Request::Pause { resources: vec!["r".into()], by: "root".into(), span }
+}
+
+#[test]
+fn crash_at_any_step_of_pause_or_resume_interrupts_nothing() {
+    let resume = Request::Resume { resources: vec!["r".into()] };
+    for requests in [vec![pause(None)], vec![pause(Some(s(600)))], vec![pause(None), resume]] {
+        for after in (100..1_700).step_by(200) {
+            let mut net = Net::steady(&["r"]);
+            net.nodes[A].write_time = ms(200);
+            for request in &requests {
+                net.wait(s(2));
+                net.control(A, request);
+            }
+            net.wait(ms(after));
+            restart(&mut net, &["r"]);
+            net.wait(s(5));
+            net.assert_undisturbed();
+            assert!(net.resource(A, "r").runs_here(), "{requests:?}, {after} ms");
+        }
+    }
+}
+
+#[test]
+fn daemon_that_is_stopped_just_after_a_pause_first_records_the_pinned_votes() {
+    let mut net = Net::steady(&["r"]);
+    net.nodes[A].write_time = ms(200);
+    net.control(C, &pause(None));
+    net.until(s(5), |net| net.resource(A, "r").is_lease_pinned());
+    net.give(A, Input::Stop);
+    net.until(s(1), |net| !net.is_up(A));
+    net.start(A, &file(&["r"]));
+    net.wait(s(15));
+    net.assert_undisturbed();
+}
+
+#[test]
+fn pause_does_not_report_a_free_lease_while_the_daemon_of_the_holder_is_replaced() {
+    let mut net = Net::steady(&["r"]);
+    net.nodes[A].write_time = ms(200);
+    net.control(C, &pause(None));
+    net.until(s(5), |net| net.resource(A, "r").is_lease_pinned());
+    restart(&mut net, &["r"]);
+    net.wait(s(10));
+    let reply = net.nodes[C].log.iter().find_map(|action| match action {
+        Action::Reply { message, .. } => PauseReply::decode(message).ok(),
+        _ => None,
+    });
+    let text = reply.unwrap().entries.remove(0).unwrap();
+    assert!(text.ends_with("3 of 3 votes are kept"), "{text}");
 }
 
 /// Returns the epoch of the lease that `a` holds.
