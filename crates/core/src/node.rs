@@ -211,6 +211,7 @@ impl Daemon {
             Input::PauseRecorded { resource, id, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_pause_recorded(cx, id, result));
             }
+            Input::LateWorker(late) => self.with_named(step, &late.resource.clone(), |of, cx| of.adopt_late(cx, *late)),
             Input::WorkerReport(id, report) => self.with_worker(step, id, |of, cx| of.on_worker_report(cx, report)),
             Input::Legacy(id, legacy_input) => self.with_worker(step, id, |supervisor, cx| {
                 supervisor.update_role(cx, |machine| machine.on_legacy(legacy_input))

@@ -20,7 +20,7 @@ use crate::replication::Report;
 use crate::time::Duration;
 use crate::wire::nv::List;
 use crate::worker::exit::WorkerExit;
-use crate::worker::protocol::WorkerReport;
+use crate::worker::protocol::{WaitingWorker, WorkerReport};
 
 /// An input to the daemon's state machine.
 #[derive(Debug)]
@@ -132,6 +132,9 @@ pub enum Input {
     },
     /// The result of writing the DNS cache.
     DnsCacheSaved(Result<(), String>),
+    /// A worker of the previous daemon has answered only after this daemon's start. It must be dismissed unless
+    /// [`Action::AdoptWorker`](crate::node::Action::AdoptWorker) follows in the same step.
+    LateWorker(Box<WaitingWorker>),
     /// A report from a worker.
     WorkerReport(WorkerId, WorkerReport),
     /// An input from a legacy node, for the resource of this worker.

@@ -74,6 +74,7 @@ impl Supervisor {
     /// Handles a report from the worker.
     pub(crate) fn on_worker_report(&mut self, cx: &mut Context<'_>, report: WorkerReport) {
         self.on_worker_alive(cx);
+        self.carryover.has_had_worker = true;
         if self.current.machine.as_mut().is_some_and(|machine| !machine.try_handle_ack(cx.now, &report)) {
             self.update_role(cx, |machine| machine.on_report(report));
         }

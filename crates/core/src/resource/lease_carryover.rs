@@ -16,6 +16,8 @@ use crate::worker::protocol::WorkerActivity;
 pub(super) struct LeaseCarryover {
     /// Set if the worker already exists: its activity and the state of the resource.
     pub(super) adopted: Option<(WorkerActivity, State)>,
+    /// A worker has reported to this daemon, so the lease of the previous daemon may have been released.
+    pub(super) has_had_worker: bool,
     /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
     /// The parts have been checked at least once.

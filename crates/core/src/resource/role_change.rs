@@ -5,10 +5,12 @@ use alloc::string::ToString;
 use super::context::Context;
 use super::failover::start_slot::StartSlot;
 use super::steady::RESTART_GRACE;
+use super::worker::exit::WorkerExits;
 use super::{Supervisor, WorkerProcess};
 use crate::config::Resource;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::hooks::started_by::StartedBy;
+use crate::io::action::Action;
 use crate::lease::Grant;
 use crate::lease::holder::LeaseHolder;
 use crate::lease::two_node::{is_pair, outgrows_pair};
@@ -78,6 +80,20 @@ impl Supervisor {
         self.lease().end().is_some() || matches!(self.since, Some((_, RoleReason::RunsOn)))
     }
 
+    /// Adopts a worker that was still silent when this daemon started. It has held its lock all the time, so a worker
+    /// that was started in its place has not begun, and no vote has been requested or released.
+    pub(crate) fn adopt_late(&mut self, cx: &mut Context<'_>, waiting: WaitingWorker) {
+        let is_unwanted = self.role != Role::Primary && matches!(self.since, Some((_, RoleReason::Operator(_))));
+        if self.is_legacy() || self.leaving || is_unwanted || self.carryover.has_had_worker {
+            return;
+        }
+        cx.out.extend(self.worker().map(Action::KillWorker));
+        self.end_role_machine();
+        (self.worker, self.exits) = (WorkerProcess::None, WorkerExits::default());
+        self.adopt(cx, waiting);
+        self.update_adopted();
+    }
+
     /// Adopts the waiting worker of a resource that is already running here, together with its lease.
     fn adopt(
         &mut self,
@@ -100,7 +116,13 @@ impl Supervisor {
         let lease = self.lease_mut();
         *lease = LeaseHolder::recovered((!snapshot.is_forced).then_some(until), Some(budget)).with_grant(grant);
         lease.claim.observe_epoch(epoch.unwrap_or_default());
-        self.set_role(cx, Role::Primary, RoleReason::RunsOn);
+        if self.role == Role::Primary {
+            // The worker is late, and the configuration or a pause has given this node the role meanwhile.
+            (self.since, self.carryover.has_held) = (Some((cx.now, RoleReason::RunsOn)), true);
+            self.start_worker(cx);
+        } else {
+            self.set_role(cx, Role::Primary, RoleReason::RunsOn);
+        }
         self.previous = Role::Secondary;
         self.current.has_fixed_addresses = !changes_addresses;
         self.current.cannot_restart_parts = !restarts_parts;

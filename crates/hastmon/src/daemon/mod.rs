@@ -38,7 +38,7 @@ use std::rc::Rc;
 use hastmon_core::config::Config;
 use hastmon_core::event::Event;
 use hastmon_core::node::{Action, Daemon, Input, PeerProtocol, WorkerId};
-use hastmon_core::worker::WorkerReport;
+use hastmon_core::worker::{WaitingWorker, WorkerReport};
 
 use hastmon_core::lease::FOREVER;
 use hastmon_core::report::headline::headline;
@@ -95,6 +95,8 @@ enum LoopEvent {
     Call(Box<Call>),
     /// A worker's report, with the time at which it was made.
     WorkerReport(WorkerId, Instant, WorkerReport),
+    /// A worker of the previous daemon has replied after this daemon's start.
+    LateWorker(workers::FoundWorker, Box<WaitingWorker>),
     /// An event that a worker has logged.
     WorkerLogged { resource: String, at: Instant, event: Box<Event> },
     /// An event of this process, optionally about one resource.
@@ -250,6 +252,7 @@ impl Shell {
             let Some(input) = input else { break };
             let actions = daemon.handle(clock::now(), input);
             ended = self.execute(&daemon, actions);
+            self.workers.dismiss_unadopted();
             // Close the sockets of a configuration that was not applied.
             (self.opened, self.apply.loaded) = (None, None);
             self.events.worker_time = None;
@@ -355,6 +358,7 @@ impl Shell {
                 self.events.worker_time = Some(at);
                 Some(Input::WorkerReport(id, report))
             }
+            LoopEvent::LateWorker(worker, waiting) => Some(self.workers.offer_late(worker, waiting)),
             LoopEvent::WorkerLogged { resource, at, event } => {
                 self.events.record(daemon, at, Some(&resource), *event);
                 None

@@ -14,15 +14,16 @@ use hashbrown::HashMap;
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::lease::FOREVER;
-use hastmon_core::node::{Daemon, PeerProtocol, WorkerId};
+use hastmon_core::node::{Daemon, Input, PeerProtocol, WorkerId};
 use hastmon_core::resource::WorkerExit;
 use hastmon_core::resource::recovery::{LeftoverResource, RecoveredState};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
-use hastmon_core::worker::{WorkerRequest, WorkerSetup};
+use hastmon_core::worker::{WaitingWorker, WorkerRequest, WorkerSetup};
 use tokio::sync::mpsc;
 
-use self::adopt::{FoundWorker, search};
+pub(super) use self::adopt::FoundWorker;
+use self::adopt::search;
 use self::channel::WorkerChannel;
 use self::task::WorkerTask;
 use super::LoopEvent;
@@ -175,7 +176,7 @@ impl Workers {
         let mut locks = locks_beside(&self.pidfile);
         locks.extend(config.resources.iter().map(|resource| lock_path(&self.pidfile, &resource.name)));
         let mut noted = if has_leases { locks.clone() } else { BTreeSet::new() };
-        for (lock, (met, waiting)) in search(locks).await {
+        for (lock, (met, waiting)) in search(locks, &self.to_loop).await {
             if has_leases && config.resource(&waiting.resource).is_some() {
                 noted.remove(&lock);
             } else {
@@ -195,6 +196,13 @@ impl Workers {
                 .leftovers
                 .insert(left.resource, LeftoverResource { started_by: left.started_by, is_being_stopped: is_held });
         }
+    }
+
+    /// Keeps a worker that has replied after the search, so that the core can adopt it in its next step.
+    pub(super) fn offer_late(&mut self, worker: FoundWorker, waiting: Box<WaitingWorker>) -> Input {
+        log::info!(target: &waiting.resource, "the worker of the previous daemon (pid {}) has answered late", worker.pid);
+        self.waiting.insert(waiting.resource.clone(), worker);
+        Input::LateWorker(waiting)
     }
 
     /// Makes the workers that were found but not adopted stop their resources, which may soon start under another name.

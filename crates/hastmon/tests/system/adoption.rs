@@ -147,7 +147,7 @@ fn adopted_worker_that_dies_or_freezes_is_replaced() {
 }
 
 #[test]
-fn worker_that_replies_too_late_is_dismissed() {
+fn worker_that_replies_late_is_adopted() {
     let lab = plan().set("lease", "600s").loopback();
     lab.run_standard();
     let old = worker(&lab);
@@ -160,8 +160,10 @@ fn worker_that_replies_too_late_is_dismissed() {
     process::freeze(old);
     lab.start("a");
     process::signal(old, Signal::CONT);
-    wait_for("it has ended", || !process::alive(old));
-    assert!(lab.count("a", "stop res") > 0);
+    lab.wait_status("a", "primary", "run");
+    assert_eq!((lab.res("a").worker, lab.count("a", "stop res")), (Some(old), 0));
+    assert_eq!((lab.stop("a"), lab.running("a")), (0, 0));
+    wait_for("all of it has ended", || lab.all_processes("a").is_empty());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests in which the primary's daemon exits and the next daemon adopts its workers.
 
-use alloc::vec;
+use alloc::{format, vec};
 
 use crate::hooks::Hook;
 use crate::node::{Action, Input};
@@ -197,6 +197,50 @@ fn removed_leftover_does_not_inherit_on_stop_failure_reboot() {
         crate::testing::DaemonBench::bare(Default::default(), config, crate::node::PeerProtocol::Lease, found);
     let old = daemon.resources().iter().find(|other| other.settings().name == "old").unwrap();
     assert_eq!(old.settings().on_stop_failure.as_str(), "log");
+}
+
+#[test]
+fn late_worker_is_adopted_while_it_has_lease_left() {
+    // With the longer lease, the worker that was started in its place is replaced meanwhile.
+    for (resource, late) in [("r", ms(1_500)), ("r lease 30", s(25))] {
+        for role in ["primary", "secondary", "init"] {
+            let mut net = Net::steady(&["q", resource]);
+            let before = epoch(&net, "r");
+            net.freeze(A, "r");
+            net.kill(A);
+            net.start(A, &file(&["q", resource]).replace("role_on_start primary", &format!("role_on_start {role}")));
+            net.wait(late);
+            net.thaw_late(A, "r");
+            net.wait(s(60));
+            net.assert_undisturbed();
+            assert_eq!((net.resource(A, "r").runs_here(), epoch(&net, "r")), (true, before), "{resource} as {role}");
+        }
+    }
+}
+
+#[test]
+fn late_worker_is_adopted_during_a_timed_pause() {
+    let mut net = Net::steady(&["r"]);
+    net.control(C, &pause(Some(s(60))));
+    net.wait(s(5));
+    net.freeze(A, "r");
+    restart(&mut net, &["r"]);
+    net.wait(s(15));
+    net.thaw_late(A, "r");
+    net.wait(s(90));
+    net.assert_undisturbed();
+    assert!(net.resource(A, "r").runs_here());
+}
+
+#[test]
+fn late_worker_is_dismissed_if_an_operator_has_taken_its_role() {
+    let mut net = Net::steady(&["r"]);
+    net.freeze(A, "r");
+    restart(&mut net, &["r"]);
+    net.set_role(A, Role::Init);
+    net.thaw_late(A, "r");
+    net.wait(ms(1));
+    assert_eq!((net.resource(A, "r").role(), net.runs(A, "r")), (Role::Init, false));
 }
 
 fn pause(span: Option<Duration>) -> Request {

@@ -14,6 +14,8 @@ const KILL_DELAY: Duration = ms(20);
 #[derive(Default)]
 pub(crate) struct Host {
     workers: BTreeMap<String, NetWorker>,
+    /// The new workers that wait for the lock of a frozen predecessor, and so never begin.
+    successors: BTreeSet<WorkerId>,
     /// The daemon's `status` runs in progress, with their resources.
     pub(crate) checks: BTreeMap<u64, String>,
     /// The resources that run here.
@@ -92,6 +94,18 @@ impl Net {
         unread.into_iter().for_each(|input| self.send_to_worker(at, name, input));
     }
 
+    /// Thaws a worker that has slept through the start of the present daemon, and offers it for adoption.
+    pub(crate) fn thaw_late(&mut self, at: usize, name: &str) {
+        self.thaw(at, name);
+        let waiting = self.nodes[at].host.waiting().remove(name).unwrap();
+        self.give(at, Input::LateWorker(waiting.into()));
+        if self.worker_mut(at, name).is_some_and(|worker| worker.id.is_none()) {
+            self.send_to_worker(at, name, worker::Input::Dismissed);
+        } else {
+            assert!(self.nodes[at].host.successors.is_empty(), "two workers");
+        }
+    }
+
     /// Delivers an input to a worker.
     pub(crate) fn send_to_worker(&mut self, at: usize, name: &str, input: worker::Input) {
         let Some(worker) = self.nodes[at].host.workers.get_mut(name) else { return };
@@ -121,6 +135,16 @@ impl Net {
         let host = &mut self.nodes[at].host;
         let name_of = |id| host.names(|worker| worker.id == Some(id)).pop();
         match *action {
+            Action::StartWorker { id, ref setup }
+                if host.workers.get(&setup.resource.name).is_some_and(|old| old.unread.is_some()) =>
+            {
+                host.successors.insert(id);
+                self.post(at, s(0), Input::WorkerStarted(id, 4712));
+            }
+            Action::KillWorker(id) if host.successors.contains(&id) => {
+                host.successors.remove(&id);
+                self.post(at, s(0), Input::WorkerExited(id, WorkerExit::Signal(9)));
+            }
             Action::StartWorker { id, ref setup } => {
                 let (machine, actions) = Worker::new(self.now, (**setup).clone(), None, false);
                 let worker = NetWorker { id: Some(id), machine, extended_until: None, call: None, unread: None };

@@ -1,5 +1,5 @@
 //! Finds the workers that earlier daemons left behind. Their leases run out meanwhile, so all are contacted at once,
-//! with a short timeout.
+//! and the daemon starts without those that are late. It adopts each of them when it answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,7 +9,9 @@ use std::time::Duration;
 use hastmon_core::lease::FOREVER;
 use hastmon_core::worker::WaitingWorker;
 use rustix::process::Pid;
+use tokio::sync::mpsc;
 
+use crate::daemon::LoopEvent;
 use crate::ipc::adoption_socket;
 use crate::ipc::{Channel, Greeting, ToWorker, VERSION};
 use crate::os::clock;
@@ -23,12 +25,15 @@ const MIN_SEARCH_TIMEOUT: Duration = Duration::from_millis(30);
 const MAX_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval for polling workers that have not replied.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The interval for polling silent workers after the search has ended.
-const LATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// After the search, silent workers are polled again after the time since its end divided by this value. A worker thus
+/// loses little more of its lease than its own delay.
+const LATE_POLL_DIVISOR: u32 = 32;
+/// The limit of that interval, for a worker that hangs for good.
+const MAX_LATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A worker that is connected but has not been sent anything.
 #[derive(Debug)]
-pub(super) struct FoundWorker {
+pub(in crate::daemon) struct FoundWorker {
     pub(super) channel: Channel,
     pub(super) pid: Pid,
 }
@@ -51,8 +56,11 @@ pub(super) fn holder_of(lock: &Path) -> Option<Pid> {
     Pid::from_raw(Pidfile::owner(lock).filter(|found| found.is_held)?.pid.try_into().ok()?)
 }
 
-/// Returns the workers that wait for a daemon, by lock path. Workers that reply too late are dismissed.
-pub(super) async fn search(locks: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, (FoundWorker, WaitingWorker)> {
+/// Returns the workers that wait for a daemon, by lock path. Workers that reply later are sent to the main loop.
+pub(super) async fn search(
+    locks: BTreeSet<PathBuf>,
+    to_loop: &mpsc::Sender<LoopEvent>,
+) -> BTreeMap<PathBuf, (FoundWorker, WaitingWorker)> {
     let mut silent: Vec<(PathBuf, Option<FoundWorker>)> = locks.into_iter().map(|lock| (lock, None)).collect();
     let (mut found, mut shortest, mut last_reply) = (BTreeMap::new(), FOREVER, clock::now());
     loop {
@@ -76,9 +84,8 @@ pub(super) async fn search(locks: BTreeSet<PathBuf>) -> BTreeMap<PathBuf, (Found
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    for (lock, _) in silent {
-        holder_of(&lock).map(|holder| tokio::task::spawn_local(dismiss_late(lock, holder)));
-    }
+    let late = silent.into_iter().filter_map(|(lock, worker)| Some((holder_of(&lock)?, lock, worker)));
+    tokio::task::spawn_local(await_late(late.collect(), to_loop.clone()));
     found
 }
 
@@ -121,13 +128,26 @@ fn poll_worker(lock: &Path, worker: Option<FoundWorker>) -> PollResult {
     PollResult::Gone
 }
 
-/// Dismisses a worker that replied too late. The worker of a paused resource would otherwise wait forever, and block
-/// the next worker on its lock.
-async fn dismiss_late(lock: PathBuf, holder: Pid) {
-    while holder_of(&lock) == Some(holder) {
-        if let Some(worker) = FoundWorker::connect(&lock, holder) {
-            return worker.dismiss();
+/// Polls the workers that were silent during the search, until each has replied or has let go of its lock. Each must be
+/// adopted or dismissed: the worker of a paused resource would wait forever, and block the next worker on its lock.
+async fn await_late(mut silent: Vec<(Pid, PathBuf, Option<FoundWorker>)>, to_loop: mpsc::Sender<LoopEvent>) {
+    let began = clock::now();
+    while !silent.is_empty() {
+        let asked_at = clock::now();
+        for (holder, lock, worker) in std::mem::take(&mut silent) {
+            // A new holder is a worker of this daemon.
+            if holder_of(&lock) != Some(holder) {
+                continue;
+            }
+            match poll_worker(&lock, worker) {
+                PollResult::NotYet(worker) => silent.push((holder, lock, worker)),
+                // This fails only when the daemon is exiting, and the worker then waits for the next one.
+                PollResult::Waits(worker, waiting) => _ = to_loop.send(LoopEvent::LateWorker(worker, waiting)).await,
+                PollResult::Gone => {}
+            }
         }
-        tokio::time::sleep(LATE_POLL_INTERVAL).await;
+        let interval = (asked_at.since(began) / LATE_POLL_DIVISOR).clamp(POLL_INTERVAL, MAX_LATE_POLL_INTERVAL);
+        // Polling a thousand workers must leave the main loop time to renew the other leases.
+        tokio::time::sleep(interval + clock::now().since(asked_at).min(MAX_LATE_POLL_INTERVAL)).await;
     }
 }
