@@ -64,6 +64,11 @@ impl WorkerHandle {
         self.last_report.is_some_and(|reported| reported >= at)
     }
 
+    /// Whether the worker has reported, at or after `at`, that it runs this hook.
+    pub(crate) fn runs_since(&self, hook: Hook, at: Instant) -> bool {
+        self.has_reported_since(at) && self.status.hooks.first() == Some(&hook)
+    }
+
     /// Since when the worker has owed a reply.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         Some(self.unanswered.front()?.at.max(self.last_report.unwrap_or_default()))

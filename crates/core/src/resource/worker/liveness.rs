@@ -2,7 +2,7 @@
 //! stop the resource in time.
 
 use crate::event::{Event, WorkerFault};
-use crate::hooks::orphan;
+use crate::hooks::{Hook, orphan};
 use crate::io::action::Action;
 use crate::io::ids::WorkerId;
 use crate::lease::FOREVER;
@@ -73,10 +73,14 @@ impl Supervisor {
         let handle = &current.machine.as_ref()?.base.worker;
         let has_begun = handle.has_begun();
         let long = (self.worker_silence_limit() * LONG_SILENCE_FACTOR).max(MIN_LONG_SILENCE);
-        if !current.acts_as_primary || self.is_legacy() {
+        // A replacement would abort a `kill` that is under way, and need as long for its own.
+        let script = self.script_settings();
+        let last_hook = if script.kill_limit().is_some() { Hook::Kill } else { Hook::Stop };
+        let is_ending = self.lease().end().is_some_and(|until| handle.runs_since(last_hook, until));
+        if !current.acts_as_primary || self.is_legacy() || is_ending {
             return has_begun.then(|| (since + long).max(current.spared_until));
         }
-        let (heartbeat, script) = (self.settings.heartbeat_interval, self.script_settings());
+        let heartbeat = self.settings.heartbeat_interval;
         // While the lease is being renewed, the silence does no harm. Replacing a worker that is only waiting for the
         // CPU could cost the lease.
         let mut limit = if current.feeds_hardware_watchdog {

@@ -12,8 +12,8 @@ use crate::resource::worker::spawn::max_exit_time;
 use crate::testing::net::{A, B, C, Net, file};
 use crate::testing::{DaemonBench, ms, s};
 use crate::types::{Role, State};
-use crate::worker::WorkerReport;
 use crate::worker::exit::WorkerExit;
+use crate::worker::{self, WorkerReport};
 
 fn is_killed(net: &Net, at: usize) -> bool {
     net.events(at).contains(&&Event::WorkerKilled(WorkerFault::Silent))
@@ -173,4 +173,21 @@ fn frozen_worker_is_replaced_in_time_after_the_daemon_overslept_the_lease() {
     net.now = net.permit_ends("r") + ms(150);
     assert_eq!(net.until(s(11), |net| is_killed(net, A)), ms(250));
     net.until(ms(250), |net| !net.runs(A, "r"));
+}
+
+#[test]
+fn worker_that_is_late_during_its_kill_is_not_replaced() {
+    let mut net = Net::steady(&["r kill_timeout 1"]);
+    net.nodes[A].host.slow = Some((Hook::Kill, ms(900)));
+    net.cut_off(A);
+    // The worker acts on the end of its permit, and then gets no processor for the daemon's next request.
+    net.wait(net.permit_ends("r").since(net.now) - ms(1));
+    net.now = net.permit_ends("r");
+    net.send_to_worker(A, "r", worker::Input::Timer);
+    net.freeze(A, "r");
+    net.wait(ms(800));
+    assert!(!is_killed(&net, A));
+    net.thaw(A, "r");
+    net.until(ms(100), |net| !net.runs(A, "r"));
+    assert_eq!(net.calls(A, Hook::Kill), 1);
 }
