@@ -2,7 +2,9 @@
 //! its resource cannot take over, and the operator should know in advance. Also checks that programs running here have
 //! space for their output. Each check is a separate process, so a hanging one blocks nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod schedule;
+
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::{Output, Stdio};
@@ -21,6 +23,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use self::schedule::{CHECK_INTERVAL, CHECK_TIMEOUT, RECHECK_INTERVAL, Schedule};
+pub(super) use self::schedule::{CheckTarget, next_limit};
 use super::LoopEvent;
 use crate::helper::parts::{CHECK, NEW, RESERVE_SPACE};
 use crate::ipc::watched;
@@ -28,36 +32,14 @@ use crate::os::clock;
 use crate::os::realtime::Starter;
 use crate::script::{group_of, prepare, printable};
 
-/// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The check interval after a fault, so that a fix is seen quickly.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The delay after a check, as a multiple of its duration. The checks then use at most a fiftieth of a CPU.
-const IDLE_FACTOR: u32 = 49;
-/// The timeout of a check, which normally takes milliseconds, or longer if an agent queries its program. A slower check
-/// hangs, and so would a start.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The roles are read again before a check if they are older than this. The list is long with a thousand resources.
+const LIST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval for reserving space for program output. One process does it for all programs, and the space must last
 /// until its next run.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The delay between workers that recheck, when the file system that all programs write to is full.
 const BETWEEN_WORKERS: Duration = Duration::from_millis(50);
-
-/// A resource whose parts are checked on this node.
-#[derive(Clone, Debug)]
-pub(super) struct CheckTarget {
-    resource: String,
-    exec: Program,
-    node: String,
-    role: Role,
-}
-
-impl CheckTarget {
-    fn has_address(&self) -> bool {
-        matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Address { .. })))
-    }
-}
 
 /// Watches this host's network links. A cable can be pulled at any moment, and a switchover must not stop a service for
 /// a standby without one.
@@ -109,45 +91,42 @@ async fn request_targets(to_loop: &mpsc::Sender<LoopEvent>) -> Option<Vec<CheckT
 /// Checks the parts for the life of the process: all resources until their parts work, and then standbys periodically.
 /// `changed` signals a new configuration or failed starts.
 pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>, changed: Rc<Notify>) {
-    // The resources whose parts passed the check, with those parts.
-    let mut seen: BTreeMap<String, Program> = BTreeMap::new();
-    let mut links = None;
-    // The time of the next full check. Before then, a link change affects only resources with an address.
-    let mut due = None;
+    let (mut schedule, mut links, mut list_at) = (Schedule::default(), None, clock::now());
     loop {
-        let Some(targets) = request_targets(&to_loop).await else { return };
-        seen = targets.iter().filter_map(|subject| seen.remove_entry(&subject.resource)).collect();
-        links = if targets.iter().any(CheckTarget::has_address) { links.or_else(LinkWatch::watch) } else { None };
-        let (mut pause, is_for_all) = (CHECK_INTERVAL, due.is_none());
-        for subject in targets.into_iter().filter(|subject| is_for_all || subject.has_address()) {
-            if subject.role != Role::Secondary && seen.get(&subject.resource) == Some(&subject.exec) {
-                continue;
+        if clock::now() >= list_at {
+            let Some(targets) = request_targets(&to_loop).await else { return };
+            for resource in schedule.set_targets(clock::now(), targets) {
+                let _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result: Ok(()) })).await;
             }
-            let began = clock::now();
-            match check_parts(&starter, &subject, false).await {
-                Ok(result) => {
-                    let resource = subject.resource.clone();
-                    if result.is_ok() {
-                        seen.insert(subject.resource, subject.exec);
-                    } else {
-                        seen.remove(&subject.resource);
-                        pause = RECHECK_INTERVAL;
-                    }
-                    let _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await;
-                }
-                // The system cannot start processes right now, which says nothing about the parts.
-                Err(error) => log::debug!(target: &subject.resource, "the parts were not checked: {error}"),
-            }
-            tokio::time::sleep((clock::now().since(began) * IDLE_FACTOR).min(CHECK_INTERVAL)).await;
+            links = if schedule.has_address() { links.or_else(LinkWatch::watch) } else { None };
+            list_at = clock::now() + LIST_INTERVAL;
         }
-        let next = due.into_iter().fold(clock::now() + pause, Ord::min);
-        due = tokio::select! {
+        if let Some((target, limit)) = schedule.due(clock::now()) {
+            let began = clock::now();
+            let checked = check_parts(&starter, &target, false, limit).await;
+            schedule.on_checked(
+                clock::now(),
+                &target.resource,
+                clock::now().since(began),
+                matches!(checked, Ok(Ok(()))),
+            );
+            let resource = target.resource;
+            match checked {
+                Ok(result) => _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await,
+                // The system cannot start processes right now, which says nothing about the parts.
+                Err(error) => log::debug!(target: &resource, "the parts were not checked: {error}"),
+            }
+        }
+        let wait = schedule.next_at().map_or(CHECK_INTERVAL, |at| at.since(clock::now()));
+        tokio::select! {
             biased;
-            () = changed.notified() => None,
-            () = tokio::time::sleep(next.since(clock::now())) => None,
-            // The full check must still happen, however often links change.
-            Some(()) = async { links.as_ref()?.change().await } => Some(next).filter(|next| clock::now() < *next),
-        };
+            () = changed.notified() => {
+                schedule.on_change(clock::now());
+                list_at = clock::now();
+            }
+            () = tokio::time::sleep(wait) => {}
+            Some(()) = async { links.as_ref()?.change().await } => schedule.on_link_change(clock::now()),
+        }
     }
 }
 
@@ -189,7 +168,7 @@ async fn lacking_output_space(starter: &Starter, targets: &[CheckTarget]) -> io:
     let mut command =
         prepare((&Program::Parts([].into()), "", false), "", Role::Primary, (RESERVE_SPACE, CHECK_TIMEOUT), reason)?;
     command.arg(RESERVE_SPACE).args(args);
-    let output = run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
+    let output = run(starter, command, CHECK_TIMEOUT).await?.ok_or(io::ErrorKind::TimedOut)?;
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
 }
 
@@ -201,7 +180,7 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &
     let mut faults = Vec::new();
     let check_all = async {
         for new in of_config.filter(is_new) {
-            if let Ok(Err(why)) = check_parts(starter, &new, true).await {
+            if let Ok(Err(why)) = check_parts(starter, &new, true, CHECK_TIMEOUT).await {
                 faults.push(format!("{}: {why}", new.resource));
             }
         }
@@ -216,13 +195,19 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &
 ///
 /// # Errors
 /// Fails if the check itself could not be run.
-async fn check_parts(starter: &Starter, target: &CheckTarget, is_new: bool) -> io::Result<Result<(), String>> {
+async fn check_parts(
+    starter: &Starter,
+    target: &CheckTarget,
+    is_new: bool,
+    limit: Duration,
+) -> io::Result<Result<(), String>> {
     let CheckTarget { resource, exec, node, role } = target;
     let reason = "hastmon looks whether its parts could work on this node";
-    let mut command = prepare((exec, resource, false), node, *role, (CHECK, CHECK_TIMEOUT), reason)?;
+    let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
     command.args([CHECK, resource]).args(is_new.then_some(NEW));
-    let Some(output) = run(starter, command).await? else {
-        return Ok(Err(format!("the check of the parts has not finished after {CHECK_TIMEOUT:?}: does a disk hang?")));
+    let Some(output) = run(starter, command, limit).await? else {
+        let seconds = limit.as_secs();
+        return Ok(Err(format!("the check of the parts has not finished after {seconds}s: does a disk hang?")));
     };
     let printed = printable::lines(&output.stdout).join("; ");
     match output.status.code() {
@@ -233,11 +218,11 @@ async fn check_parts(starter: &Starter, target: &CheckTarget, is_new: bool) -> i
 }
 
 /// Runs a check and returns its output; `None` if it timed out and was killed.
-pub(super) async fn run(starter: &Starter, mut command: Command) -> io::Result<Option<Output>> {
+pub(super) async fn run(starter: &Starter, mut command: Command, limit: Duration) -> io::Result<Option<Output>> {
     command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let child = starter.start(command).await?;
     let group = group_of(&child);
-    let Ok(output) = tokio::time::timeout(CHECK_TIMEOUT, child.wait_with_output()).await else {
+    let Ok(output) = tokio::time::timeout(limit, child.wait_with_output()).await else {
         // Fails only if the group is already gone.
         group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
         return Ok(None);

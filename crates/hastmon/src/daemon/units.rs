@@ -51,6 +51,7 @@ pub(super) async fn keep_up(
         return;
     }
     let (mut units, mut changed_at, mut logged) = (Vec::new(), clock::now(), Vec::new());
+    let mut took = Duration::ZERO;
     while let Some(Guarded { mut claims, quiet_time, is_changing }) = ask_loop(&news).await {
         if claims.units != units {
             (units, changed_at) = (claims.units.clone(), clock::now());
@@ -58,7 +59,10 @@ pub(super) async fn keep_up(
         let unchanged_for = clock::now().since(changed_at);
         claims.peers_heard &= unchanged_for >= quiet_time;
         (claims.owner, claims.takes_unowned) = (pidfile.clone(), pidfile == DEFAULT_PIDFILE);
-        let outcomes = run(&starter, &claims).await.unwrap_or_else(|error| vec![Upkeep::Failed(error.to_string())]);
+        let began = clock::now();
+        let outcomes = run(&starter, &claims, part_checks::next_limit(took)).await;
+        let outcomes = outcomes.unwrap_or_else(|error| vec![Upkeep::Failed(error.to_string())]);
+        took = clock::now().since(began);
         for outcome in outcomes.iter().filter(|outcome| !logged.contains(*outcome)) {
             report(&news, outcome).await;
         }
@@ -78,9 +82,9 @@ async fn ask_loop(news: &mpsc::Sender<LoopEvent>) -> Option<Guarded> {
     answer.await.ok()
 }
 
-async fn run(starter: &Starter, claims: &Claims) -> io::Result<Vec<Upkeep>> {
+async fn run(starter: &Starter, claims: &Claims, limit: Duration) -> io::Result<Vec<Upkeep>> {
     let command = unit_upkeep::command(claims)?.into();
-    let output = part_checks::run(starter, command).await?.ok_or(io::ErrorKind::TimedOut)?;
+    let output = part_checks::run(starter, command, limit).await?.ok_or(io::ErrorKind::TimedOut)?;
     if !output.status.success() {
         return Err(io::Error::other(output.status.to_string()));
     }
