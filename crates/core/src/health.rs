@@ -47,6 +47,13 @@ pub enum ProbeOutcome {
     Passed,
     /// The target does not work, for this reason.
     Failed(String),
+    /// The target does not work, and one of the run's units has been restarted on request since it last did.
+    Restarted {
+        /// Why the attempt has failed.
+        error: String,
+        /// The time since that restart; zero while it is in progress.
+        ago: Duration,
+    },
     /// The attempt says nothing about the target, for example because hastmon itself was late.
     Skipped,
 }
@@ -120,6 +127,8 @@ pub struct ProbeRun {
     pub probe: Probe,
     /// The time from the start of a failed attempt to the next one.
     pub retry: Duration,
+    /// The units whose restart explains a failed attempt. Empty while the check would not wait for a restart.
+    pub units: Vec<String>,
 }
 
 /// A primary's record of failed checks. Its worker keeps a copy for the next daemon, so that a restart of the daemon
@@ -141,8 +150,8 @@ pub struct CheckHistory {
 #[derive(Debug)]
 pub(crate) struct ProbeTracker {
     pub(crate) probe: Probe,
-    /// The ID and the `retry` of the run that the helper process has.
-    pub(crate) run: Option<(u64, Duration)>,
+    /// The run that the helper process has.
+    pub(crate) run: Option<ProbeRun>,
     report: ProbeReport,
     /// The first error of the latest series of failures. Other nodes get this one, because an error that changes with
     /// each attempt would keep all nodes off the steady path.
@@ -154,6 +163,8 @@ pub(crate) struct ProbeTracker {
     starts_by: Option<Instant>,
     /// The number of failed attempts, for the metrics.
     pub(crate) failures: u64,
+    /// That number when the service was last restarted.
+    failures_before_start: u64,
 }
 
 impl ProbeTracker {
@@ -161,7 +172,17 @@ impl ProbeTracker {
     pub(crate) fn new(now: Instant, kind: ProbeKind, probe: Probe, starts_by: Option<Instant>) -> Self {
         let name = probe.target.to_string();
         let report = ProbeReport { kind, name, state: ProbeState::Pending, last_attempt_failed: false, error: None };
-        Self { probe, run: None, report, first_error: None, streak: 0, began: now, starts_by, failures: 0 }
+        Self {
+            probe,
+            run: None,
+            report,
+            first_error: None,
+            streak: 0,
+            began: now,
+            starts_by,
+            failures: 0,
+            failures_before_start: 0,
+        }
     }
 
     pub(crate) const fn report(&self) -> &ProbeReport {
@@ -182,12 +203,31 @@ impl ProbeTracker {
         }
     }
 
+    /// Whether this check would wait for a restart of its service. It does so once for each time that it has passed, so
+    /// that repeated restarts cannot hide a service that never works.
+    pub(crate) fn may_await_restart(&self) -> bool {
+        match self.report.state {
+            _ if self.report.kind != ProbeKind::Check => false,
+            ProbeState::Passing => true,
+            ProbeState::Pending => self.starts_by.is_none(),
+            ProbeState::Failing => false,
+        }
+    }
+
+    /// Treats the service as starting again: failures before `starts_by` do not count.
+    pub(crate) const fn await_restart(&mut self, starts_by: Instant) {
+        (self.report.state, self.starts_by) = (ProbeState::Pending, Some(starts_by));
+        self.failures_before_start = self.failures;
+    }
+
     /// Counts an outcome. Returns the previous state if the state has changed.
     pub(crate) fn record(&mut self, now: Instant, outcome: ProbeOutcome) -> Option<ProbeState> {
         let error = match outcome {
             ProbeOutcome::Skipped => return None,
             ProbeOutcome::Passed => None,
-            ProbeOutcome::Failed(error) => Some(self.probe.without_secrets(error)),
+            ProbeOutcome::Failed(error) | ProbeOutcome::Restarted { error, .. } => {
+                Some(self.probe.without_secrets(error))
+            }
         };
         let has_output = matches!(self.probe.target, ProbeTarget::Command(_));
         let error = error.map(|error| if has_output { error.into() } else { Message::public(error) });
@@ -209,7 +249,7 @@ impl ProbeTracker {
         };
         if (self.report.state, next) == (ProbeState::Pending, ProbeState::Passing) && self.starts_by.is_some() {
             // A service that did not answer while it was starting has had no error.
-            (self.report.error, self.first_error, self.failures) = (None, None, 0);
+            (self.report.error, self.first_error, self.failures) = (None, None, self.failures_before_start);
         }
         Some(core::mem::replace(&mut self.report.state, next)).filter(|before| *before != next)
     }

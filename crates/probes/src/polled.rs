@@ -1,5 +1,7 @@
 //! Links, processes and services on systems other than Linux: each attempt runs `ifconfig`, `ps` or `service`.
 
+use std::time::Duration;
+
 use crate::command::{last_line, tool};
 use crate::context::Context;
 use crate::outcome::{Outcome, Step};
@@ -80,6 +82,11 @@ impl Unit {
         let reason = output.lines().next().unwrap_or("no output");
         Err(Outcome::Failed(format!("service {name} onestatus: {reason}")))
     }
+}
+
+/// rc.d keeps no record of a restart.
+pub(crate) fn last_restart(_: &Context, _: &[String]) -> impl Future<Output = Option<Duration>> {
+    std::future::ready(None)
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::context::Context;
 #[cfg(target_os = "linux")]
-use crate::linux::{Link, Process, Unit};
+use crate::linux::{Link, Process, Unit, last_restart};
 use crate::outcome::{Outcome, Step, human};
 #[cfg(not(target_os = "linux"))]
-use crate::polled::{Link, Process, Unit};
+use crate::polled::{Link, Process, Unit, last_restart};
 use crate::probe::{Probe, Target};
 use crate::{command, deadline, http, ping, tcp};
 
@@ -62,6 +62,11 @@ impl Runner {
         };
         let mut attempt = Box::pin(async { kind.attempt(context).await.map_or_else(|other| other, Outcome::Passed) });
         deadline::run(attempt.as_mut(), *timeout, timed_out).await.sanitized()
+    }
+
+    /// How long ago one of these units was last started on request.
+    pub(crate) async fn last_restart(&self, units: &[String]) -> Option<Duration> {
+        last_restart(&self.context, units).await
     }
 
     /// Returns when an event shows that the target has changed since the last attempt. Safe to cancel.

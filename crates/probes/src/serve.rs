@@ -26,6 +26,7 @@ const EXIT_TIME: Duration = Duration::from_secs(1);
 
 /// A line of the helper's input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "requests are few, and none is stored")]
 pub enum Request {
     /// Runs a probe until it is stopped. The first attempt starts at once.
     Start {
@@ -48,6 +49,10 @@ pub struct Report {
     pub id: u64,
     /// The result of the attempt.
     pub outcome: Outcome,
+    /// Set if the attempt has failed, and one of the probe's units has been restarted on request since the last
+    /// attempt that passed: how long ago. Zero while the restart is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted_ago: Option<Duration>,
 }
 
 /// The main function of the helper process. At the end of its input or output, or on SIGTERM or SIGINT, it kills its
@@ -102,12 +107,20 @@ async fn cancel(task: JoinHandle<()>) {
 }
 
 async fn repeat(id: u64, probe: Probe, reports: mpsc::Sender<Report>) {
-    let mut runner = Runner::new(&probe);
+    let (mut runner, mut passed_at) = (Runner::new(&probe), None);
     loop {
         let start = Instant::now();
         let outcome = runner.attempt().await;
-        let delay = if matches!(outcome, Outcome::Failed(_)) { probe.retry } else { probe.interval };
-        if reports.send(Report { id, outcome }).await.is_err() {
+        let (mut delay, mut restarted_ago) = (probe.interval, None);
+        match outcome {
+            Outcome::Passed(_) => passed_at = Some(start),
+            Outcome::Failed(_) => {
+                let is_news = |ago: &Duration| passed_at.is_none_or(|at| *ago < at.elapsed());
+                (delay, restarted_ago) = (probe.retry, runner.last_restart(&probe.units).await.filter(is_news));
+            }
+            Outcome::Skipped(_) => {}
+        }
+        if reports.send(Report { id, outcome, restarted_ago }).await.is_err() {
             return;
         }
         time::sleep_until(start + MIN_GAP).await;

@@ -9,7 +9,7 @@ use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::reason::message::public;
 use crate::resource::Supervisor;
 use crate::time::Instant;
-use crate::types::Role;
+use crate::types::{Role, State};
 use crate::wire::detail::{StatusDetail, StatusProblem};
 
 /// The probes of this node and of the nodes that it reaches, checks first, with the nodes in the configured order.
@@ -28,12 +28,19 @@ pub(super) fn collect(supervisor: &Supervisor) -> Vec<(String, ProbeReport)> {
 
 /// The failing probes of the primary. A standby's unmet requirement is already reported as why it cannot take over.
 pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
-    let is_primary = |name: &str| detail.nodes.iter().any(|node| node.node == name && node.role == Some(Role::Primary));
-    let failing = detail.probes.iter().filter(|(node, report)| report.state == ProbeState::Failing && is_primary(node));
     let problem = |(node, report): &(String, ProbeReport)| {
-        StatusProblem::new(report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure())
+        let primary = detail.nodes.iter().find(|known| known.node == *node && known.role == Some(Role::Primary))?;
+        let (is_check, failure) = (report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure());
+        match report.state {
+            ProbeState::Failing => Some(StatusProblem::new(is_check, failure)),
+            // The resource keeps its state while its unit is restarted.
+            ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => {
+                Some(StatusProblem::new(false, failure + "; the service may still be starting"))
+            }
+            ProbeState::Pending | ProbeState::Passing => None,
+        }
     };
-    failing.map(problem).collect()
+    detail.probes.iter().filter_map(problem).collect()
 }
 
 /// The sentences of `explain`: each probe's state, and what a failure leads to.

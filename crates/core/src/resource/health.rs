@@ -7,10 +7,11 @@ mod damping;
 mod reaction;
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Context, Supervisor};
-use crate::config::{CheckFailure, Probe};
+use crate::config::{CheckFailure, Part, Probe, ProbeTarget, Program, Resource};
 use crate::event::Event;
 use crate::health::{ProbeKind, ProbeOutcome, ProbeReport, ProbeRun, ProbeState, ProbeTracker, name_uniquely};
 use crate::io::action::Action;
@@ -60,7 +61,15 @@ fn reconcile(
         trackers.push(kept.unwrap_or_else(|| begin(probe)));
     }
     name_uniquely(trackers);
-    cx.out.extend(old.into_iter().filter_map(|tracker| tracker.run).map(|(id, _)| Action::StopProbe(id)));
+    cx.out.extend(old.into_iter().filter_map(|tracker| tracker.run).map(|run| Action::StopProbe(run.id)));
+}
+
+/// The units that are parts of the resource, or that it checks.
+fn units_of(settings: &Resource) -> impl Iterator<Item = &String> + Clone {
+    let parts = if let Program::Parts(parts) = &settings.exec { parts.as_slice() } else { &[] };
+    let parts = parts.iter().filter_map(|part| if let Part::Unit(name) = part { Some(name) } else { None });
+    let targets = settings.checks.iter().map(|check| &check.target);
+    parts.chain(targets.filter_map(|target| if let ProbeTarget::Unit(name) = target { Some(name) } else { None }))
 }
 
 impl Supervisor {
@@ -95,15 +104,12 @@ impl Supervisor {
 
         for tracker in self.health.checks.iter_mut().chain(&mut self.health.requirements) {
             let retry = tracker.retry();
-            if tracker.run.is_none_or(|(_, running)| running != retry) {
-                let (id, resource) = (cx.new_id(), self.settings.name.clone());
-                cx.out.extend(tracker.run.replace((id, retry)).map(|(old, _)| Action::StopProbe(old)));
-                cx.out.push(Action::StartProbe(Box::new(ProbeRun {
-                    id,
-                    resource,
-                    probe: tracker.probe.clone(),
-                    retry,
-                })));
+            let units = units_of(&self.settings).filter(|_| tracker.may_await_restart());
+            if tracker.run.as_ref().is_none_or(|run| run.retry != retry || !run.units.iter().eq(units.clone())) {
+                let (resource, probe) = (self.settings.name.clone(), tracker.probe.clone());
+                let run = ProbeRun { id: cx.new_id(), resource, probe, retry, units: units.cloned().collect() };
+                cx.out.extend(tracker.run.replace(run.clone()).map(|old| Action::StopProbe(old.id)));
+                cx.out.push(Action::StartProbe(Box::new(run)));
             }
         }
     }
@@ -111,8 +117,16 @@ impl Supervisor {
     /// Handles the outcome of one attempt.
     pub(crate) fn on_probe_outcome(&mut self, cx: &mut Context<'_>, id: u64, outcome: ProbeOutcome) {
         let mut trackers = self.health.checks.iter_mut().chain(&mut self.health.requirements);
-        let Some(tracker) = trackers.find(|tracker| tracker.run.is_some_and(|(run, _)| run == id)) else { return };
+        let Some(tracker) = trackers.find(|tracker| tracker.run.as_ref().is_some_and(|run| run.id == id)) else {
+            return;
+        };
         let was_unmet = tracker.is_unmet();
+        if let ProbeOutcome::Restarted { ago, .. } = outcome
+            && ago < self.settings.start_timeout
+            && tracker.may_await_restart()
+        {
+            tracker.await_restart(cx.now + self.settings.start_timeout.saturating_sub(ago));
+        }
         let before = tracker.record(cx.now, outcome);
         if before.is_none() && was_unmet == tracker.is_unmet() {
             return;

@@ -42,10 +42,10 @@ impl ProbeRunner {
         Self(sender)
     }
 
-    pub(super) fn start(&self, daemon: &Daemon, ProbeRun { id, resource, probe, retry }: ProbeRun) {
+    pub(super) fn start(&self, daemon: &Daemon, ProbeRun { id, resource, probe, retry, units }: ProbeRun) {
         let node = &daemon.config().node;
         let node = daemon.resource(&resource).map_or(node.as_str(), |of| of.settings().own_name(node));
-        let probe = probes::runnable(&probe, retry, &resource, node);
+        let probe = Probe { units, ..probes::runnable(&probe, retry, &resource, node) };
         // This fails only when the daemon is exiting.
         let _ = self.0.send((resource, Request::Start { id, probe }));
     }
@@ -138,11 +138,14 @@ impl HelperTask {
         cycles.min().map_or(IDLE_TIME, |cycle| cycle + HUNG_AFTER)
     }
 
-    async fn forward(&self, Report { id, outcome }: Report) {
+    async fn forward(&self, Report { id, outcome, restarted_ago }: Report) {
         let Some((resource, _)) = self.running.get(&id) else { return };
         let outcome = match outcome {
             Outcome::Passed(_) => ProbeOutcome::Passed,
-            Outcome::Failed(error) => ProbeOutcome::Failed(error),
+            Outcome::Failed(error) => match restarted_ago {
+                Some(ago) => ProbeOutcome::Restarted { error, ago },
+                None => ProbeOutcome::Failed(error),
+            },
             Outcome::Skipped(why) => {
                 log::debug!(target: resource, "an attempt of a probe does not count: {why}");
                 ProbeOutcome::Skipped
@@ -170,7 +173,7 @@ pub(super) async fn try_all(starter: &Starter, probes: Vec<(Probe, u32)>) -> Vec
         }
         let mut reports = BufReader::new(output).lines();
         while found.values().any(|(_, left)| *left > 0) {
-            let Report { id, outcome } = serde_json::from_str(&reports.next_line().await?.unwrap_or_default())?;
+            let Report { id, outcome, .. } = serde_json::from_str(&reports.next_line().await?.unwrap_or_default())?;
             if let Some((last, left @ 1..)) = found.get_mut(&id) {
                 *left = if matches!(outcome, Outcome::Passed(_)) { 0 } else { *left - 1 };
                 *last = Some(outcome);

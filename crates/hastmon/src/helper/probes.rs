@@ -69,5 +69,12 @@ pub(crate) fn runnable(probe: &Probe, retry: Duration, resource: &str, node: &st
     };
     let environment = [("HASTMON_RESOURCE", resource), ("HASTMON_NODE", node)];
     let environment = environment.map(|(name, value)| (name.to_string(), value.to_string())).into();
-    hastmon_probes::Probe { target, interval: probe.interval, timeout: probe.timeout, retry, environment }
+    hastmon_probes::Probe {
+        target,
+        interval: probe.interval,
+        timeout: probe.timeout,
+        retry,
+        environment,
+        units: Vec::new(),
+    }
 }

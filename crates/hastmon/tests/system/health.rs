@@ -13,6 +13,7 @@ use rustix::process::Signal;
 
 use crate::support::command::run;
 use crate::support::lab::hastmonctl;
+use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
 use crate::support::web::{FLOATING, Site, UPLINK, write_script};
@@ -107,6 +108,40 @@ fn nginx_that_answers_500_on_one_host_moves_to_the_other() {
     assert!(site.lab.ctl_history(primary, &[]).contains("HTTP 500"));
     site.lab.wait_status(standby, "primary", "run");
     assert_stays(LONG_ENOUGH, "it has moved once", || (starts(&site, primary), starts(&site, standby)) == (1, 1));
+}
+
+/// systemd is a mock here. tests/units has the same case with a real one.
+#[test]
+fn check_waits_while_systemd_restarts_the_unit() {
+    let checks = "check unit app\ncheck command /bin/ls /run/systemd/mock/ready interval 0.2";
+    let Some(lab) = Plan::new(&["a"]).lease().in_resource(checks).hosts() else { return };
+    let mock = lab.node_dir("a").join("systemd/mock");
+    [&mock, &mock.with_file_name("system")].into_iter().for_each(|path| fs::create_dir_all(path).unwrap());
+    let state =
+        "if [ -e /run/systemd/mock/job ]; then echo ActiveState=deactivating Job=7; else echo ActiveState=active; fi";
+    let answers =
+        format!("case $3 in show) printf '%s\\n' Id=app.service $({state}) ;; *) echo 7 app.service restart ;; esac");
+    write_script(&mock.join("systemctl"), &answers);
+    fs::write(mock.join("ready"), "").unwrap();
+    let mount = format!(
+        "mount -o bind,X-mount.mkdir {}/systemd /run/systemd && PATH=/run/systemd/mock:$PATH exec \"$@\"",
+        lab.node_dir("a").display()
+    );
+    lab.start_under("a", &["unshare", "--mount", "sh", "-c", &mount, "sh"]);
+    lab.role("a", "primary");
+    lab.wait_status("a", "primary", "run");
+
+    let waits = || lab.ctl("a", &["status", "--json"]).stdout.contains("the service may still be starting");
+    fs::rename(mock.join("ready"), mock.join("job")).unwrap();
+    wait_for("the check waits", || {
+        assert_eq!(lab.count("a", "stop res"), 0);
+        waits()
+    });
+    assert_stays(Duration::from_secs(1), "it is not stopped", || lab.count("a", "stop res") == 0);
+    fs::rename(mock.join("job"), mock.join("ready")).unwrap();
+    wait_for("the check passes", || !waits());
+    fs::remove_file(mock.join("ready")).unwrap();
+    lab.wait_call("a", "stop res", 1);
 }
 
 #[test]

@@ -3,8 +3,10 @@
 mod events;
 mod link;
 mod process;
+mod restart;
 mod unit;
 
 pub(crate) use link::Link;
 pub(crate) use process::Process;
+pub(crate) use restart::last_restart;
 pub(crate) use unit::Unit;

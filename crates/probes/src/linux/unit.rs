@@ -40,16 +40,26 @@ pub(crate) struct Unit {
 }
 
 /// The output of `systemctl show`.
-struct Properties(String);
+pub(super) struct Properties(pub(super) String);
 
 impl Properties {
-    fn get(&self, name: &str) -> &str {
+    pub(super) fn get(&self, name: &str) -> &str {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
     }
 
-    fn has_job(&self) -> bool {
+    pub(super) fn has_job(&self) -> bool {
         !matches!(self.get("Job"), "" | "0")
     }
+
+    /// Whether the service has exited, and systemd is about to restart it by itself.
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.get("SubState").contains("auto-restart")
+    }
+}
+
+/// The type of a unit's job, from the output of `systemctl list-jobs`.
+pub(super) fn job_of<'a>(jobs: &'a str, id: &str) -> Option<&'a str> {
+    jobs.lines().find_map(|line| line.split_whitespace().skip_while(|word| *word != id).nth(1))
 }
 
 impl Unit {
@@ -129,7 +139,7 @@ impl Unit {
             return Ok((Ok(format!("{} is {state}", self.id)), is_current));
         }
         // An automatic restart after a crash has a job too.
-        let has_crashed = unit.get("SubState").contains("auto-restart")
+        let has_crashed = unit.awaits_restart()
             || self.passed_with_restarts.as_ref().is_some_and(|before| {
                 let now = unit.get("NRestarts");
                 // A restart by hand resets the count.
@@ -139,7 +149,7 @@ impl Unit {
             return Ok((Err(self.failure(unit)), true));
         }
         let jobs = systemctl(context, &["list-jobs", "--no-legend"]).await?;
-        let job = jobs.lines().find_map(|line| line.split_whitespace().skip_while(|word| *word != self.id).nth(1));
+        let job = job_of(&jobs, &self.id);
         // systemd turns a restart job into a start job once the unit has stopped.
         let is_restart = matches!(job, Some("restart" | "try-restart"))
             || (job == Some("start") && self.passed_with_restarts.is_some());
@@ -174,7 +184,7 @@ impl Unit {
     }
 }
 
-async fn systemctl(context: &Context, arguments: &[&str]) -> Step<String> {
+pub(super) async fn systemctl(context: &Context, arguments: &[&str]) -> Step<String> {
     let (status, output) = tool(context, &[&["systemctl", "--full", "--no-pager"], arguments].concat()).await?;
     if status.success() {
         Ok(output)

@@ -8,8 +8,9 @@ use std::{env, fs};
 
 use hastmon_probes::{Outcome, Probe, Target};
 use rustix::process::Signal;
+use rustix::time::{ClockId, clock_gettime};
 
-use crate::support::{Helper, Owned, SHORT, failed, passed, probe, run, signal, wait_until};
+use crate::support::{Helper, Owned, SHORT, failed, passed, probe, run, shell, signal, wait_until};
 
 /// Runs the test again in new network and mount namespaces. Returns true in that run.
 fn in_namespaces(test: &str) -> bool {
@@ -159,4 +160,46 @@ fn a_unit_is_watched_without_processes_and_may_restart() {
     set_unit("ActiveState=failed Result=exit-code", "");
     fs::remove_file("/run/systemd/units/invocation:web.service").unwrap();
     wait_until(|| helper.outcome() == Outcome::Failed("web.service has failed (exit-code)".into()));
+}
+
+#[test]
+fn a_failure_is_put_down_to_a_requested_restart_but_not_to_a_stop_or_a_crash() {
+    if !in_namespaces("linux::a_failure_is_put_down_to_a_requested_restart_but_not_to_a_stop_or_a_crash") {
+        return;
+    }
+    sh(r#"mount -t tmpfs tmpfs /run; mkdir /run/bin
+        printf '#!/bin/sh\ncase "$3 $6" in "show all") cat /run/all;; show*) cat /run/show;; *) cat /run/jobs;; esac' >/run/bin/systemctl
+        chmod +x /run/bin/systemctl
+        printf 'Id=all.target\nConsistsOf=web.service\n' >/run/all"#);
+    let mut helper = Helper::with(|command| _ = command.env("PATH", "/run/bin:/usr/bin:/bin"));
+    let check = |unit: &str| Probe { units: vec![unit.into()], ..shell("rm /run/works") };
+    let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap().as_micros();
+    let active = |restarts| format!("ActiveState=active NRestarts={restarts} ActiveEnterTimestampMonotonic={}", now());
+    for (properties, job, is_restart) in [
+        ("ActiveState=deactivating NRestarts=2 Job=7", "restart", true),
+        ("ActiveState=inactive NRestarts=2 Job=7", "start", true),
+        ("ActiveState=activating NRestarts=0 Job=7", "start", true),
+        (&active(0), "", true),
+        ("ActiveState=deactivating NRestarts=0 Job=7", "stop", false),
+        ("ActiveState=failed NRestarts=0", "", false),
+        ("ActiveState=activating SubState=auto-restart NRestarts=0 Job=7", "restart", false),
+        ("ActiveState=activating NRestarts=1 Job=7", "start", false),
+        (&active(1), "", false),
+    ] {
+        set_unit(properties, job);
+        for unit in ["web", "all"] {
+            helper.start(1, check(unit));
+            let report = helper.report();
+            assert_eq!(report.restarted_ago.is_some(), is_restart, "{unit}: {properties} {job}: {report:?}");
+        }
+    }
+
+    // A service that has passed since its start has no excuse.
+    set_unit(&active(0), "");
+    fs::write("/run/works", "").unwrap();
+    helper.start(1, Probe { interval: SHORT, ..check("web") });
+    passed(helper.outcome(), "exit code 0");
+    let report = helper.report();
+    assert_eq!(report.restarted_ago, None);
+    failed(report.outcome, "exit code 1");
 }

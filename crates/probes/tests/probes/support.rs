@@ -18,7 +18,7 @@ pub(crate) const SHORT: Duration = Duration::from_millis(300);
 const IS_HELPER: &str = "HASTMON_TEST_IS_HELPER";
 
 pub(crate) fn probe(target: Target) -> Probe {
-    Probe { target, interval: NEVER, timeout: PATIENCE, retry: NEVER, environment: Vec::new() }
+    Probe { target, interval: NEVER, timeout: PATIENCE, retry: NEVER, environment: Vec::new(), units: Vec::new() }
 }
 
 pub(crate) fn url(url: String) -> Http {

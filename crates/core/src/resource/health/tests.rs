@@ -103,6 +103,32 @@ fn check_that_does_not_pass_within_start_timeout_moves_the_resource() {
 }
 
 #[test]
+fn check_waits_for_each_restart_of_a_unit_up_to_start_timeout() {
+    let mut net = running(&format!("{CHECK}\nunit app"));
+    net.nodes[A].host.is_restarting = true;
+    for _ in 0..3 {
+        fail(&mut net, &[A], URL);
+        net.wait(s(18));
+        assert!(problems(&net, C).contains("fails: connection refused; the service may still be starting"));
+        net.nodes[A].host.failing.clear();
+        net.wait(s(5));
+        assert_eq!(problems(&net, C), "[]");
+    }
+    net.assert_undisturbed();
+    assert_eq!(count(&net, A, "probe_failed"), 0);
+    fail(&mut net, &[A], URL);
+    assert!(net.until(s(22), |net| net.runs(B, RESOURCE)) >= s(20));
+}
+
+#[test]
+fn requirement_does_not_wait_for_a_restart() {
+    let mut net = running("require tcp://127.0.0.1:80\nunit app");
+    net.nodes[A].host.is_restarting = true;
+    fail(&mut net, &[A], "tcp://127.0.0.1:80");
+    net.until(s(3), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
 fn shared_cause_moves_once_and_then_restarts_in_place_with_growing_pauses() {
     let mut net = running(CHECK);
     fail(&mut net, &[A, B], URL);

@@ -34,6 +34,8 @@ pub(crate) struct Host {
     pub(crate) probes: BTreeMap<u64, ProbeRun>,
     /// The targets whose probes fail here.
     pub(crate) failing: BTreeSet<String>,
+    /// Whether the units are being restarted on request.
+    pub(crate) is_restarting: bool,
 }
 
 struct NetWorker {
@@ -193,6 +195,9 @@ impl Net {
             let Node { host, generation: current, .. } = &net.nodes[at];
             let Some(run) = host.probes.get(&id).filter(|_| *current == generation) else { return };
             let (outcome, next) = match host.failing.contains(&run.probe.target.to_string()) {
+                true if host.is_restarting && !run.units.is_empty() => {
+                    (ProbeOutcome::Restarted { error: "connection refused".to_string(), ago: s(0) }, run.retry)
+                }
                 true => (ProbeOutcome::Failed("HTTP 503".to_string()), run.retry),
                 false => (ProbeOutcome::Passed, run.probe.interval),
             };
