@@ -16,7 +16,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::RwLock;
 use tokio::time::{self, Instant};
 
-use crate::context::Context;
+use crate::context::{Context, Counted};
 use crate::outcome::{Outcome, Step, human};
 
 /// Searched after `PATH`, which may be short or unset for a daemon.
@@ -91,13 +91,14 @@ async fn run(
     let mut reader = pipe::Receiver::from_owned_fd(reader.into())?;
     let group = KillOnDrop(Arc::default());
     let (shared, running) = (Arc::clone(&group.0), RUNNING.read().await);
+    let starting = context.begin_program_start();
     // The thread lasts as long as the program, so the limit on threads also limits programs that cannot be killed.
     let ended = context.blocking(move || {
         let _running = running;
         let mut command = Command::new(locate(&words, &environment).map_err(Outcome::Failed)?);
         command.args(words.iter().skip(1)).envs(environment).process_group(0);
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-        supervise(command, &shared)
+        supervise(command, starting, &shared)
     });
     let (mut output, mut chunk) = (Vec::new(), vec![0; CHUNK]);
     let mut append = |data: Option<&[u8]>| {
@@ -123,10 +124,10 @@ async fn run(
 }
 
 /// Starts the program and waits for its end.
-fn supervise(mut command: Command, group: &Group) -> Step<ExitStatus> {
+fn supervise(mut command: Command, starting: Counted, group: &Group) -> Step<ExitStatus> {
     let program = command.get_program().to_string_lossy().into_owned();
     let mut child = command.spawn().map_err(|error| Outcome::from_error(&format!("cannot run {program}"), &error))?;
-    drop(command);
+    drop((command, starting));
     let pid = Pid::from_child(&child);
     group.started(pid);
     // The leader is reaped only after the kill, so that its number cannot belong to another group by then.

@@ -21,12 +21,20 @@ const MAX_ADDRESSES: usize = 8;
 pub(crate) struct Context {
     threads: Arc<Semaphore>,
     lookups: Arc<AtomicUsize>,
+    program_starts: Arc<AtomicUsize>,
 }
 
-/// Counts a lookup for as long as an attempt waits for it.
-struct Lookup<'a>(&'a AtomicUsize);
+/// Counts a lookup, or the start of a program, until it is dropped.
+pub(crate) struct Counted(Arc<AtomicUsize>);
 
-impl Drop for Lookup<'_> {
+impl Counted {
+    fn new(count: &Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(count))
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -34,7 +42,7 @@ impl Drop for Lookup<'_> {
 
 impl Context {
     pub(crate) fn new() -> Self {
-        Self { threads: Arc::new(Semaphore::new(MAX_THREADS)), lookups: Arc::default() }
+        Self { threads: Arc::new(Semaphore::new(MAX_THREADS)), lookups: Arc::default(), program_starts: Arc::default() }
     }
 
     /// Runs `call` on a thread. Tokio's pool is not used, because a runtime waits for that at its end.
@@ -54,14 +62,23 @@ impl Context {
         self.lookups.load(Ordering::Relaxed) > 0
     }
 
+    /// Notes that a program is being started, until the result is dropped.
+    pub(crate) fn begin_program_start(&self) -> Counted {
+        Counted::new(&self.program_starts)
+    }
+
+    /// Whether the system has yet to start a program of this probe.
+    pub(crate) fn is_starting_program(&self) -> bool {
+        self.program_starts.load(Ordering::Relaxed) > 0
+    }
+
     /// The addresses of a host. Errors omit the name: in a mistyped URL it may be part of the credentials.
     pub(crate) async fn resolve(&self, host: &str, port: u16) -> Step<Vec<SocketAddr>> {
         let host = without_brackets(host).to_owned();
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        self.lookups.fetch_add(1, Ordering::Relaxed);
-        let _lookup = Lookup(&self.lookups);
+        let _lookup = Counted::new(&self.lookups);
         self.blocking(move || match (host.as_str(), port).to_socket_addrs() {
             Ok(addresses) => Ok(addresses.take(MAX_ADDRESSES).collect()),
             Err(error) if is_exhaustion(&error) => Err(error.into()),

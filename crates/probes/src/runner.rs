@@ -61,7 +61,7 @@ impl Runner {
             format!("{lead} within {}", human(*timeout))
         };
         let mut attempt = Box::pin(async { kind.attempt(context).await.map_or_else(|other| other, Outcome::Passed) });
-        deadline::run(attempt.as_mut(), *timeout, timed_out).await.sanitized()
+        deadline::run(attempt.as_mut(), *timeout, || context.is_starting_program(), timed_out).await.sanitized()
     }
 
     /// How long ago one of these units was last started on request.
