@@ -593,6 +593,7 @@ impl Inbound {
         self.connected()
             .map(|peer| peer.last_heard + silence_limit(settings))
             .chain(self.retry_read_at)
+            .chain(self.rewrite_at())
             .chain(voter)
             .min()
     }

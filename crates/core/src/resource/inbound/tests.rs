@@ -159,6 +159,20 @@ fn vote_is_sent_only_after_its_record_is_on_disk() {
 }
 
 #[test]
+fn failed_write_is_repeated_without_a_request() {
+    let mut bench = bench();
+    let b = bench.peer("b", Role::Primary, 100, State::Stopped);
+    ask(&mut bench, b, 2, "b", VoteKind::Vote, 1);
+    let id = record(&mut bench);
+    bench.recorded(id, Err("disk full"));
+    bench.take();
+    bench.wait(s(3));
+    let [(id, _)] = bench.records()[..] else { panic!("{:?}", bench.records()) };
+    bench.recorded(id, Ok(()));
+    assert!(bench.daemon.resources()[0].can_vote());
+}
+
+#[test]
 fn vote_that_cannot_be_recorded_is_refused_and_logged_once() {
     let mut bench = bench();
     let b = bench.peer("b", Role::Primary, 100, State::Stopped);

@@ -152,7 +152,7 @@ impl Inbound {
         }
     }
 
-    /// Retries reading an unreadable record, and writes a newly activated voter set.
+    /// Retries a failed read or write of the record, and writes a newly activated voter set.
     pub(crate) fn check_record(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if self.retry_read_at.take_if(|at| cx.now >= *at).is_some() {
             cx.out.push(Action::LoadVoteRecord(settings.name.clone()));
@@ -165,5 +165,17 @@ impl Inbound {
         {
             self.write_record(cx, settings, record);
         }
+        if self.rewrite_at().is_some_and(|at| cx.now >= at) {
+            self.retry_write_at = cx.now + RECORD_RETRY_DELAY;
+            if let Some(record) = self.voter.as_ref().and_then(|voter| voter.record(cx.now)) {
+                self.write_record(cx, settings, record);
+            }
+        }
+    }
+
+    /// When to repeat a failed write. Only a write that succeeds shows that this node can vote again, and no request may
+    /// cause one for months.
+    pub(super) fn rewrite_at(&self) -> Option<Instant> {
+        (self.record_error.is_some() && self.voter.is_some() && self.writing.is_empty()).then_some(self.retry_write_at)
     }
 }
