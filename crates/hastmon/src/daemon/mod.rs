@@ -279,6 +279,7 @@ impl Shell {
             return;
         }
         self.look_up_names(daemon);
+        self.clients.configure(daemon);
         self.files.check(&mut self.inbound, &self.workers);
         self.inbound.group.update(daemon.config().control_group.as_ref(), &self.inbound.sockets().control);
         // Skip this during shutdown, when the core forgets the resources that have ended.
