@@ -2,17 +2,27 @@
 
 use crate::database::Database;
 use crate::support::process;
-use crate::support::released::{Orders, WITH_DATABASES, program_of};
+use crate::support::released::{LATEST, Orders, WITH_DATABASES, program_of};
 use crate::support::time::wait_for;
 use crate::{TWO_COPIES, assert_safe};
 
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins() {
+    upgrade(LATEST);
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn cluster_of_the_first_release_with_databases_is_upgraded_too() {
+    upgrade(WITH_DATABASES);
+}
+
+fn upgrade(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(db) = Database::create(&TWO_COPIES, "", "lease 8\nkill_timeout 2") else { return };
     for program in ["hastmon", "hastmonctl"] {
-        db.shell("", &format!("cp --remove-destination '{}' .", program_of(WITH_DATABASES, program).display()));
+        db.shell("", &format!("cp --remove-destination '{}' .", program_of(release, program).display()));
     }
     let orders = Orders::new(&db.path("", "hastmon.conf"), |node, arguments| db.ctl(node, arguments));
     db.nodes.iter().for_each(|node| db.start_daemon(node));
@@ -21,7 +31,7 @@ fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins() {
     let standby = db.data_nodes().find(|node| *node != primary).unwrap();
     orders.give(standby);
     let servers = || [primary, standby].map(|node| db.pid(node, "disk/data/postmaster.pid"));
-    let before = servers();
+    let (before, mut session) = (servers(), db.session(primary).unwrap());
 
     db.install();
     for node in ["w", standby, primary] {
@@ -31,6 +41,8 @@ fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins() {
         wait_for("the daemon is gone", || !process::alive(daemon));
         db.start_daemon(node);
         assert_eq!((db.settle(), servers()), (primary, before), "after the upgrade of {node}");
+        // A session from before the upgrade can still commit. The clients' IDs are not negative.
+        session.query("INSERT INTO written SELECT least(min(id), 0) - 1 FROM written").unwrap();
         orders.assert_in_force("db", standby);
     }
     orders.lift(standby);

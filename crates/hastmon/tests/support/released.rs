@@ -4,11 +4,15 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use serde_json::{Value, json};
+
 use super::command::Output;
 use super::time::wait_for;
 
 /// The first release with replicated databases, `stop` and `drain`.
 pub(crate) const WITH_DATABASES: &str = "9fd4a59";
+/// The latest release.
+pub(crate) const LATEST: &str = "03cf0667";
 
 /// The path of a program of the release with this commit.
 pub(crate) fn program_of(release: &str, program: &str) -> PathBuf {
@@ -53,6 +57,12 @@ impl<C: Fn(&str, &[&str]) -> Output> Orders<C> {
         self.wait_status(database, |status| status.contains(&format!("  drained: {drained} by ")));
         self.wait_status("job", |status| status.contains("  stopped: "));
         assert!(!self.started.exists(), "the stopped resource was started");
+        // All nodes read the same file, so none may report a difference, whatever its release.
+        for node in ["a", "b", "w"] {
+            let status: Value =
+                serde_json::from_str(&(self.ctl)(node, &["status", "--json", database]).stdout).unwrap();
+            assert_eq!(status["resources"][0]["differences"], json!([]), "on {node}");
+        }
     }
 
     pub(crate) fn lift(&self, drained: &str) {

@@ -1,20 +1,33 @@
-//! The upgrade of a Redis cluster that an earlier release has set up.
+//! The upgrade of a Redis cluster that an earlier release has set up, and client holds in a mixed cluster.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use crate::support::redis::{self, call};
-use crate::support::released::{Orders, WITH_DATABASES, program_of};
-use crate::support::replicated::{Writer, assert_stored};
+use crate::support::released::{LATEST, Orders, WITH_DATABASES, program_of};
+use crate::support::replicated::{Replicated, Writer, assert_stored};
 use crate::support::time::wait_for;
 
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins() {
+    upgrade_redis(LATEST);
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn redis_cluster_of_the_first_release_with_databases_is_upgraded_too() {
+    upgrade_redis(WITH_DATABASES);
+}
+
+fn upgrade_redis(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", "lease 8\nkill_timeout 2") else { return };
-    let (lab, old) = (&cluster.lab, program_of(WITH_DATABASES, "hastmon"));
+    let (lab, old) = (&cluster.lab, program_of(release, "hastmon"));
     let orders = Orders::new(&lab.config(), |node, arguments| lab.ctl(node, arguments));
     lab.nodes().for_each(|node| lab.start_program(node, &old));
     let (primary, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
-    assert_eq!(std::fs::read_link(format!("/proc/{}/exe", lab.pid(primary))).unwrap(), old.canonicalize().unwrap());
+    assert_eq!(fs::read_link(format!("/proc/{}/exe", lab.pid(primary))).unwrap(), old.canonicalize().unwrap());
     let replica = cluster.other(primary);
     orders.give(replica);
     let run_id =
@@ -45,4 +58,42 @@ fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins(
     lab.hosts().heal();
     assert_eq!(cluster.wait_in_sync(), replica);
     cluster.data_nodes().for_each(|node| assert_stored(&writes, &numbers(node)));
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over() {
+    let Some(cluster) = Replicated::new(&["a", "b", "w"]) else { return };
+    let (lab, name) = (&cluster.lab, cluster.name());
+    let [script, calls, saved] = ["proxy", "proxy.calls", "proxy.saved"].map(|name| lab.dir().join(name));
+    let [a, b] = ["a", "b"].map(|node| format!("{}/client-hold-*.json", lab.state_dir(node).display()));
+    // A hold succeeds only if both nodes have recorded it.
+    let text = format!(
+        "#!/bin/sh\nif [ $1 = hold ]; then until [ -e {a} ] && [ -e {b} ]; do sleep 0.05; done; cp {a} $0.saved/; fi\n\
+         echo $1 $HASTMON_NODE >>$0.calls\n"
+    );
+    fs::write(&script, text).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(&saved).unwrap();
+    cluster.configure(&format!("lease 8\naddress 192.0.2.10/24 eth0\nclient_hold {} wait=3s", script.display()));
+    ["w", "a"].into_iter().for_each(|node| lab.start_program(node, &program_of(LATEST, "hastmon")));
+    wait_for("a runs the resource", || lab.res("a").field("lease").contains("2 of 3 votes"));
+    lab.start("b");
+
+    let has_call = |call: String| fs::read_to_string(&calls).unwrap_or_default().lines().any(|line| line == call);
+    let record = || fs::read_dir(&saved).unwrap().next().unwrap().unwrap();
+    let is_recorded = |node: &str| lab.state_dir(node).join(record().file_name()).exists();
+    for (from, to) in [("a", "b"), ("b", "a")] {
+        fs::write(&calls, "").unwrap();
+        wait_for("the switchover succeeds", || lab.ctl(from, &["switchover", name, to]).code == 0);
+        wait_for("the hold ends", || has_call(format!("release {to}")) && !is_recorded(from) && !is_recorded(to));
+        assert!(has_call(format!("hold {from}")));
+    }
+
+    // The daemon of the release is replaced, and has left a record.
+    assert_eq!((lab.ctl("a", &["leave"]).code, lab.wait_exit("a")), (0, 0));
+    fs::copy(record().path(), lab.state_dir("a").join(record().file_name())).unwrap();
+    fs::write(&calls, "").unwrap();
+    lab.start("a");
+    wait_for("the new daemon ends the hold", || has_call("release a".into()) && !is_recorded("a"));
 }

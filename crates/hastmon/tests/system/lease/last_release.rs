@@ -1,5 +1,5 @@
-//! Upgrades from the release 53ab386, whose workers can be adopted, and clusters that mix it with the current
-//! build.
+//! Upgrades from the releases whose workers can be adopted, and clusters that mix them with the current build. The
+//! first and the latest of these releases are tested.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,33 +10,35 @@ use super::{plan, wait_field};
 use crate::support::hosts;
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::released::program_of;
+use crate::support::released::{LATEST, program_of};
 use crate::support::time::{assert_stays, wait_for, wait_some};
 
-const RELEASE: &str = "53ab386";
+/// The first release whose workers can be adopted.
+const FIRST: &str = "53ab386";
 /// Longer than the lease of the plan: a service that still runs after this time has had its lease renewed.
 const BEYOND_LEASE: std::time::Duration = std::time::Duration::from_secs(7);
 
-/// Starts a node's daemon. `wrapper` is as for `Lab::start_under`.
-fn start(lab: &Lab, node: &str, is_old: bool, wrapper: &[&str]) {
-    let program = program_of(RELEASE, "hastmon");
+/// Starts a node's daemon, from a release or else from the current build. `wrapper` is as for `Lab::start_under`.
+fn start(lab: &Lab, node: &str, release: Option<&str>, wrapper: &[&str]) {
+    let Some(release) = release else { return lab.start_under(node, wrapper) };
+    let program = program_of(release, "hastmon");
     let old = ["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()];
-    lab.start_under(node, &[wrapper, if is_old { &old } else { &[] }].concat());
+    lab.start_under(node, &[wrapper, &old].concat());
 }
 
 /// Replaces the daemons of a cluster of the release one by one, and checks that the primary's worker and service are
 /// not disturbed. `service` finds the process of the service on a node. `replace` ends a daemon.
-fn upgrade(lab: &Lab, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, replace: impl Fn(&str)) {
-    lab.nodes().for_each(|node| start(lab, node, true, wrapper));
+fn upgrade(lab: &Lab, release: &str, wrapper: &[&str], service: impl Fn(&str) -> Option<i32>, replace: impl Fn(&str)) {
+    lab.nodes().for_each(|node| start(lab, node, Some(release), wrapper));
     lab.standard_roles();
     lab.wait_status("a", "primary", "run");
     wait_field(lab, "a", "lease", "3 of 3 votes");
     let (worker, first) = (lab.res("a").worker.unwrap(), wait_some("the service runs", || service("a")));
-    let program = program_of(RELEASE, "hastmon").canonicalize().unwrap();
+    let program = program_of(release, "hastmon").canonicalize().unwrap();
     assert_eq!(fs::read_link(format!("/proc/{worker}/exe")).unwrap(), program);
     for (node, role) in [("a", "primary"), ("w", "watchdog"), ("b", "secondary")] {
         replace(node);
-        start(lab, node, false, wrapper);
+        start(lab, node, None, wrapper);
         wait_for(&format!("{node} has its role again"), || lab.res(node).role == role);
         wait_field(lab, "a", "lease", "3 of 3 votes");
     }
@@ -67,15 +69,26 @@ fn script_service(lab: &Lab, node: &str) -> Option<i32> {
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn the_worker_of_a_script_is_adopted() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    upgrade(&lab, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
+    upgrade(&lab, FIRST, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
 }
 
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn the_worker_of_a_killed_daemon_is_adopted() {
+    upgrade_after_a_kill(FIRST);
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn the_latest_worker_of_a_killed_daemon_is_adopted() {
+    upgrade_after_a_kill(LATEST);
+}
+
+fn upgrade_after_a_kill(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
     upgrade(
         &lab,
+        release,
         &[],
         |node| script_service(&lab, node),
         |node| if node == "a" { lab.kill(node) } else { leave(&lab, node) },
@@ -85,6 +98,16 @@ fn the_worker_of_a_killed_daemon_is_adopted() {
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn the_worker_of_parts_is_adopted() {
+    upgrade_parts(FIRST);
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn the_latest_worker_of_parts_is_adopted() {
+    upgrade_parts(LATEST);
+}
+
+fn upgrade_parts(release: &str) {
     if hosts::are_skipped() {
         return;
     }
@@ -104,16 +127,16 @@ fn the_worker_of_parts_is_adopted() {
         "for place in /run /var/log; do mkdir -p {directory}$place && mount --bind {directory}$place $place || exit; done; exec \"$@\""
     );
     let service = |node: &str| fs::read_to_string(lab.dir().join(format!("service.{node}"))).ok()?.trim().parse().ok();
-    upgrade(&lab, &["unshare", "--mount", "sh", "-c", &mounts, "sh"], service, |node| leave(&lab, node));
+    upgrade(&lab, release, &["unshare", "--mount", "sh", "-c", &mounts, "sh"], service, |node| leave(&lab, node));
     // The current build has read the records that the release wrote: it finds nothing left of the program.
     lab.wait_status("a", "secondary", "stopped");
     assert!(lab.dir().join("run/hastmon/resource-res/process@a").exists());
 }
 
 /// A power loss of `a`, then one of `b`, then a switchover in each direction. The nodes in `old` run the release.
-fn fail_over_both_ways(old: &[&str]) {
+fn fail_over_both_ways(release: &str, old: &[&str]) {
     let lab = plan(&["a", "b", "w"]).set("secret", "\"of the laboratory alone\"").loopback();
-    let boot = |node: &str| start(&lab, node, old.contains(&node), &[]);
+    let boot = |node: &str| start(&lab, node, old.contains(&node).then_some(release), &[]);
     let runs_on = |node: &str, standby: &str| {
         lab.wait_status(node, "primary", "run");
         lab.wait_status(standby, "secondary", "stopped");
@@ -144,20 +167,26 @@ fn fail_over_both_ways(old: &[&str]) {
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways() {
-    fail_over_both_ways(&["a", "w"]);
+    fail_over_both_ways(FIRST, &["a", "w"]);
 }
 
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways() {
-    fail_over_both_ways(&["a"]);
+    fail_over_both_ways(FIRST, &["a"]);
+}
+
+#[test]
+#[ignore = "needs the programs of the releases, which tests/run builds"]
+fn a_mixed_cluster_with_the_latest_release_fails_over_both_ways() {
+    fail_over_both_ways(LATEST, &["a", "w"]);
 }
 
 #[test]
 #[ignore = "needs the programs of the releases, which tests/run builds"]
 fn apply_changes_nothing_while_a_node_has_the_release() {
     let lab = plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").loopback();
-    lab.nodes().for_each(|node| start(&lab, node, node == "b", &[]));
+    lab.nodes().for_each(|node| start(&lab, node, (node == "b").then_some(FIRST), &[]));
     lab.write_config(&(lab.standard_config() + "max_hooks 7\n"));
     let output = lab.ctl("a", &["apply", "--yes"]);
     assert!(output.code == 78 && output.stderr.contains("b runs an earlier release"), "{output:?}");
@@ -172,7 +201,7 @@ fn the_worker_of_the_release_gets_a_new_address_by_a_restart() {
     let config =
         |host| format!("{head}resource res {{\naddress 10.77.0.{host}/24\nexec {}\n}}\n", lab.script("a").display());
     lab.write_config(&config(100));
-    let program = program_of(RELEASE, "hastmon");
+    let program = program_of(FIRST, "hastmon");
     let [config_file, pidfile, state] = [lab.config(), lab.pidfile("a"), lab.state_dir("a")];
     let mut command = lab.hosts().command("a", program.to_str().unwrap());
     command.args(["-F", "-n", "a", "-c"]).arg(config_file).arg("-P").arg(pidfile).arg("-s").arg(state);

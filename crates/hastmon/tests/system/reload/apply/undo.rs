@@ -99,7 +99,7 @@ fn redis_without_persistence_rolls_with_one_switchover_and_keeps_its_keys() {
 
 mod released {
     use super::*;
-    use crate::support::released::{WITH_DATABASES, program_of};
+    use crate::support::released::{LATEST, WITH_DATABASES, program_of};
 
     #[test]
     #[ignore = "needs the programs of the releases, which tests/run builds"]
@@ -113,5 +113,26 @@ mod released {
         edit(&lab, "b", "attempts 5", "attempts 6");
         apply(&lab, "b", "in effect on a, b, w");
         assert!(!lab.state_dir("w").join("config.trial").exists());
+    }
+
+    #[test]
+    #[ignore = "needs the programs of the releases, which tests/run builds"]
+    fn latest_release_shares_the_apply_key_and_the_trial() {
+        let lab = prepare();
+        let program = program_of(LATEST, "hastmon");
+        start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
+        let key = expect(&lab, "b", "apply --make-key", 0, "apply_key ");
+        edit(&lab, "b", "attempts 5\n", &format!("attempts 5\n{key}"));
+        apply(&lab, "b", "in effect on a, b, w");
+        let before = text(&lab, "b");
+        end(&lab, begin(&lab, "apply --yes", 3));
+        wait_undone(&lab, &before);
+        assert!(lab.state_dir("w").join("config.trial").exists());
+        // The command of the release proves the key to the current daemons.
+        edit(&lab, "b", "attempts 5", "attempts 6");
+        let output =
+            run(Command::new(program_of(LATEST, "hastmonctl")).args(command(&lab, "b", "apply --yes").get_args()));
+        assert_eq!(output.code, 0, "{output:?}");
+        NODES.into_iter().for_each(|node| assert!(text(&lab, node).contains("attempts 6")));
     }
 }
