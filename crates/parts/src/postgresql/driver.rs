@@ -170,7 +170,9 @@ impl Driver {
         if let Directory::Damaged(damage) = directory
             && report.approved.is_none()
         {
-            report = Report { copy: Some(damage.id), ..failed(damage.why.clone()) };
+            // Only a finished stop reports damaged data as empty, and the daemon waits for that stop.
+            let state = if report.state == CopyState::Empty { CopyState::Down } else { CopyState::Failed };
+            report = Report { state, copy: Some(damage.id), ..failed(damage.why.clone()) };
         }
         let is_failed = report.state == CopyState::Failed;
         let obstacle = match refused {

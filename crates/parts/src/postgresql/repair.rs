@@ -93,6 +93,8 @@ fn log(what: &str) {
 }
 
 /// Gives the owner of a file the permissions `needed`, and the right to search a directory.
+///
+/// The mode of a link has no meaning, and a change would affect its target.
 fn grant(path: &Path, found: &Metadata, needed: u32) {
     let needed = if found.is_dir() { needed | 0o100 } else { needed };
     if !found.is_symlink() && found.mode() & needed != needed {

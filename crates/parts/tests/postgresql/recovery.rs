@@ -24,6 +24,7 @@ fn damaged_standby_is_cloned_once_it_has_left_the_set() {
     ] {
         let old = b.report.copy;
         spoil(&mut b, damage);
+        b.reach(Goal::Stop, CopyState::Down);
         b.follow_until(&mut a, Rebuild::Forbidden, |b| b.report.state == CopyState::Empty);
         assert_eq!((b.report.refused, b.report.copy), (Some(Refusal::Member), old));
         assert!(detail(&b).contains(error), "{}", detail(&b));
