@@ -159,3 +159,54 @@ fn pgbouncer_reconnects_at_once_after_failed_logins() {
     assert_eq!(db.ctl("a", &["start", "db"]).code, 0);
     await_pooled_write(&db);
 }
+
+#[test]
+fn idle_database_of_a_wildcard_is_released_and_several_processes_are_refused() {
+    let Some(db) = Database::with_pgbouncer("", "wait=20s limit=10m", &["auth_type"]) else { return };
+    let script = "sed 's/^app =/* =/; $a listen_port = 6433\\nso_reuseport = 1' pgbouncer.ini >shared.ini
+                  sed -i 's/ database=app/:6433&/' hastmon.conf";
+    db.shell("", script);
+    db.nodes.iter().for_each(|node| db.shell(node, "cp -p ../hastmon.conf ."));
+    let start_process = |name| {
+        db.start_client(name, &["pgbouncer", "-u", "postgres", "shared.ini"]);
+        wait_for("PgBouncer listens", || db.client_log(name).contains("process up"));
+    };
+    start_process("first");
+    let shared_port = THROUGH_PGBOUNCER.replace("6432", "6433");
+    db.nodes.iter().for_each(|node| db.start_daemon(node));
+    db.start_clients();
+    succeeds(&db, &["switchover", "db"]);
+    assert_eq!(db.psql(&shared_port, "SELECT txid_current()").code, 0);
+
+    start_process("second");
+    let primary = db.settle();
+    for arguments in [&["switchover", "db"], &["check", "--run"]] {
+        let output = db.hosts.inside(primary, || db.ctl(primary, arguments));
+        assert!(output.code != 0 && format!("{output:?}").contains("several PgBouncer processes"), "{output:?}");
+    }
+    let pauses = |name| db.client_log(name).matches("PAUSE 'app'").count();
+    assert_eq!((pauses("first"), pauses("second"), db.settle()), (1, 0, primary));
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn pgbouncer_that_is_gone_for_good_can_be_given_up() {
+    let Some(db) = start("wait=8s limit=10m") else { return };
+    let primary = db.settle();
+    during_long_query(&db, primary, || {
+        thread::scope(|scope| {
+            scope.spawn(|| db.ctl(primary, &["switchover", "db"]));
+            wait_for("PgBouncer is paused", || is_paused(&db));
+            db.admin("SHUTDOWN");
+        });
+    });
+    let says = |node: &str, text| db.ctl(node, &["status", "--probe", "db"]).stdout.contains(text);
+    for node in db.data_nodes() {
+        wait_for("status warns", || says(node, "may still hold its clients"));
+        db.shell(node, "sed -i '/^ *pgbouncer /d' hastmon.conf");
+        assert_eq!(db.ctl(node, &["reload"]).code, 0);
+        wait_for("status names the record", || says(node, "remove client-hold-"));
+        db.shell(node, "rm state/client-hold-*.json");
+        wait_for("the warning ends", || !says(node, "may still hold its clients"));
+    }
+}
