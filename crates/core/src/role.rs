@@ -196,14 +196,13 @@ impl RoleMachine {
             Role::Witness if lease.is_some() => RoleState::Witness { hears_primary: false },
             Role::Witness => RoleState::LegacyWitness(WitnessPolls::new(now, &base.resource)),
         };
-        let quorum = lease.map(|lease_setup| Box::new(Quorum::new(now, &base, role, lease_setup)));
         Box::new(Self {
+            quorum: lease.map(|lease_setup| Box::new(Quorum::new(now, &base, role, lease_setup))),
             base,
             now,
             is_in_step: true,
             has_begun: false,
             role_state,
-            quorum,
             steady_since: if sheds_load && runs.is_some() { Instant::default() } else { now },
             replaces,
             handover: None,
