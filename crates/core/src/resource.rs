@@ -268,6 +268,7 @@ impl Supervisor {
             self.role_deadline(),
             self.stuck_at(),
             self.replace_at(),
+            self.cut_off_at(),
             self.replicas.as_deref().and_then(Replicas::deadline),
         ];
         let of_others =

@@ -19,6 +19,7 @@ use crate::replication::CopyOrder;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::nv::List;
+use crate::worker::CutOff;
 use crate::worker::protocol::WorkerRequest;
 use crate::worker::setup::WorkerSetup;
 
@@ -141,6 +142,18 @@ pub enum Action {
     DrainWorker(WorkerId),
     /// Kills a worker process that does not exit by itself.
     KillWorker(WorkerId),
+    /// Ends the built-in parts of a resource in the daemon's own process, because its lease is over and its worker
+    /// cannot do that.
+    CutOff {
+        /// The resource.
+        resource: String,
+        /// This node's name, as the hooks get it.
+        node: String,
+        /// The parts that have started it.
+        exec: Box<Program>,
+        /// How much to end.
+        how: CutOff,
+    },
     /// Serves a legacy primary over its two connections. The result arrives as `LegacyInput::PrimaryConnected` or
     /// `PrimaryLost`.
     ServeLegacyPrimary {

@@ -490,6 +490,7 @@ impl Shell {
                 Action::Deadline(id, until) => self.workers.set_deadline(id, until),
                 Action::DrainWorker(id) => self.workers.drain(id),
                 Action::KillWorker(id) => self.workers.kill(id),
+                Action::CutOff { resource, node, exec, how } => workers::cut_off(*exec, node, resource, how),
                 Action::OpenLink(id, call) => self.links.open(id, *call),
                 Action::SendOnLink(id, message) => {
                     self.links.send(id, message).into_iter().for_each(|lost| self.queue_input(lost))

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use hashbrown::HashMap;
+use hastmon_core::config::Program;
 use hastmon_core::config::{Config, Resource};
 use hastmon_core::event::Event;
 use hastmon_core::lease::FOREVER;
@@ -19,6 +20,7 @@ use hastmon_core::resource::WorkerExit;
 use hastmon_core::resource::recovery::{LeftoverResource, RecoveredState};
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
+use hastmon_core::worker::CutOff;
 use hastmon_core::worker::{WaitingWorker, WorkerRequest, WorkerSetup};
 use tokio::sync::mpsc;
 
@@ -324,4 +326,10 @@ impl Workers {
         self.running.remove(&id);
         self.keepalive.send_soon();
     }
+}
+
+/// Ends the built-in parts of a resource in another thread, in place of its worker.
+pub(super) fn cut_off(exec: Program, node: String, resource: String, how: CutOff) {
+    // Without a thread, this is left to the next worker.
+    let _ = crate::os::thread::spawn("cut off", move || crate::helper::parts::cut_off(&exec, &node, &resource, how));
 }

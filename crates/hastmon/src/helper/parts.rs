@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use hastmon_core::config::{Part, ProcessLine};
+use hastmon_core::config::{Part, ProcessLine, Program};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
@@ -142,7 +142,8 @@ pub fn main() -> ExitCode {
 }
 
 /// Ends what can be ended in the calling process, without a program or a disk.
-pub(crate) fn cut_off(parts: &[Part], node: &str, resource: &str, how: CutOff) {
+pub(crate) fn cut_off(exec: &Program, node: &str, resource: &str, how: CutOff) {
+    let Program::Parts(parts) = exec else { return };
     // The hook reports a part that cannot be built, and such a part has never been started.
     let Ok(named) = named(parts, node, &[resource.to_owned()]) else { return };
     ending::cut_off(&options::merge_addresses(parts, named), how >= CutOff::AsKill, how == CutOff::Everything);

@@ -23,7 +23,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hastmon_core::config::Program;
 use hastmon_core::event::Event;
 use hastmon_core::hooks::Hook;
 use hastmon_core::time::Instant;
@@ -242,10 +241,9 @@ fn open_run_file(path: &Path, resource: &str) -> Option<HookRunFile> {
 #[inline(never)]
 fn cut_off(worker: &Worker, node: &str, how: CutOff) {
     let resource = worker.resource();
-    let Program::Parts(all) = &resource.exec else { return };
     // The daemon has already logged a missing permission.
     let _ = realtime::raise_priority();
-    parts::cut_off(all, node, &resource.name, how);
+    parts::cut_off(&resource.exec, node, &resource.name, how);
 }
 
 /// Accepts the next connection on the adoption socket, which is open only while there is no daemon.

@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 #[path = "../support/mod.rs"]
+#[expect(dead_code, reason = "some faults of the hosts are only for the soak test")]
 mod support;
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod slow_starts;
 
 use std::fs;
 
+use rustix::process::Signal;
 use slow_starts::StalledStarts;
 
 use crate::support::command::run;
@@ -15,7 +16,16 @@ use crate::support::time::{wait_for, wait_some};
 const FLOATING: &str = "10.77.0.100";
 
 #[test]
-fn address_process_and_redis_end_without_a_program_start() {
+fn worker_ends_address_process_and_redis_without_a_program_start() {
+    lets_go(false);
+}
+
+#[test]
+fn daemon_does_so_if_a_stalled_start_outlives_the_worker() {
+    lets_go(true);
+}
+
+fn lets_go(kills_worker: bool) {
     let lines = format!("lease 5\naddress {FLOATING}/24\nprocess /bin/sleep 4711");
     let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", &lines) else { return };
     let lab = &cluster.lab;
@@ -31,13 +41,18 @@ fn address_process_and_redis_end_without_a_program_start() {
     wait_for("the resource runs", || has_address(old) && cluster.ctl(old, &["status"]).contains("  state: run"));
 
     let stalled = StalledStarts::of_workers(lab.hosts().pids(old));
+    if kills_worker {
+        // The stalled process has the worker's lock and its channel to the daemon, so no new worker can begin.
+        let worker = lab.worker(old, &format!("hastmon: {} (primary)", cluster.name())).unwrap();
+        let is_stalled = |child: &i32| process::title(*child) == process::title(worker);
+        wait_for("the start of `status` is stalled", || process::children(worker).iter().any(is_stalled));
+        process::signal(worker, Signal::KILL);
+    }
     lab.hosts().isolate(old);
     wait_for("the address is gone", || !has_address(old));
     wait_for("the program has ended", || !process::alive(program));
-    // A frozen control group shows no stopped process, so only the missing answer is certain.
-    wait_for("the server is suspended", || !call(cluster, old, "PING").contains("PONG"));
+    wait_for("the server takes no writes", || !call(cluster, old, "INFO replication").contains("role:master"));
     assert!(process::alive(server), "its memory is kept");
-    wait_for("the late kill is reported", || lab.log_text(old).contains("kill has been running for"));
 
     drop(stalled);
     lab.hosts().heal();

@@ -1,6 +1,9 @@
 //! Handles an unresponsive worker: decides when its silence is logged, and when it is killed so that another worker can
 //! stop the resource in time.
 
+use alloc::boxed::Box;
+
+use crate::config::Program;
 use crate::event::{Event, WorkerFault};
 use crate::hooks::{Hook, orphan};
 use crate::io::action::Action;
@@ -10,6 +13,7 @@ use crate::lease::rules::{Rule, is_disabled};
 use crate::resource::{Context, Supervisor};
 use crate::time::{Duration, Instant};
 use crate::types::State;
+use crate::worker::CutOff;
 
 /// A primary's worker is not replaced for a shorter silence than this. On a busy host, every process is sometimes late.
 const MIN_REPLACE_SILENCE: Duration = Duration::from_millis(500);
@@ -110,9 +114,33 @@ impl Supervisor {
         (!is_disabled(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOREVER).min(since + limit).max(current.spared_until))
     }
 
+    /// When to cut the resource off in place of a killed worker. A program that the worker was starting keeps its lock
+    /// until that program is loaded, so on a starved host the replacement comes too late.
+    pub(in crate::resource) fn cut_off_at(&self) -> Option<Instant> {
+        let current = &self.current;
+        let is_needed = current.is_killed
+            && !current.is_cut_off
+            && current.acts_as_primary
+            && self.worker().is_some()
+            && current.state() != Some(State::Stopped)
+            && matches!(current.runs.exec, Program::Parts(_));
+        if is_needed { self.lease().end() } else { None }
+    }
+
+    fn check_cut_off(&mut self, cx: &mut Context<'_>) {
+        if self.cut_off_at().is_some_and(|at| cx.now >= at) {
+            self.current.is_cut_off = true;
+            let how =
+                if self.script_settings().kill_limit().is_some() { CutOff::Everything } else { CutOff::Addresses };
+            let (resource, exec) = (self.settings.name.clone(), Box::new(self.current.runs.exec.clone()));
+            cx.out.push(Action::CutOff { resource, node: self.inbound.me().into(), exec, how });
+        }
+    }
+
     /// Logs a silent worker, and replaces it when that is due.
     pub(in crate::resource) fn check_liveness(&mut self, cx: &mut Context<'_>) {
         self.current.feeds_hardware_watchdog = cx.common.has_hardware_watchdog;
+        self.check_cut_off(cx);
         if self.stuck_at().is_some_and(|at| cx.now >= at) {
             self.current.logged_stuck = true;
             self.event(cx, Event::WorkerStuck { silent_for: self.stuck_for(cx.now).unwrap_or_default() });
@@ -148,6 +176,7 @@ impl Supervisor {
         self.current.is_killed = true;
         self.event(cx, Event::WorkerKilled(fault));
         cx.out.push(Action::KillWorker(id));
+        self.check_cut_off(cx);
     }
 }
 

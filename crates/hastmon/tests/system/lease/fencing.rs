@@ -258,7 +258,8 @@ fn two_nodes_stopped_in_turn_start_the_resource_when_both_return() {
 fn make_stop_fail(lab: &Lab) {
     // The overlap is expected, because the test does not really power the host off.
     lab.allow_overlap();
-    lab.before_hook("a", "stop", "exec sleep 1000");
+    // Each hanging call would get twice the time of the one before, so the retries fail at once.
+    lab.before_hook("a", "stop", "mkdir $dir/has-hung 2>/dev/null && exec sleep 1000; exit 1");
     lab.hosts().isolate("a");
     wait_line(lab, "a", &["[ERROR]", "stop failed: the resource MAY STILL RUN on this node"]);
     wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
