@@ -138,8 +138,9 @@ fn stuck_worker_is_killed_and_a_new_one_stops_the_resource() {
     assert!(is_asked_to_close(&harness.handle(Input::Stop), stuck));
     let killed = harness.wait();
     assert!(killed.iter().any(|action| matches!(action, Action::KillWorker(id) if *id == stuck)), "{killed:?}");
-    // Three rounds of `stop` and `status` with a pause, plus two other hooks. Each hook has a grace period.
-    assert_eq!(harness.now.since(start), Duration::from_secs(3 * (10 + 10 + 8 + 1) + 2 * (30 + 4)));
+    // Three rounds of the longest retry of `stop` and of `status` with a pause, plus two other hooks. Each hook has a grace
+    // period.
+    assert_eq!(harness.now.since(start), Duration::from_secs(3 * (65 + 10 + 8 + 1) + 2 * (30 + 4)));
     let died = harness.handle(Input::WorkerExited(stuck, WorkerExit::Signal(9)));
     assert!(!died.iter().any(|action| matches!(action, Action::Exit)), "the resource may still run");
     let actions = harness.wait();

@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
@@ -94,20 +95,21 @@ struct Spawn {
 
 impl Spawn {
     async fn child(self) -> io::Result<Child> {
-        let Self { mut command, starter, is_urgent } = self;
+        let Self { command, starter, is_urgent } = self;
         if let Some(starter) = starter {
             return starter.start(*command).await;
         }
-        let runtime = Handle::current();
-        // Each start has its own thread, so that a `kill` does not wait for a slow start of another hook.
+        let (runtime, command) = (Handle::current(), Arc::new(Mutex::new(command)));
         let start = move || {
             if !is_urgent || realtime::raise_priority().is_err() {
                 realtime::restore_priority();
             }
             let _entered = runtime.enter();
-            command.spawn()
+            command.lock().unwrap_or_else(PoisonError::into_inner).spawn()
         };
-        thread::run("starter", start).await?
+        // Each start has its own thread, so that a `kill` does not wait for a slow start of another hook. A host without
+        // room for that thread may still have room for the process.
+        thread::run("starter", start.clone()).await.unwrap_or_else(|_| start())
     }
 }
 
