@@ -552,8 +552,8 @@ impl LegacyDaemonHarness {
                 }
                 Action::CommitConfig | Action::Deadline(..) | Action::CountStatus(..) | Action::Legacy(..) => {}
                 Action::Event(_, event) => check_event(&event),
-                // Needs no action in this harness.
-                Action::Leave => {}
+                // These need no action in this harness.
+                Action::Leave | Action::CutOff { .. } => {}
                 Action::Exit => {
                     assert!(self.is_stopping && self.workers.is_empty());
                     self.exited = true;

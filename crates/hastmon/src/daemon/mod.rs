@@ -531,10 +531,9 @@ impl Shell {
                 Action::Event(resource, event) => self.emit(daemon, resource.as_deref(), event),
                 Action::Exit => return true,
                 Action::Leave => {
-                    self.roles
-                        .take()
-                        .into_iter()
-                        .for_each(|mut note| note.save(SavedRoles::from_resources(daemon.resources())));
+                    if let Some(mut note) = self.roles.take() {
+                        note.save(SavedRoles::from_resources(daemon.resources()));
+                    }
                     self.files.pass_on();
                     return true;
                 }

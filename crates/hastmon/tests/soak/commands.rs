@@ -59,7 +59,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("daemon-stop-start", 1, 1500, |_, _| {}),
 ];
 
-/// What the operator does in one round.
+/// The operator's command in one round.
 #[derive(Default)]
 pub(crate) struct Order {
     /// The resource at which the faults are aimed.

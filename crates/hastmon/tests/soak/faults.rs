@@ -17,7 +17,7 @@ const MOMENT_MS: &[u64] = &[200];
 /// How long a primary is starved before it is cut off.
 const STARVED_BEFORE_CUT: Duration = Duration::from_millis(1500);
 
-/// What a fault harms. This decides where it strikes, and which losses are accepted.
+/// The victim of a fault. This decides where it strikes, and which losses are accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// The operator's command. No key may be lost, and a paused service keeps running.

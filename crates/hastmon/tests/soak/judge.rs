@@ -21,7 +21,7 @@ const KEYS_AT_RISK_AFTER: Duration = Duration::from_secs(4);
 /// A paused service that is going to stop has done so within one lease.
 const LEASE: Duration = Duration::from_secs(3);
 
-/// What has happened in the first half of a round.
+/// The events of the first half of a round.
 pub(crate) struct Case {
     pub(crate) began: Duration,
     pub(crate) order: Order,

@@ -52,7 +52,7 @@ pub(crate) fn postgresql_bin() -> PathBuf {
     bin.expect("install PostgreSQL, or set HASTMON_TEST_PG_BIN to the directory of its programs")
 }
 
-/// What a host can be short of.
+/// The shortages that starve a host.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shortage {
     ProgramStarts,

@@ -12,7 +12,7 @@
 //! | false-ok | `cluster` says OK, but a service does not work, or a power loss that follows at once is not survived. |
 //!
 //! `tests/run --test soak --run-ignored only --no-capture many_rounds` prints one line per round, and a summary. After
-//! a bad round, the logs are kept and the cluster is built anew. A round's `stall` is the longest time for which the
+//! a bad round, the logs are kept and the cluster is built again. A round's `stall` is the longest time for which the
 //! test itself did not run; if it is a second or more, suspect the machine. Several runs can work side by side.
 //!
 //! The seed and the round's number fix the command and the faults, but not their exact timing. To replay round 7/31,
