@@ -149,13 +149,20 @@ pub(super) fn remove_stale_locks(instance: &Instance) -> Result<(), String> {
     locks.filter(is_stale).try_for_each(|lock| files::remove(&lock))
 }
 
-/// Whether the content of a lock file lacks a PID. That of a server in single-user mode is negative.
-pub(super) fn names_no_process(lock: &[u8]) -> bool {
-    String::from_utf8_lossy(lock)
-        .lines()
-        .next()
-        .and_then(|line| parse_pid(line.trim().trim_start_matches('-')))
-        .is_none()
+/// Whether the content of a lock file lacks a PID.
+fn names_no_process(lock: &[u8]) -> bool {
+    owner_of(lock).is_none()
+}
+
+/// Whether PostgreSQL would refuse to replace this lock file although no server has it: the file lacks a PID, or names
+/// a process that has exited and is not reaped.
+pub(super) fn is_abandoned(lock: &[u8]) -> bool {
+    owner_of(lock).is_none_or(|pid| files::text(&proc_file(pid, "status")).contains("\nState:\tZ"))
+}
+
+/// The PID in a lock file. That of a server in single-user mode is negative.
+fn owner_of(lock: &[u8]) -> Option<Pid> {
+    parse_pid(String::from_utf8_lossy(lock).lines().next()?.trim().trim_start_matches('-'))
 }
 
 fn matching(wanted: impl Fn(Pid) -> bool) -> Result<Vec<Pid>, String> {
@@ -235,4 +242,22 @@ fn proc_file(pid: Pid, name: &str) -> PathBuf {
 
 fn parse_pid(text: &str) -> Option<Pid> {
     text.parse().ok().filter(|pid| *pid > 0).and_then(Pid::from_raw)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+
+    use super::*;
+
+    #[test]
+    fn lock_is_abandoned_once_its_process_has_exited_even_if_nobody_reaps_it() {
+        let mut server = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        let lock = format!("{}\n/data\n", server.id());
+        assert!(!is_abandoned(lock.as_bytes()) && is_abandoned(&[0; 8]));
+        server.kill().unwrap();
+        waitid(WaitId::Pid(Pid::from_child(&server)), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).unwrap();
+        assert!(is_abandoned(lock.as_bytes()));
+        server.wait().unwrap();
+    }
 }

@@ -185,13 +185,14 @@ pub(super) fn auto_conf(instance: &Instance) -> Result<bool, String> {
     Ok(has_changed)
 }
 
-/// Removes the lock files of the server's Unix sockets that a power loss has left without content.
+/// Removes the lock files of the server's Unix sockets that a power loss has left without content, or whose server has
+/// died without being reaped.
 fn socket_locks(instance: &Instance) -> Result<(), String> {
     let port = instance.option("port").map_or_else(|| instance.configured("port"), |port| Ok(port.to_owned()))?;
     for directory in instance.configured("unix_socket_directories")?.split(',') {
         let lock = instance.data.join(directory.trim().trim_matches('"')).join(format!(".s.PGSQL.{port}.lock"));
         let age = lock.metadata().and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
-        if age > Some(LOCK_WRITE_TIME) && files::read(&lock)?.is_some_and(|text| processes::names_no_process(&text)) {
+        if age > Some(LOCK_WRITE_TIME) && files::read(&lock)?.is_some_and(|text| processes::is_abandoned(&text)) {
             files::remove(&lock)?;
             log(&format!("removed the damaged lock file {}", lock.display()));
         }
