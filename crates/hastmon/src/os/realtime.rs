@@ -146,6 +146,7 @@ pub struct Starter {
 #[derive(Debug)]
 struct SpawnJob {
     command: Command,
+    has_priority: bool,
     runtime: Handle,
     started: oneshot::Sender<io::Result<Child>>,
 }
@@ -167,19 +168,35 @@ impl Starter {
     /// # Errors
     /// As for [`Command::spawn`].
     pub async fn start(&self, command: Command) -> io::Result<Child> {
+        self.submit(command, false).await
+    }
+
+    /// Like [`start`](Self::start), but the process gets a [raised priority](raise_priority) where that is permitted.
+    ///
+    /// # Errors
+    /// As for [`Command::spawn`].
+    pub async fn start_with_priority(&self, command: Command) -> io::Result<Child> {
+        self.submit(command, true).await
+    }
+
+    async fn submit(&self, command: Command, has_priority: bool) -> io::Result<Child> {
         let (started, result) = oneshot::channel();
         let ended = || io::Error::other("the thread that starts processes has ended");
-        self.jobs.send(SpawnJob { command, runtime: Handle::current(), started }).map_err(|_| ended())?;
+        self.jobs.send(SpawnJob { command, has_priority, runtime: Handle::current(), started }).map_err(|_| ended())?;
         result.await.map_err(|_| ended())?
     }
 }
 
 fn start_all(waiting: &Receiver<SpawnJob>) {
     restore_priority();
-    for SpawnJob { mut command, runtime, started } in waiting {
+    for SpawnJob { mut command, has_priority, runtime, started } in waiting {
+        let is_raised = has_priority && raise_priority().is_ok();
         let _entered = runtime.enter();
         super::service::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
         let _ = started.send(command.env_remove(super::background::DEATHS).spawn());
+        if is_raised {
+            restore_priority();
+        }
     }
 }
 

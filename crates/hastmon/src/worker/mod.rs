@@ -144,7 +144,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<WorkerShell>>> {
     let channel = Channel::new(daemon)?;
     let Some((ToWorker::WorkerLaunch(mut setup), mut timer)) = channel.receive().await? else { return Ok(None) };
     setup.options.apply()?;
-    let starter = if setup.realtime { Some(begin_realtime()?) } else { None };
+    let starter = if setup.realtime { Some(begin_realtime()?) } else { Starter::new().ok() };
     let (held, was_killed) = match wait_for_predecessor(&channel, &mut setup).await {
         Ok(found) => found,
         Err(exit) => {

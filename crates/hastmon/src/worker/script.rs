@@ -7,7 +7,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
@@ -16,7 +15,6 @@ use hastmon_core::types::Role;
 use hastmon_core::worker::{Input, Worker};
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::InputSender;
@@ -46,7 +44,7 @@ pub(super) struct HookProcesses {
     role: Role,
     run_file: Option<Rc<HookRunFile>>,
     aborted_starts: Rc<AbortedStarts>,
-    /// Starts the processes if this one has realtime priority.
+    /// Starts the processes; `None` if the host had no room for that thread.
     starter: Option<Rc<Starter>>,
     running: Running,
     /// Each output being read holds a clone of this counter.
@@ -83,33 +81,25 @@ impl Group {
 /// The interval for checking whether pending processes have been started.
 const START_POLL: Duration = Duration::from_millis(5);
 
-/// A process that another thread will start. A start blocks its thread until the program is loaded, and the loop must
-/// not miss the end of the lease meanwhile.
+/// A process that is about to be started. A start blocks its thread until the program is loaded, and the loop must not
+/// miss the end of the lease meanwhile.
 struct Spawn {
     command: Box<Command>,
-    /// Set if this process has realtime priority.
     starter: Option<Rc<Starter>>,
     /// The process ends built-in parts and starts no service, so it gets the daemon's priority.
     is_urgent: bool,
 }
 
 impl Spawn {
-    async fn child(self) -> io::Result<Child> {
-        let Self { command, starter, is_urgent } = self;
-        if let Some(starter) = starter {
-            return starter.start(*command).await;
-        }
-        let (runtime, command) = (Handle::current(), Arc::new(Mutex::new(command)));
-        let start = move || {
-            if !is_urgent || realtime::raise_priority().is_err() {
+    async fn child(mut self) -> io::Result<Child> {
+        match self.starter {
+            Some(starter) if self.is_urgent => starter.start_with_priority(*self.command).await,
+            Some(starter) => starter.start(*self.command).await,
+            None => {
                 realtime::restore_priority();
+                self.command.spawn()
             }
-            let _entered = runtime.enter();
-            command.lock().unwrap_or_else(PoisonError::into_inner).spawn()
-        };
-        // Each start has its own thread, so that a `kill` does not wait for a slow start of another hook. A host without
-        // room for that thread may still have room for the process.
-        thread::run("starter", start.clone()).await.unwrap_or_else(|_| start())
+        }
     }
 }
 
