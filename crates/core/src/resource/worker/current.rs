@@ -26,8 +26,6 @@ pub(in crate::resource) struct CurrentWorker {
     pub(super) is_suspected: bool,
     /// The worker has been killed, but may take a while to exit.
     pub(super) is_killed: bool,
-    /// The daemon has cut the resource off in place of the killed worker.
-    pub(super) is_cut_off: bool,
     /// The worker's silence does not count before this time.
     pub(super) excused_until: Instant,
     /// The worker is not replaced before this time.

@@ -41,6 +41,8 @@ pub(in crate::resource) struct WorkerExits {
     /// Set if the last worker died or failed to stop the resource, which may still be running. Holds the script that
     /// can stop it.
     pub(in crate::resource) left_running: Option<StartedBy>,
+    /// The parts that a lost worker ran as primary, until the next worker has begun or the daemon has cut them off.
+    pub(super) unguarded: Option<StartedBy>,
     /// The number of consecutive workers that reported a failure to stop the resource.
     pub(super) failed_stops: u32,
     /// The number of workers started to stop the resource since it began leaving.
@@ -65,6 +67,9 @@ impl Supervisor {
         // A worker that was already dismissed had nothing left to do, so the way it exited does not matter.
         let exit =
             self.current.machine().and_then(|machine| machine.exit_reason().cloned()).map_or(exit, WorkerExit::Orderly);
+        if !matches!(exit, WorkerExit::Orderly(_) | WorkerExit::NotStarted(_)) && !self.current.is_killed {
+            self.note_lost_worker();
+        }
         self.keep_give_up(cx, &exit);
         self.on_primary_gone(cx.now, None);
         self.exits.is_unstopped = self.current.machine.as_deref().is_some_and(RoleMachine::is_unstopped);

@@ -114,26 +114,34 @@ impl Supervisor {
         (!is_disabled(Rule::ReplaceFrozen)).then(|| end.unwrap_or(FOREVER).min(since + limit).max(current.spared_until))
     }
 
-    /// When to cut the resource off in place of a killed worker. A program that the worker was starting keeps its lock
-    /// until that program is loaded, so on a starved host the replacement comes too late.
-    pub(in crate::resource) fn cut_off_at(&self) -> Option<Instant> {
+    /// Notes that the worker has died or is killed, and so no longer guards what it runs as primary.
+    pub(super) fn note_lost_worker(&mut self) {
         let current = &self.current;
-        let is_needed = current.is_killed
-            && !current.is_cut_off
-            && current.acts_as_primary
-            && self.worker().is_some()
+        if current.acts_as_primary
             && current.state() != Some(State::Stopped)
-            && matches!(current.runs.exec, Program::Parts(_));
-        if is_needed { self.lease().end() } else { None }
+            && matches!(current.runs.exec, Program::Parts(_))
+        {
+            self.exits.unguarded = Some(current.runs.clone());
+        }
+    }
+
+    /// When to cut the resource off because no worker guards it. On a starved host, both the exit of a killed worker and
+    /// the start of the next one can outlast the lease.
+    pub(in crate::resource) fn cut_off_at(&self) -> Option<Instant> {
+        self.exits.unguarded.as_ref().and(self.lease().end())
     }
 
     fn check_cut_off(&mut self, cx: &mut Context<'_>) {
-        if self.cut_off_at().is_some_and(|at| cx.now >= at) {
-            self.current.is_cut_off = true;
-            let how =
-                if self.script_settings().kill_limit().is_some() { CutOff::Everything } else { CutOff::Addresses };
-            let (resource, exec) = (self.settings.name.clone(), Box::new(self.current.runs.exec.clone()));
-            cx.out.push(Action::CutOff { resource, node: self.inbound.me().into(), exec, how });
+        if !self.current.is_killed && self.current.machine().is_some() {
+            self.exits.unguarded = None;
+        }
+        if self.cut_off_at().is_some_and(|at| cx.now >= at)
+            && let Some(runs) = self.exits.unguarded.take()
+        {
+            let has_kill = runs.settings(&self.settings).kill_limit().is_some();
+            let how = if has_kill { CutOff::Everything } else { CutOff::Addresses };
+            let (resource, node) = (self.settings.name.clone(), self.inbound.me().into());
+            cx.out.push(Action::CutOff { resource, node, exec: Box::new(runs.exec), how });
         }
     }
 
@@ -174,6 +182,7 @@ impl Supervisor {
 
     pub(in crate::resource) fn kill_worker(&mut self, cx: &mut Context<'_>, id: WorkerId, fault: WorkerFault) {
         self.current.is_killed = true;
+        self.note_lost_worker();
         self.event(cx, Event::WorkerKilled(fault));
         cx.out.push(Action::KillWorker(id));
         self.check_cut_off(cx);

@@ -191,3 +191,24 @@ fn worker_that_is_late_during_its_kill_is_not_replaced() {
     net.until(ms(100), |net| !net.runs(A, "r"));
     assert_eq!(net.calls(A, Hook::Kill), 1);
 }
+
+#[test]
+fn daemon_cuts_the_resource_off_at_the_end_of_the_lease_unless_the_next_worker_has_begun() {
+    for is_late in [true, false] {
+        let mut net = Net::steady(&["r address 192.0.2.9/24\n"]);
+        let (until, worker) = (net.permit_ends("r"), net.resource(A, "r").worker().unwrap());
+        net.cut_off(A);
+        if is_late {
+            // The next worker waits for the lock, which a child of the dead one still holds.
+            net.freeze(A, "r");
+            net.give(A, Input::WorkerExited(worker, WorkerExit::Signal(9)));
+        } else {
+            net.exits(A, "r", WorkerExit::Signal(9));
+        }
+        let cut_offs = |net: &Net| net.count(A, |action| matches!(action, Action::CutOff { .. }));
+        net.wait(until.since(net.now) - ms(1));
+        assert_eq!(cut_offs(&net), 0);
+        net.wait(ms(1));
+        assert_eq!(cut_offs(&net), usize::from(is_late));
+    }
+}
