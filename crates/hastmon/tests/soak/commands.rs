@@ -51,9 +51,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     }),
     command("rollback", 2, 5000, |order, scene| {
         harmless_apply(order, scene);
-        scene.cluster.order(order.host, &order.words);
+        // An apply that an earlier round has interrupted may refuse this one, which leaves the edit to the operator.
+        if scene.cluster.order(order.host, &order.words) == Some(0) {
+            order.file_before = None;
+        }
         order.words += " --rollback";
-        order.file_before = None;
     }),
     command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
     command("daemon-stop-start", 1, 1500, |_, _| {}),
