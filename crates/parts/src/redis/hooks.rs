@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use super::client::{Client, Error, Info};
 use super::instance::{
-    BLOCKED, BY_HAND, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL,
+    BLOCKED, BY_HAND, DEMOTING, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL,
 };
 use super::settings::RedisLine;
 use crate::process::Launcher;
@@ -41,6 +41,10 @@ impl Redis {
     /// Demotes the server, or suspends it if that fails. Replicas get `drain` to receive everything.
     fn end_writes(&self, within: Duration, drain: Duration) -> Result<(), String> {
         let end = now() + within;
+        if self.0.has(PROMOTED) {
+            // A full /run must not prevent the demotion.
+            let _ = self.0.write(DEMOTING, "");
+        }
         self.0.remove(BLOCKED);
         if self.0.has(SUSPENDED) {
             self.0.server.suspend();
@@ -68,8 +72,7 @@ impl Redis {
                 }
             }
         }
-        self.0.remove(PROMOTED);
-        self.0.remove(HUNG);
+        [PROMOTED, HUNG, DEMOTING].iter().for_each(|mark| self.0.remove(mark));
         Ok(())
     }
 
@@ -166,10 +169,10 @@ impl Part for Redis {
         main.ok_or("the server is not running, so there is nothing to promote")?;
         let _lock = self.0.lock()?;
         self.0.remove(HUNG);
-        if self.0.has(SUSPENDED) {
+        if self.0.has(SUSPENDED) || self.0.has(DEMOTING) {
             // With the second mark, the replica helper undoes the first steps of the interrupted demotion.
             [PROMOTED, BLOCKED].iter().try_for_each(|mark| self.0.write(mark, ""))?;
-            self.0.remove(SUSPENDED);
+            [SUSPENDED, DEMOTING].iter().for_each(|mark| self.0.remove(mark));
         }
         let was_promoted = self.0.has(PROMOTED);
         if was_promoted {
@@ -218,6 +221,9 @@ impl Part for Redis {
             Ok(Some(_)) if !self.0.has(SUSPENDED) => {}
             Ok(_) => return PartState::Stopped,
             Err(why) => return PartState::Unclear(why),
+        }
+        if self.0.has(DEMOTING) && self.0.has(PROMOTED) {
+            return PartState::Unclear("a stop of the server was interrupted, and writes may be waiting".to_owned());
         }
         let may_be_writable = self.0.may_be_writable();
         let limit = if may_be_writable { PRIMARY_TIMEOUT } else { STANDBY_TIMEOUT };

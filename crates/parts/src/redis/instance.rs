@@ -31,6 +31,8 @@ const ACCESS: &str = "access";
 pub(super) const PROMOTED: &str = "promoted";
 /// The file that exists while a promoted server still delays writes.
 pub(super) const BLOCKED: &str = "blocked";
+/// The file that exists from the first step of a demotion until its end. The server may delay writes meanwhile.
+pub(super) const DEMOTING: &str = "demoting";
 /// The file that exists once the server has had its one chance to obey a `kill`.
 pub(super) const HUNG: &str = "hung";
 /// The file that exists while a writable server is suspended. Only `start` may resume it.
@@ -207,7 +209,7 @@ impl Instance {
         }
         self.write("config", &text)?;
         self.write_json(STORAGE, &Storage::new(&settings, account.clone()))?;
-        [PROMOTED, BLOCKED, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
+        [PROMOTED, BLOCKED, DEMOTING, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
         let input = File::open(self.directory.join("config")).map_err(|error| self.failed(&error))?;
         self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
     }
