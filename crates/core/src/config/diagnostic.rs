@@ -12,7 +12,7 @@ use annotate_snippets::{AnnotationKind, Level, Origin, Renderer, Snippet, normal
 
 use super::format::printable;
 use super::line::SourceLine;
-use super::mask;
+use super::mask::{self, short_options::Scanner};
 use super::params;
 use super::probe;
 use super::problem::{Problem, Severity};
@@ -87,7 +87,8 @@ impl Diagnostic {
         let first = self.secrets.partition_point(|secret| secret.end <= start);
         let mut secrets = self.secrets.get(first..).unwrap_or_default().iter().peekable();
         // A line that the parser did not understand may hold a password, too.
-        let password = mask::secrets(line).first().map_or(line.len(), |secret| secret.start);
+        let password =
+            mask::all_secrets(line, &mut Scanner::default()).first().map_or(line.len(), |secret| secret.start);
         let mut shown = String::with_capacity(line.len());
         let mut span = 0..0;
         for (offset, character) in line.char_indices() {

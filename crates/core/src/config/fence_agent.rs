@@ -71,7 +71,7 @@ impl FenceAgent {
         self.options.iter().fold(head, |line, (name, value)| {
             let value = match masked {
                 true if holds_secret(name) => MASK.to_string(),
-                true => mask::masked(value),
+                true => mask::shown(value),
                 false => value.clone(),
             };
             format!("{line} {name}={}", quote(&value))

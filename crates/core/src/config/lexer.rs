@@ -20,7 +20,7 @@ pub(super) struct Token {
 pub(super) enum Lexeme {
     /// An unquoted word.
     Word,
-    /// A string in quotes.
+    /// A string in double quotes, or on a `pg_setting` line in single quotes.
     Quoted,
     /// `{`
     Open,
@@ -77,15 +77,16 @@ impl Token {
         if self.kind != Lexeme::Quoted {
             return Cow::Borrowed(raw);
         }
-        let inner = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or_default();
-        if !inner.contains('\\') {
+        let quote = if raw.starts_with('"') { '"' } else { '\'' };
+        let inner = raw.strip_prefix(quote).and_then(|raw| raw.strip_suffix(quote)).unwrap_or_default();
+        if !inner.contains(['\\', quote]) {
             return Cow::Borrowed(inner);
         }
         // Allocate the full capacity at once: reallocation would leave copies of a secret in memory.
         let mut text = String::with_capacity(inner.len());
         let mut characters = inner.chars();
         while let Some(character) = characters.next() {
-            text.extend(if character == '\\' { characters.next() } else { Some(character) });
+            text.extend(if character == '\\' || character == quote { characters.next() } else { Some(character) });
         }
         Cow::Owned(text)
     }
@@ -96,16 +97,23 @@ pub(super) struct Lexer<'t> {
     text: &'t str,
     at: usize,
     at_line_start: bool,
+    /// The line has the keyword `pg_setting`, after which the quotes of postgresql.conf work too.
+    is_in_setting: bool,
 }
 
 impl<'t> Lexer<'t> {
     pub(super) const fn new(text: &'t str) -> Self {
-        Self { text, at: 0, at_line_start: true }
+        Self { text, at: 0, at_line_start: true, is_in_setting: false }
     }
 
     /// A lexer for one range of a text. Spans are offsets into the whole text.
     pub(super) fn for_range(text: &'t str, part: Range<usize>) -> Self {
-        Self { text: text.get(..part.end).unwrap_or_default(), at: part.start, at_line_start: true }
+        Self {
+            text: text.get(..part.end).unwrap_or_default(),
+            at: part.start,
+            at_line_start: true,
+            is_in_setting: false,
+        }
     }
 
     fn rest(&self) -> &'t str {
@@ -131,10 +139,13 @@ impl<'t> Lexer<'t> {
     /// Reads an unquoted word, up to the next blank, brace, quote or comment.
     fn word(&mut self) -> Lexeme {
         let rest = self.rest();
-        let ends = |c: char| c.is_ascii_whitespace() || matches!(c, '{' | '}' | '"' | '#');
+        let is_in_setting = self.is_in_setting;
+        let ends =
+            |c: char| c.is_ascii_whitespace() || matches!(c, '{' | '}' | '"' | '#') || (is_in_setting && c == '\'');
         let word = rest.get(..rest.find(ends).unwrap_or(rest.len())).unwrap_or_default();
         let start = self.at;
         self.at += word.len();
+        self.is_in_setting |= word == "pg_setting";
         match word.char_indices().find(|(_, c)| !is_bare(*c)) {
             None => Lexeme::Word,
             Some((offset, c)) => {
@@ -147,20 +158,21 @@ impl<'t> Lexer<'t> {
 
     /// Reads a string up to its closing quote, or to the end of the line if that is missing. Reports a missing quote if
     /// there is one, otherwise the first error.
-    fn quoted(&mut self) -> Lexeme {
+    fn quoted(&mut self, quote: char) -> Lexeme {
         let start = self.at;
         let mut fault = None;
-        let mut characters = self.rest().char_indices().skip(1);
+        let mut characters = self.rest().char_indices().skip(1).peekable();
         while let Some((offset, c)) = characters.next() {
             let here = start + offset;
             let found = match c {
-                '"' => {
+                '\'' if c == quote && characters.next_if(|(_, next)| *next == quote).is_some() => None,
+                c if c == quote => {
                     self.at = here + 1;
                     return fault.map_or(Lexeme::Quoted, |(fault, span)| Lexeme::Invalid(fault, span));
                 }
                 '\n' => break,
                 '\\' => match characters.next() {
-                    Some((_, '"' | '\\')) => None,
+                    Some((_, escaped)) if ['"', '\\', quote].contains(&escaped) => None,
                     None | Some((_, '\n')) => break,
                     Some((_, escaped)) => Some((LexError::Escape, here..here + 1 + escaped.len_utf8())),
                 },
@@ -181,6 +193,7 @@ impl Iterator for Lexer<'_> {
 
     fn next(&mut self) -> Option<Token> {
         self.skip_blanks_and_comments();
+        self.is_in_setting &= !self.at_line_start;
         let start = self.at;
         let kind = match self.rest().chars().next()? {
             '{' => {
@@ -191,7 +204,8 @@ impl Iterator for Lexer<'_> {
                 self.at += 1;
                 Lexeme::Close
             }
-            '"' => self.quoted(),
+            '"' => self.quoted('"'),
+            '\'' if self.is_in_setting => self.quoted('\''),
             _ => self.word(),
         };
         Some(Token { kind, span: start..self.at, first_on_line: mem::take(&mut self.at_line_start) })

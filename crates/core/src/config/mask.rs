@@ -1,4 +1,5 @@
-//! Finds passwords inside a word of a part: in a list of mount options, a connection string or a URL.
+//! Finds passwords inside a word of the configuration: in a list of mount options, a connection string, a URL or a whole
+//! command. [`shown`] is the rule for everything that is displayed.
 
 pub(super) mod short_options;
 
@@ -7,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use self::short_options::Scanner;
 use super::secret::MASK;
 
 /// A shorter value is masked only together with its name or its `@`. By itself it is too likely to be a part of other
@@ -43,9 +45,18 @@ pub(super) fn without_secret(text: &str, is_secret: bool) -> Option<String> {
 }
 
 /// The word with each password replaced by the mask.
+pub(super) fn shown(word: &str) -> String {
+    replace(word, all_secrets(word, &mut Scanner::default()))
+}
+
+/// The word with only its [`secrets`] masked. Nodes compare this form with that of earlier releases.
 pub(super) fn masked(word: &str) -> String {
+    replace(word, secrets(word))
+}
+
+fn replace(word: &str, secrets: Vec<Range<usize>>) -> String {
     let (mut shown, mut from) = (String::new(), 0);
-    for secret in secrets(word) {
+    for secret in secrets {
         if secret.start >= from {
             shown.extend([word.get(from..secret.start).unwrap_or_default(), MASK]);
         }
@@ -56,12 +67,12 @@ pub(super) fn masked(word: &str) -> String {
 
 /// Masks the passwords of `word` wherever a message repeats them.
 pub(super) fn remove_from(message: &str, word: &str) -> String {
-    let secrets = secrets(word);
+    let (secrets, words) = (all_secrets(word, &mut Scanner::default()), [word.into()]);
     if secrets.is_empty() {
         return message.into();
     }
-    let values = secrets.into_iter().filter_map(|secret| word.get(secret));
-    values.fold(message.replace(word, &masked(word)), |message, value| remove_value(&message, value))
+    let values = secrets.into_iter().filter_map(|secret| word.get(secret)).chain(short_options::values(&words));
+    values.fold(message.replace(word, &shown(word)), |message, value| remove_value(&message, value))
 }
 
 /// Masks the passwords among a program's arguments wherever a message repeats them.
@@ -79,7 +90,41 @@ pub(super) fn remove_value(message: &str, value: &str) -> String {
     if value.len() < MIN_BARE_LEN || value.starts_with('/') { message.into() } else { message.replace(value, MASK) }
 }
 
-/// The byte ranges of the passwords in a word, ordered by their start. They may overlap.
+/// The [`secrets`] of a word, and the passwords of a command or URL in it. `scanner` has read the words before it.
+pub(super) fn all_secrets(word: &str, scanner: &mut Scanner) -> Vec<Range<usize>> {
+    let (mut found, lower) = (secrets(word), word.to_ascii_lowercase());
+    let after = |name: &str| lower.find(name).map(|at| at + name.len());
+    // The end of these depends on the program that reads them.
+    let open = [scanner.secret_start(word), after("authorization:"), after("community="), after_long_option(word)];
+    found.extend(open.into_iter().flatten().map(|start| start..word.len()));
+    for (at, _) in word.match_indices("://") {
+        let start = at + "://".len();
+        let url = word.get(start..).and_then(|rest| rest.split([' ', '"', '\'']).next()).unwrap_or_default();
+        // A token can take the place of the user, and a query can have a signature under any name.
+        let user =
+            url.split('/').next().and_then(|host| host.rsplit_once('@')).filter(|(it, _)| !it.contains([':', '%']));
+        found.extend(user.map(|(user, _)| start..start + user.len()));
+        found.extend(url.find('?').map(|query| start + query + 1..start + url.len()));
+    }
+    found.retain(|secret| !secret.is_empty());
+    found.sort_by_key(|secret| secret.start);
+    found
+}
+
+/// The offset of the value in `--password VALUE`, within a whole command.
+fn after_long_option(command: &str) -> Option<usize> {
+    let mut offset = 0;
+    for piece in command.split(' ') {
+        offset += piece.len() + 1;
+        let value = command.get(offset..)?;
+        if piece.starts_with("--") && announces_secret(piece) && !value.starts_with(['-', '/']) {
+            return Some(offset);
+        }
+    }
+    None
+}
+
+/// The byte ranges of the passwords in options and URLs, ordered by their start. They may overlap.
 pub(super) fn secrets(word: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = Vec::new();
     let mut from = 0;

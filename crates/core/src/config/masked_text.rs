@@ -31,7 +31,7 @@ pub fn masked_text(text: &str) -> String {
         let bare = word.trim_matches('"');
         is_secret = bare == "secret"
             || (is_secret && bare == "=")
-            || (is_setting && holds_secret(bare))
+            || (is_setting && holds_secret(bare.trim_end_matches('=')))
             || (bare.starts_with('-') && !bare.contains('=') && is_like_secret(bare));
         is_setting = word == "pg_setting";
     }
@@ -52,14 +52,11 @@ fn push_comments(shown: &mut String, between: &str) {
 
 /// Masks a word from its first secret on, because the end of a secret depends on the program that reads it.
 fn masked_word(word: &str, scanner: &mut Scanner) -> String {
-    let in_url = word.split_once("://").and_then(|(scheme, rest)| {
-        if rest.contains('@') { Some(scheme.len() + "://".len()) } else { word.find('?').map(|at| at + 1) }
-    });
-    let after = |name: &str| word.to_ascii_lowercase().find(name).map(|at| at + name.len());
-    let named = mask::secrets(word).first().map(|secret| secret.start);
+    let user =
+        word.split_once("://").filter(|(_, rest)| rest.contains('@')).map(|(scheme, _)| scheme.len() + "://".len());
+    let first = mask::all_secrets(word, scanner).first().map(|secret| secret.start);
     let attached = word.starts_with("secret\"").then_some("secret".len());
-    let short = scanner.secret_start(word);
-    match [in_url, named, short, attached, after("authorization:"), after("community=")].into_iter().flatten().min() {
+    match [user, first, attached].into_iter().flatten().min() {
         Some(start) => format!("{}{MASK}", word.get(..start).unwrap_or_default()),
         None => word.into(),
     }
@@ -74,6 +71,8 @@ mod tests {
         for text in [
             "secret hunter2",
             "pg_setting app.jwt_secret = hunter2",
+            "pg_setting app.jwt_secret= 'a # hunter2'",
+            "pg_setting archive_command='tool --password hunter2 %p'",
             "secret\"hunter2\"",
             "key { algorithm SHA256 secret # new\r\n \"a # hunter2\"}\n",
             "# secret \"hunter2\"\nnode a 192.0.2.1\n",

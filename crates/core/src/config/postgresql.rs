@@ -73,7 +73,7 @@ impl ServerLine {
         let (name, value) = match words[..] {
             [name, "=", value] => (name.to_ascii_lowercase(), value),
             [name, value] if value != "=" => (name.to_ascii_lowercase(), value),
-            _ => return fault(2, "write `pg_setting NAME VALUE`, with double quotes around a value that has spaces"),
+            _ => return fault(2, "write `pg_setting NAME VALUE`, with quotes around a value that has spaces"),
         };
         let is_word = |word: &str| {
             word.starts_with(|c: char| !c.is_ascii_digit())
@@ -92,6 +92,19 @@ impl ServerLine {
 
     pub(super) fn sets_same(&self, other: &Self) -> bool {
         matches!((self, other), (Self::Setting(one, _), Self::Setting(other, _)) if one == other)
+    }
+
+    /// The name of a setting that hastmon may override, and when it does.
+    pub(super) fn why_overridden(&self) -> Option<(&'static str, &'static str)> {
+        let Self::Setting(name, value) = self else { return None };
+        match name.as_str() {
+            "hot_standby_feedback" if is_in("off false no 0", &value.to_ascii_lowercase()) => Some((
+                "hot_standby_feedback",
+                "hastmon turns it on while a standby mirrors a logical slot, unless the part has slots=local",
+            )),
+            "stats_temp_directory" => Some(("stats_temp_directory", "hastmon always uses pg_stat_tmp")),
+            _ => None,
+        }
     }
 
     /// hastmon wraps `restore_command` when it starts the server.
@@ -120,7 +133,7 @@ impl ServerLine {
     /// The configuration line. With `masked`, possible secrets are hidden.
     pub(super) fn line(&self, masked: bool) -> String {
         let shown = |word: &String| {
-            let hidden = masked.then(|| mask::without_secret(word, false).unwrap_or_else(|| mask::masked(word)));
+            let hidden = masked.then(|| mask::without_secret(word, false).unwrap_or_else(|| mask::shown(word)));
             quote(hidden.as_ref().unwrap_or(word)).to_string()
         };
         match self {

@@ -174,6 +174,11 @@ impl Program {
         matches!(self, Self::Parts(parts) if parts.iter().any(Part::has_secrets))
     }
 
+    /// Whether the displayed text hides a password that 1.0.0-beta.2 shows.
+    pub(super) fn masks_more_than_beta_2(&self) -> bool {
+        matches!(self, Self::Parts(parts) if parts.iter().any(|part| part.line_with(Masking::Options) != part.line(true)))
+    }
+
     /// The text that 1.0.0-beta.1 shows for it. It may hold passwords, so it is only for comparison.
     pub fn beta_display(&self) -> String {
         match self {
@@ -235,12 +240,15 @@ impl fmt::Display for Part {
 }
 
 /// Which secrets a line leaves out.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
 enum Masking {
     Nothing,
     /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
     Named,
-    /// As `Named`, plus passwords in mount options, connection strings and URLs.
+    /// As `Named`, plus passwords in mount options, connection strings, URLs and the short options of a `process`.
+    /// 1.0.0-beta.2 masks no more.
+    Options,
+    /// As `Options`, plus passwords in any value that is a command, and tokens in URLs.
     All,
 }
 
@@ -288,7 +296,11 @@ impl Part {
     fn line_with(&self, masking: Masking) -> String {
         let masked = masking != Masking::Nothing;
         let word = |text: &String| quote(text).into_owned();
-        let value = |text: &String| if masking == Masking::All { word(&mask::masked(text)) } else { word(text) };
+        let value = |text: &String| match masking {
+            Masking::Nothing | Masking::Named => word(text),
+            Masking::Options => word(&mask::masked(text)),
+            Masking::All => word(&mask::shown(text)),
+        };
         let pair = |(name, text): &(String, String)| {
             let shown = if masked && is_like_secret(name) { quote(MASK).into_owned() } else { value(text) };
             format!("{name}={shown}")
@@ -320,7 +332,8 @@ impl Part {
                     .collect(),
             ),
             Self::Process(words) => {
-                let words = if masking == Masking::All { mask::short_options::masked(words) } else { words.clone() };
+                let words =
+                    if masking >= Masking::Options { mask::short_options::masked(words) } else { words.clone() };
                 let mut is_secret = false;
                 let shown = |text: &String| {
                     let hidden = masked.then(|| without_secret(text, is_secret)).flatten();

@@ -132,3 +132,46 @@ fn replica_only_names_data_nodes_and_leaves_enough_others() {
         assert!(outcome.config.is_none(), "{lines}");
     }
 }
+
+#[test]
+fn setting_is_read_as_postgresql_reads_its_own_file() {
+    let value = |line: &str| {
+        let lines = resource(&format!("postgresql /db\npg_setting {line}\n"), "a").server_lines().to_vec();
+        assert_eq!(lines.len(), 1, "{line}");
+        lines[0].option()
+    };
+    for line in ["x.y 200", "x.y=200", "x.y =200", "x.y= 200", "x.y\t=\t200 # 'note", "x.y='200'", "x.y '200'"] {
+        assert_eq!(value(line), ("pg_setting.x.y".into(), "200".into()), "{line}");
+    }
+    for (line, expected) in [
+        (r#"x.y = '"$user", it''s \'a\' {b} # c\\'  # note"#, r#""$user", it's 'a' {b} # c\"#),
+        ("x.y=''", ""),
+        ("x.y \"=200\"", "=200"),
+        ("x.y a=b", "a=b"),
+        ("x.y=a=b", "a=b"),
+    ] {
+        assert_eq!(value(line).1, expected);
+    }
+}
+
+#[test]
+fn password_in_a_command_is_masked_wherever_it_is_shown() {
+    for command in [
+        "curl -u me:hunter2 https://h/base.tar",
+        "sshpass -p hunter2 scp %p h:wal",
+        "tool --password hunter2 %p",
+        "curl -H 'Authorization: Bearer hunter2' https://h/",
+        "wget https://hunter2@h/base.tar",
+        "wget https://h/base.tar?sig=hunter2",
+    ] {
+        let resource = resource(
+            &format!("postgresql /db clone=\"{command} $PGDATA\"\npg_setting archive_command \"{command}\""),
+            "a",
+        );
+        let part = resource.replica_part().unwrap();
+        let error = part.without_secrets(&format!("cannot run {command}"));
+        for shown in [part.to_string(), resource.server_lines()[0].line(true), error] {
+            assert!(!shown.contains("hunter2"), "{shown}");
+        }
+    }
+}

@@ -78,7 +78,8 @@ impl SharedSettings {
             // Earlier releases do not mask short options, so their value would differ.
             let is_masked =
                 |part: &Part| matches!(part, Part::Process(words) if short_options::masked(words) != *words);
-            let again = if parts.iter().any(is_masked) { REVISED } else { "" };
+            let again =
+                REVISED.repeat(if exec.masks_more_than_beta_2() { 2 } else { parts.iter().any(is_masked).into() });
             pairs.push((format!("{PARTS}{REVISED}{again}"), shorten(shown)));
         }
         if !resource.checks.is_empty() || !resource.requirements.is_empty() {

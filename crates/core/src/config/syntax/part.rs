@@ -11,7 +11,7 @@ use super::super::fence_agent::FenceAgent;
 use super::super::lexer::Lexeme;
 use super::super::limits::{MAX_ADDRESSES, MAX_PARTS};
 use super::super::mask;
-use super::super::params::Parameter;
+use super::super::params::{Name, Parameter};
 use super::super::postgresql::ServerLine;
 use super::super::problem::Problem;
 use super::super::program::{self, Part};
@@ -39,7 +39,7 @@ impl Parser<'_, '_> {
             return;
         };
         let names_secret = |word: &str| word.split_once('=').is_some_and(|(name, _)| program::is_like_secret(name));
-        if words.iter().any(|word| names_secret(word) || !mask::secrets(word).is_empty()) {
+        if words.iter().any(|word| names_secret(word) || mask::shown(word) != **word) {
             self.problems.hide_line(keyword.span.start);
         }
         let end = spans.last().map_or(keyword.span.clone(), Clone::clone);
@@ -65,20 +65,45 @@ impl Parser<'_, '_> {
 
     /// Parses a `pg_setting` or `pg_hba` line.
     pub(super) fn server_line(&mut self, parameter: &'static Parameter, keyword: &Token) {
-        let Some((words, spans)) = self.words_of_line(keyword) else { return };
-        if words.iter().any(|word| program::is_like_secret(word) || !mask::secrets(word).is_empty()) {
+        let Some((mut words, mut spans)) = self.words_of_line(keyword) else { return };
+        if words.iter().any(|word| program::is_like_secret(word) || mask::shown(word) != **word) {
             self.problems.hide_line(keyword.span.end + 1);
         }
         let end = spans.last().unwrap_or(&keyword.span).clone();
         self.warn_if_part_is_cut(&end);
+        if parameter.name == Name::PgSetting {
+            self.separate_equals_sign(&mut words, &mut spans);
+        }
         match ServerLine::parse(parameter.name, &words) {
             Ok(line) if self.current().server_lines.iter().any(|(earlier, _)| earlier.sets_same(&line)) => {
                 let problem = Problem::InvalidServerLine("an earlier line has the same setting: remove one");
                 self.problems.report(keyword.span.clone(), &problem);
             }
-            Ok(line) => self.current().server_lines.push((line, keyword.span.clone())),
+            Ok(line) => {
+                if let Some((word, why)) = line.why_overridden() {
+                    self.problems.report(keyword.span.clone(), &Problem::NoEffect { word, why });
+                }
+                self.current().server_lines.push((line, keyword.span.clone()));
+            }
             Err((at, problem)) => self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem),
         }
+    }
+
+    /// Makes a word of its own of an unquoted `=` that is attached to a setting's name or to its value.
+    fn separate_equals_sign(&self, words: &mut Vec<Cow<'static, str>>, spans: &mut Vec<Range<usize>>) {
+        let raw = |at: usize| spans.get(at).and_then(|span| self.text.get(span.clone())).unwrap_or_default();
+        let at = usize::from(!raw(0).contains('='));
+        let is_attached = at == 0 || (raw(1).starts_with('=') && raw(1) != "=");
+        let Some((word, span)) = words.get(at).cloned().zip(spans.get(at).cloned()).filter(|_| is_attached) else {
+            return;
+        };
+        let (name, value) = word.split_once('=').unwrap_or_default();
+        // An empty value in quotes is a word, but the nothing after a final sign is not.
+        let has_value = raw(at).split_once('=').is_some_and(|(_, rest)| !rest.is_empty());
+        let pieces = [(at == 0).then_some(name), Some("="), has_value.then_some(value)];
+        let pieces: Vec<_> = pieces.into_iter().flatten().map(|piece| Cow::Owned(piece.into())).collect();
+        spans.splice(at..=at, pieces.iter().map(|_| span.clone()));
+        words.splice(at..=at, pieces);
     }
 
     fn has_room_for(&mut self, part: &Part) -> bool {
@@ -142,7 +167,7 @@ impl Parser<'_, '_> {
         let is_for_shell =
             matches!(text(invalid.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
         let line = text(keyword.span.start..self.problems.line_end(keyword.span.start));
-        if program::is_like_secret(line) || !mask::secrets(line).is_empty() {
+        if program::is_like_secret(line) || mask::shown(line) != line {
             self.problems.hide_line(keyword.span.start);
         } else if !takes_none && !is_for_shell {
             self.problems.hide_line(invalid.span.start);
