@@ -114,6 +114,8 @@ pub struct Readiness {
     pub parts: Option<Message>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<Message>,
+    /// Why the node's daemon would not start with its present files and host name.
+    pub next_start: Option<Message>,
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,
@@ -166,6 +168,8 @@ pub enum Cause {
     Replication,
     /// Its server has other settings or access rules than the primary's.
     Settings,
+    /// Its server would fail some clients.
+    Clients,
     /// A voter's slow disk would delay its election.
     SlowVoter,
     /// Its server cannot be examined, or the cause is one of a later release.

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use hastmon_replica::{
-    CopyId, CopyState, DiskFault, Evidence, Goal, Initialization, Kept, Member, Position, Report,
+    Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position, Report,
 };
 
 use crate::config::Resource;
@@ -72,6 +72,11 @@ impl ReplicaStatus {
         self.report.as_ref()?.disk
     }
 
+    /// Whether the server is known to fail some clients as a primary.
+    pub(crate) fn fails_clients(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.audit.fails_clients())
+    }
+
     pub(crate) fn position(&self) -> Option<Position> {
         self.report.as_ref()?.position
     }
@@ -122,6 +127,10 @@ pub struct CopyDetail {
     pub disk: Option<DiskFault>,
     /// See [`Report::size`].
     pub size: Option<u64>,
+    /// The checks that the server has failed, or that cannot be made.
+    pub findings: Vec<Finding>,
+    /// Some checks have no result yet.
+    pub is_pending: bool,
 }
 
 /// The replication of a resource, as shown to the operator.

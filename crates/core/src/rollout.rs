@@ -17,6 +17,7 @@ mod round;
 mod terms;
 mod trial;
 mod trouble;
+pub mod verdict;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

@@ -33,6 +33,8 @@ pub(crate) struct ConfigSource {
     /// The path is a default. If the file is moved to another default path, it is read from there.
     is_default: bool,
     node: NodeName,
+    /// The name is the host name, which a new daemon would look up again.
+    is_host_name: bool,
     /// Files that are read in place of those on disk.
     staged: Option<Snapshot>,
 }
@@ -93,12 +95,27 @@ impl ConfigSource {
         let node = NodeName::new(&name).map_err(|_| LoadError::InvalidNodeName(name))?;
         let path = args.config.clone().unwrap_or_else(|| default_path(DEFAULT_PATHS));
         let path = std::path::absolute(&path).map_err(|source| LoadError::Unreadable { path, source })?;
-        Ok(Self { path, is_default: args.config.is_none(), node, staged: None })
+        Ok(Self { path, is_default: args.config.is_none(), node, is_host_name: args.node.is_none(), staged: None })
     }
 
     /// This source as it would be after these files were installed.
     pub(crate) fn as_if(&self, files: &Snapshot) -> Self {
         Self { staged: Some(files.clone()), ..self.clone() }
+    }
+
+    /// The configuration that a new daemon would load now, or why it would not run as this node.
+    pub(crate) fn load_for_next_start(&self) -> Result<Config, String> {
+        let files = self.files().map_err(|error| error.to_string())?;
+        let (config, _) = self.parse(&files).map_err(|error| error.to_string())?;
+        let name = if self.is_host_name { host::host_name() } else { self.node().to_owned() };
+        if name == self.node() {
+            return Ok(config);
+        }
+        let renamed = NodeName::new(&name).ok().and_then(|node| Self::parse_as(&files, &node).ok());
+        let is_same =
+            |new: &Config| (new.own_name(), new.resources.len()) == (config.own_name(), config.resources.len());
+        let renamed = renamed.map(|(new, _)| new).filter(is_same);
+        renamed.ok_or_else(|| format!("the host name is now {name}: change it back to {}", self.node()))
     }
 
     /// Loads and validates the configuration. Warnings are logged.

@@ -1,5 +1,9 @@
 //! Keeps the [`Audit`] of a database server current. The tests run in threads, so that none of them delays a step.
 
+mod address;
+mod next_start;
+mod rota;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -7,14 +11,22 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use hastmon_replica::{Audit, CopyState, Evidence, Report};
+use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::address::{connect_through, not_listening};
+pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
+pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 use crate::program::now;
 use crate::replica::ReplicaSetup;
 
 /// The time between two rounds. Each costs the server a connection from each data node.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+/// The first delay of a round that continues unfinished checks. It doubles up to the second, because an address may be
+/// added long after the promotion.
+const PENDING_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// A failed check is repeated after this time, and reported if it fails again. The server may have been shutting down.
+const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// The time limit of the queries. A busy server must not be taken for one that refuses clients.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server that could not be examined for this long is reported. One failed round is not enough for that.
@@ -35,8 +47,19 @@ pub(crate) struct Sample {
     pub(crate) settings: BTreeMap<String, Option<String>>,
     pub(crate) space: Option<String>,
     pub(crate) replay: Option<String>,
-    /// How much of the log a standby has received. The next examination gets this value.
-    pub(crate) received: u64,
+    pub(crate) findings: Vec<Finding>,
+    /// Some checks have no result yet.
+    pub(crate) is_pending: bool,
+    pub(crate) memory: Memory,
+}
+
+/// The values that one examination passes to the next.
+#[derive(Clone, Default)]
+pub(crate) struct Memory {
+    /// A time, and how much of the log a standby had received by then.
+    pub(crate) received: (Duration, u64),
+    pub(crate) rota: Rota,
+    pub(crate) next_start: NextStart,
 }
 
 /// Work that is repeated in a thread. A round that hangs holds up the later ones.
@@ -76,7 +99,12 @@ pub(crate) struct Auditor {
     samples: Rounds<Result<Sample, String>>,
     connections: Rounds<Vec<(String, String)>>,
     sampled_at: Duration,
-    received: u64,
+    memory: Memory,
+    /// Whether the server is writable, while it can be tried.
+    role: Option<bool>,
+    /// The findings of the last round, including those that await their confirmation.
+    suspected: Vec<Finding>,
+    pending_delay: Duration,
     audit: Audit,
 }
 
@@ -89,22 +117,37 @@ impl Auditor {
             samples: Rounds::new(),
             connections: Rounds::new(),
             sampled_at: now(),
-            received: 0,
+            memory: Memory::default(),
+            role: None,
+            suspected: Vec::new(),
+            pending_delay: Duration::ZERO,
             audit: Audit::default(),
         }
     }
 
-    /// Adds the latest findings to a report. `prepare` gets the last [`Sample::received`], and returns the examination.
-    pub(crate) fn complete<W>(&mut self, report: Report, evidence: &Evidence, prepare: impl FnOnce(u64) -> W) -> Report
+    /// Adds the latest findings to a report. `prepare` returns the examination. A server is not tried before it
+    /// `is_prepared`, which means that it has its settings and may take writes if it is the primary.
+    pub(crate) fn complete<W>(
+        &mut self,
+        (report, is_prepared): (Report, bool),
+        evidence: &Evidence,
+        prepare: impl FnOnce(Memory) -> W,
+    ) -> Report
     where
         W: FnOnce() -> Result<Sample, String> + Send + 'static,
     {
         self.test_ports(&evidence.ports);
+        let role = (report.state.is_promotable() && is_prepared).then_some(report.state == CopyState::Writable);
+        if std::mem::replace(&mut self.role, role) != role {
+            self.samples.restart();
+            (self.memory.rota, self.suspected, self.audit.findings, self.pending_delay) = Default::default();
+            self.audit.is_pending = true;
+        }
         if report.port.is_none() || matches!(report.state, CopyState::Empty | CopyState::Down | CopyState::Failed) {
             self.samples.restart();
             self.record(Sample::default());
-        } else {
-            match self.samples.poll(|| prepare(self.received)) {
+        } else if is_prepared || !report.state.is_promotable() {
+            match self.samples.poll(|| prepare(self.memory.clone())) {
                 Some(Ok(sample)) => self.record(sample),
                 Some(Err(why)) => self.audit.error = Some(why),
                 None => {}
@@ -116,14 +159,36 @@ impl Auditor {
         }
         let error = (now() > self.sampled_at + MAX_AGE)
             .then(|| self.audit.error.clone().unwrap_or_else(|| "the server does not answer".to_owned()));
-        Report { audit: Box::new(Audit { error, ..self.audit.clone() }), ..report }
+        let is_pending = report.state.is_promotable() && (self.audit.is_pending || !is_prepared) && error.is_none();
+        Report { audit: Box::new(Audit { error, is_pending, ..self.audit.clone() }), ..report }
     }
 
-    fn record(&mut self, Sample { scheme, settings, space, replay, received }: Sample) {
+    fn record(&mut self, Sample { scheme, settings, space, replay, findings, is_pending, memory }: Sample) {
+        let (findings, is_pending) = self.confirm(if self.role.is_some() { findings } else { Vec::new() }, is_pending);
         let scheme = if settings.is_empty() { 0 } else { digest(&self.key, "", &scheme) };
         let (settings, unreached) = (digests(&self.key, settings), std::mem::take(&mut self.audit.unreached));
-        self.audit = Audit { scheme, settings, unreached, space, replay, error: None };
-        (self.sampled_at, self.received) = (now(), received);
+        self.audit = Audit { scheme, settings, unreached, space, replay, findings, is_pending, error: None };
+        (self.sampled_at, self.memory) = (now(), memory);
+    }
+
+    /// Returns the findings that the last round had too, and whether any check awaits its result. Hastens the next round
+    /// if so.
+    fn confirm(&mut self, mut found: Vec<Finding>, is_pending: bool) -> (Vec<Finding>, bool) {
+        found.sort();
+        found.dedup_by(|one, other| one.is_same(other));
+        found.truncate(Audit::MAX_FINDINGS);
+        let before = std::mem::replace(&mut self.suspected, found.clone());
+        found.retain(|new| before.iter().any(|old| old.is_same(new)));
+        let is_unconfirmed = found.len() < self.suspected.len();
+        self.pending_delay = if is_pending {
+            (self.pending_delay * 2).clamp(PENDING_DELAYS.0, PENDING_DELAYS.1)
+        } else {
+            Duration::ZERO
+        };
+        if is_unconfirmed || is_pending {
+            self.samples.due = now() + if is_unconfirmed { CONFIRM_DELAY } else { self.pending_delay };
+        }
+        (found, is_pending || is_unconfirmed)
     }
 
     fn test_ports(&mut self, ports: &[(String, u16)]) {

@@ -1,5 +1,6 @@
 //! The facts about its cluster that a replicating part gets. Its hooks run in other processes and do not get them.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::process::Launcher;
@@ -15,6 +16,8 @@ pub struct ReplicaSetup {
     pub peers: Vec<(String, Vec<String>)>,
     /// This node's host names or IP addresses, as the other nodes know them.
     pub own_hosts: Vec<String>,
+    /// The floating addresses at which clients expect the server.
+    pub addresses: Vec<IpAddr>,
     /// An existing directory for this resource alone. It survives a reboot, and only hastmon's user can enter it.
     pub state_dir: PathBuf,
     /// Whether writes wait for the in-sync copies.

@@ -1,5 +1,5 @@
-//! The findings of the periodic test of whether a server could serve the primary's clients. They are only reported:
-//! a standby with a fault is still better than no primary.
+//! The findings of the periodic test of whether a server serves its clients, or could serve the primary's. They never
+//! cause or prevent a failover: a standby with a fault is still better than no primary.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -7,7 +7,81 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-/// The latest findings about one server. All text except `error` is hastmon's own, and is served over HTTP.
+/// A test of a result that clients or the data depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Check {
+    /// The server lets hastmon log in at all. No other check is made without that.
+    Login,
+    /// The server accepts writes.
+    Write,
+    /// The server is reached at one of the resource's addresses.
+    Address,
+    /// One database opens.
+    Database,
+    /// The library of an extension is installed.
+    Library,
+    /// The server would start with its present settings.
+    Start,
+    /// The WAL archive advances.
+    Archive,
+    /// A check could not be made, or is one of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Check {
+    const NAMES: [(Self, &str); 7] = [
+        (Self::Login, "login"),
+        (Self::Write, "write"),
+        (Self::Address, "address"),
+        (Self::Database, "database"),
+        (Self::Library, "library"),
+        (Self::Start, "start"),
+        (Self::Archive, "archive"),
+    ];
+
+    /// The name in messages between nodes.
+    pub fn as_str(self) -> &'static str {
+        Self::NAMES.iter().find(|(check, _)| *check == self).map_or("unknown", |(_, name)| name)
+    }
+
+    /// The check with this name.
+    pub fn from_name(name: &str) -> Self {
+        Self::NAMES.iter().find(|(_, known)| *known == name).map_or(Self::Unknown, |(check, _)| *check)
+    }
+
+    /// Whether clients notice a failure of this check on the primary.
+    pub const fn affects_clients(self) -> bool {
+        matches!(self, Self::Login | Self::Write | Self::Address | Self::Database | Self::Library)
+    }
+}
+
+/// A check that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Finding {
+    /// The check.
+    pub check: Check,
+    /// The address, database or library, if the check has one.
+    pub subject: String,
+    /// The server's own error, and the remedy if one is known.
+    pub text: String,
+}
+
+impl Finding {
+    /// A finding with these values.
+    pub fn new(check: Check, subject: impl Into<String>, text: impl Into<String>) -> Self {
+        Self { check, subject: subject.into(), text: text.into() }
+    }
+
+    /// Whether the same check has failed for the same subject.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.check, &self.subject) == (other.check, &other.subject)
+    }
+}
+
+/// The latest findings about one server. All text outside `findings` and `error` is hastmon's own, and is served over
+/// HTTP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Audit {
@@ -21,6 +95,12 @@ pub struct Audit {
     pub space: Option<String>,
     /// Why replay is behind, with the remedy.
     pub replay: Option<String>,
+    /// The checks that have failed twice in a row, the most serious first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
+    /// Some checks have no result yet for the server's present role and settings.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_pending: bool,
     /// Why the server cannot be examined. The other findings are then old.
     pub error: Option<String>,
 }
@@ -30,6 +110,13 @@ impl Audit {
     pub const ANY: u64 = 0;
     /// The most settings that a node sends with each heartbeat. A tuned server has a few dozen.
     pub const MAX_SETTINGS: usize = 100;
+    /// The most findings that a node reports. One cause can fail a thousand databases.
+    pub const MAX_FINDINGS: usize = 8;
+
+    /// Whether the server is known to fail some clients as a primary.
+    pub fn fails_clients(&self) -> bool {
+        self.findings.iter().any(|finding| finding.check.affects_clients())
+    }
 
     /// The names of the settings that differ. Digests of different schemes, as during a change of the secret, say nothing.
     pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {

@@ -33,7 +33,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
-pub use audit::Audit;
+pub use audit::{Audit, Check, Finding};
 pub use disk::{DiskFault, human_bytes};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;

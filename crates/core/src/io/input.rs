@@ -93,6 +93,8 @@ pub enum Input {
     StateDirWritable(Result<(), String>),
     /// Whether writes to the state directory are slow. Repeated while they are, for the sake of added resources.
     StateDirSlow(bool),
+    /// Why the daemon would not start with its present files and host name. Repeated like `StateDirSlow`.
+    NextStartChecked(Option<String>),
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),

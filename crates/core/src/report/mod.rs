@@ -3,6 +3,7 @@
 //! never modifies them.
 
 pub(crate) mod explain;
+pub(crate) mod findings;
 pub mod forecast;
 pub mod headline;
 mod location;

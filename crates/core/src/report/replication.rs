@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 
 pub use hastmon_replica::human_bytes;
 
+use super::findings::describe_finding;
 use super::shell::shell_quote;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::{Message, public};
-use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
+use crate::replication::{Check, CopyDetail, CopyState, Finding, ReplicationDetail, Report};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::wire::detail::{StatusDetail, StatusProblem};
@@ -65,6 +66,8 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             disk: report.and_then(|report| report.disk),
             size: report.and_then(|report| report.size),
+            findings: report.map(findings).unwrap_or_default(),
+            is_pending: report.is_some_and(|report| report.audit.is_pending),
             lag: status.and_then(|status| status.lag),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
@@ -72,6 +75,12 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
     let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
     let force_warning = force_warning(supervisor, &copies);
     Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, force_warning })
+}
+
+/// A server that cannot be examined has not passed its checks.
+fn findings(report: &Report) -> Vec<Finding> {
+    let unknown = report.audit.error.iter().map(|why| Finding::new(Check::Unknown, "", why));
+    report.audit.findings.iter().cloned().chain(unknown).collect()
 }
 
 fn valid_set(supervisor: &Supervisor) -> Option<&InSyncSet> {
@@ -167,6 +176,10 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
 pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
     let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
     let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
+    for copy in copies {
+        let is_primary = copy.state == Some(CopyState::Writable);
+        sentences.extend(copy.findings.iter().map(|it| format!("{}.", describe_finding(&copy.node, is_primary, it))));
+    }
     if valid_set(supervisor).is_none() {
         sentences
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());

@@ -6,10 +6,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::findings;
 use crate::config::{Part, Program};
 use crate::readiness::{Cause, Readiness, Verdict, sanitize};
 use crate::reason::message::{Message, public};
-use crate::replication::{CopyState, Report};
+use crate::replication::{Check, CopyState, Report};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook;
 use crate::time::Instant;
@@ -82,6 +83,7 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
         let primary = copies.find(|(name, other)| *name != node.name && other.state == CopyState::Writable);
         causes.extend(closed_ports(node, nodes).map(|text| (Cause::Port, text)));
         causes.extend(faults(copy, primary.is_some()));
+        causes.extend(findings::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
         if let Some((name, why)) = primary.and_then(|(name, theirs)| Some((name, theirs.audit.error.as_ref()?))) {
@@ -119,7 +121,9 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
         let why = copy.detail.clone().map_or_else(|| "if this lasts, see the server's log".into(), Message::from);
         public!("its copy does not replicate ({}): ", copy.state) + why
     });
-    let error = audit.error.as_ref().map(|why| public!("a test session on its server fails: ") + sanitize(why));
+    let untested = audit.findings.iter().find(|finding| finding.check == Check::Unknown).map(|finding| &finding.text);
+    let error =
+        audit.error.as_ref().or(untested).map(|why| public!("a test session on its server fails: ") + sanitize(why));
     let all = [
         (Cause::Space, disk.or_else(|| audit.space.as_ref().map(Message::public))),
         (Cause::Replay, audit.replay.as_ref().map(Message::public)),
@@ -154,6 +158,14 @@ fn slow_disk(node: &Node<'_>) -> Option<Message> {
             "the disk of the state directory on {} is slow, which delays an election: repair or replace it",
             node.name
         )
+    })
+}
+
+/// The nodes whose daemon would not start again.
+pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
+    heard_nodes(now, supervisor).into_iter().filter_map(|node| {
+        let text = public!("hastmon on {} would not start again: ", node.name) + node.readiness.next_start?;
+        Some(StatusProblem::new(false, text + "; run hastmonctl check there"))
     })
 }
 

@@ -17,7 +17,7 @@ use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{probes, replication, standbys};
+use crate::report::{findings, probes, replication, standbys};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::time::{Duration, Instant};
@@ -337,11 +337,17 @@ fn collect_problems(
     problems.extend(supervisor.unreleased_proxies().map(|unreleased| StatusProblem::new(false, unreleased)));
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
-        return paused.into_iter().chain(problems).chain(stopped).collect();
+        return paused
+            .into_iter()
+            .chain(problems)
+            .chain(stopped)
+            .chain(standbys::next_starts(now, supervisor))
+            .collect();
     }
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
     problems.extend(probes::problems(detail));
+    problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
     problems.extend(location_problems(now, supervisor, detail, location));
@@ -376,6 +382,7 @@ fn collect_problems(
         let text = public!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
         problems.push(StatusProblem::new(false, text));
     }
+    problems.extend(standbys::next_starts(now, supervisor));
     problems.sort_by_key(|problem| !problem.is_severe);
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.text.to_string()));

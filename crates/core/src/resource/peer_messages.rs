@@ -55,6 +55,11 @@ impl Supervisor {
         self.inbound.has_slow_disk = is_slow;
     }
 
+    /// Records why the daemon would not start again, if so.
+    pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
+        self.inbound.next_start = fault.map(|why| crate::readiness::sanitize(why).into());
+    }
+
     /// Whether this node can vote, which requires that it can keep the promise.
     pub fn can_vote(&self) -> bool {
         self.is_legacy() || self.inbound.storage_error().is_none()

@@ -173,11 +173,11 @@ impl Replicas {
     pub(super) fn update_goal(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<()> {
         facts.managed_part()?;
         let goal = self.lead_goal(facts).unwrap_or_else(|| self.standby_goal(facts));
-        if self
-            .order
-            .as_ref()
-            .is_none_or(|order| order.goal != goal || !has_same_helper_settings(&order.settings, facts.settings))
-        {
+        if self.order.as_ref().is_none_or(|order| {
+            order.goal != goal
+                || order.settings.exec != *facts.program
+                || !has_same_helper_settings(&order.settings, facts.settings)
+        }) {
             self.order_goal(cx, facts, goal);
             return Some(());
         }

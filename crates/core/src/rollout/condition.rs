@@ -2,11 +2,12 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use crate::health::ProbeState;
-use crate::replication::CopyState;
+use crate::replication::{CopyState, Finding};
 use crate::time::Duration;
 use crate::types::{Role, State};
 use crate::wire::detail::StatusDetail;
@@ -46,6 +47,15 @@ pub struct Condition {
     pub(crate) copy: Option<(CopyState, String)>,
     /// The replicas that this node knows to be streaming and in sync.
     pub(crate) in_sync: BTreeSet<String>,
+    /// The checks that this node's server has failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) findings: Vec<Finding>,
+    /// Some of its checks have no result yet.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_pending: bool,
+    /// The copy waits for a command.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) needs_operator: bool,
     pub(crate) heartbeat: Duration,
     /// The `start_timeout`, if the file sets its own.
     pub(crate) start_time: Option<Duration>,
@@ -66,6 +76,9 @@ impl Condition {
         let is_replica_only = copy.is_some_and(|copy| copy.is_replica_only);
         Self {
             is_replica_only,
+            findings: copy.map(|copy| copy.findings.clone()).unwrap_or_default(),
+            is_pending: copy.is_some_and(|copy| copy.is_pending),
+            needs_operator: copy.is_some_and(|copy| copy.needs_operator),
             misses_copy: copies().any(|copy| detail.nodes.iter().any(|of| of.node == copy.node && of.role.is_none())),
             is_primary: role == Some(Role::Primary),
             runs: detail.runs_on.as_ref() == Some(me),

@@ -144,6 +144,11 @@ impl Trial {
         Ok(roll::forecast(&terms))
     }
 
+    /// The resources that no node has yet, and that the change starts.
+    pub fn added(&self, all: &Standings) -> BTreeSet<String> {
+        self.terms_for(all).added
+    }
+
     fn terms_for(&self, all: &Standings) -> Terms {
         let mut terms = Terms { before: view_of(all), restarts: self.changed.clone(), ..self.terms.clone() };
         terms.earlier.extend(all.iter().filter(|(_, of)| of.is_earlier).map(|(node, _)| node.clone()));
@@ -264,6 +269,8 @@ impl Trial {
                 self.lasted.retain(|(subject, _), _| troubles.iter().any(|it| it.subject == *subject));
                 self.reload(&node);
             }
+            Some((_, Move::Switchover { ref resource, ref to }))
+                if trouble::checks(&self.terms, &view, to, resource).is_some() => {}
             Some((node, ref step @ Move::Switchover { ref resource, ref to })) => {
                 if self.switchover.as_ref().is_none_or(|(last, _)| last != step) {
                     *shown += &format!("{resource}: {to} is in sync; switching over from {node}\n");

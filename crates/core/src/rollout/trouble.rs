@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::condition::{Condition, View};
 use super::terms::{GRACE, PATIENCE, Terms, WORK_TIME};
+use super::verdict::{Before, Verdict};
 use crate::replication::CopyState;
 use crate::time::Duration;
 
@@ -48,6 +49,7 @@ pub(super) fn find(
             found.extend(faults.map(|(limit, text)| Trouble::new(name, limit, &format!("on {node}: {text}"))));
             let was_in_sync = before.copy.is_some() && terms.before.is_in_sync(node, name);
             found.extend(replica(view, node, name).filter(|_| was_in_sync));
+            found.extend(checks(terms, view, node, name));
         }
         if !view.of(name).any(|(_, it)| it.runs) {
             let is_working = is_any_busy || view.of(name).any(|(_, it)| it.is_primary && it.is_working());
@@ -59,6 +61,14 @@ pub(super) fn find(
     }
     for (node, name, it) in view.all().filter(|(_, name, _)| !terms.stops.contains(*name)) {
         let Some(before) = terms.before.get(node, name) else { continue };
+        // A resource that was down, perhaps only for a failover, need not run afterwards. But its servers must not break.
+        if let Some((CopyState::Failed, text)) = &it.copy
+            && !wanted.contains(name)
+            && starting.contains(name)
+            && before.copy.as_ref().is_some_and(|(state, _)| state.is_promotable())
+        {
+            found.push(Trouble::new(name, GRACE, &format!("the copy on {text}")));
+        }
         let lost = it.unheard.difference(&before.unheard).filter(|other| terms.nodes.contains(other));
         let limit = GRACE.max(it.heartbeat * BEATS);
         found.extend(lost.map(|other| Trouble::new(node, limit, &format!("does not hear {other}"))));
@@ -79,6 +89,17 @@ fn faults<'a>(
         (WORK_TIME, (it.is_probing && has_passed).then_some("a probe has not passed yet")),
     ];
     all.into_iter().filter_map(|(limit, text)| Some((limit, text?)))
+}
+
+/// The trouble of a server that fails a check which it passed before, or is still being tested.
+pub(super) fn checks(terms: &Terms, view: &View, node: &str, name: &str) -> Option<Trouble> {
+    let it = view.get(node, name)?;
+    match Before::in_view(&terms.before, name).judge(node, it.is_primary, &it.findings, it.is_pending) {
+        // The primary's clients may be failing already.
+        Verdict::Failed(text) => Some(Trouble::new(name, if it.is_primary { Duration::ZERO } else { GRACE }, &text)),
+        Verdict::Pending(limit, text) => Some(Trouble::new(name, limit, &text)),
+        Verdict::Passed | Verdict::AwaitsOperator(_) => None,
+    }
 }
 
 /// The trouble of a replica that is not in sync.

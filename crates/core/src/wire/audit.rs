@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::Audit;
+use hastmon_replica::{Audit, Check, Finding};
 
 use super::nv::{Fields, List, nth};
 use crate::config::MAX_NODES;
@@ -22,6 +22,7 @@ pub(super) fn with_audit(mut list: List, audit: &Audit) -> List {
     for (at, (node, why)) in audit.unreached.iter().enumerate() {
         list = list.with_str(&nth("audit_node", at), node).with_str(&nth("audit_port", at), why);
     }
+    let list = with_findings(list, "audit", &audit.findings).with_flag("audit_pending", audit.is_pending);
     [("audit_space", &audit.space), ("audit_replay", &audit.replay), ("audit_error", &audit.error)]
         .into_iter()
         .fold(list, |list, (name, text)| {
@@ -40,8 +41,27 @@ pub(super) fn audit(list: &List) -> Audit {
             .collect(),
         space: text("audit_space"),
         replay: text("audit_replay"),
+        findings: findings(list.fields(), "audit"),
+        is_pending: list.flag("audit_pending"),
         error: text("audit_error"),
     }
+}
+
+pub(super) fn with_findings(list: List, field: &str, findings: &[Finding]) -> List {
+    findings.iter().enumerate().fold(list, |list, (at, finding)| {
+        list.with_str(&format!("check{at}_{field}"), finding.check.as_str())
+            .with_str(&format!("subject{at}_{field}"), &sanitize(&finding.subject))
+            .with_str(&format!("finding{at}_{field}"), &sanitize(&finding.text))
+    })
+}
+
+pub(super) fn findings(fields: Fields<'_>, field: &str) -> Vec<Finding> {
+    let one = |at| {
+        let text = |name: &str| fields.str(&format!("{name}{at}_{field}")).map(sanitize);
+        Some(Finding::new(Check::from_name(&text("check")?), text("subject").unwrap_or_default(), text("finding")?))
+    };
+    // A status reply adds one for a server that cannot be examined.
+    (0..=Audit::MAX_FINDINGS).map_while(one).collect()
 }
 
 /// Appends the verdicts of resource number `i`.

@@ -434,9 +434,14 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .with_some(vote, |list, text| list.with_str("no_vote", &text))
         .with_some(takeover, |list, text| list.with_str("no_takeover", &text))
         .with_some(reasons.takeover.as_ref(), |list, why| list.with_public_form("no_takeover", &why.detail));
-    [("script", &reasons.script), ("parts", &reasons.parts), ("trouble", &reasons.trouble)]
-        .into_iter()
-        .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_message(name, text)))
+    [
+        ("script", &reasons.script),
+        ("parts", &reasons.parts),
+        ("trouble", &reasons.trouble),
+        ("next_start", &reasons.next_start),
+    ]
+    .into_iter()
+    .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_message(name, text)))
 }
 
 /// The texts end up in logs and on terminals, so they are cleaned here.
@@ -458,6 +463,7 @@ fn decode_readiness(list: &List) -> Readiness {
         script: message("script"),
         parts: message("parts"),
         trouble: message("trouble"),
+        next_start: message("next_start"),
         replica: replication::status(list),
     }
 }

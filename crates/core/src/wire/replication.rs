@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES, Origin};
 
-use super::audit::{audit, with_audit};
+use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
 use crate::lease::in_sync::InSyncSet;
@@ -200,7 +200,8 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
         .with_flag(&nth("synchronous", i), detail.is_synchronous);
     detail.copies.iter().enumerate().fold(list, |list, (j, copy)| {
         let name = |field: &str| format!("copy_{field}{i}.{j}");
-        with_kept(list, &name("kept"), &copy.kept)
+        with_kept(with_findings(list, &name("audit"), &copy.findings), &name("kept"), &copy.kept)
+            .with_flag(&name("pending"), copy.is_pending)
             .with_str(&name("on"), &copy.node)
             .with_flag(&name("replica_only"), copy.is_replica_only)
             .with_flag(&name("refused"), copy.needs_operator)
@@ -227,6 +228,8 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             kept: kept(fields, &name("kept")),
             disk: fields.str(&name("disk")).and_then(DiskFault::from_name),
             size: fields.u64(&name("size")),
+            findings: findings(fields, &name("audit")),
+            is_pending: fields.flag(&name("pending")),
             lag: fields.u64(&name("lag")),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })

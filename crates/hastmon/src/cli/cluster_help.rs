@@ -7,7 +7,7 @@ Asks all nodes, and shows whether anything is wrong, then a table of the nodes
 and a table of the resources. It works on any node, including a witness. The
 exit code is 0 whatever it finds; for monitoring, use status --probe.";
 
-pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-d] [-c config] [-n node] NODE";
+pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-d] [-c config] [-n node] [--for-shutdown] NODE";
 
 pub(super) const DRAIN_HELP: &str = "\
 Moves every resource off NODE, one at a time, and keeps resources off it through
@@ -15,10 +15,11 @@ restarts and reboots, until undrain. NODE keeps voting. If a resource has
 nowhere to go, nothing is moved. An interrupted drain can be repeated.
 
 To reboot a host: drain it, reboot it, and undrain it when it is back. The last
-line says whether the host can be shut down now.
+line says whether the host can be shut down now. Scripts need --for-shutdown.
 
 Run it on any node. It needs a quorum, and a secret in the configuration.
-Exit code 1 if NODE is not fully drained.";
+Exit code 1 if NODE is not fully drained. With --for-shutdown, exit code 75 if
+it is drained but still needed.";
 
 pub(super) const UNDRAIN_USAGE: &str = "hastmonctl undrain [-d] [-c config] [-n node] NODE";
 

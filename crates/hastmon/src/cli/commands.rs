@@ -77,6 +77,9 @@ pub enum CtlCommand {
         /// The node
         #[arg(value_name = "NODE")]
         target: String,
+        /// Fail unless the host can be switched off
+        #[arg(long)]
+        for_shutdown: bool,
     },
     /// Let a drained node run resources again
     #[command(after_help = cluster_help::UNDRAIN_HELP, override_usage = cluster_help::UNDRAIN_USAGE)]

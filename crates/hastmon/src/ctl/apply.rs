@@ -9,10 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use hastmon_core::config::Config;
 use hastmon_core::rollout::apply::{Apply, Trial};
+use hastmon_core::rollout::verdict::of_added;
 use hastmon_core::rollout::{Standings, plan};
+use hastmon_core::types::Role;
 use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::nodes::{Nodes, TIMEOUT};
@@ -88,7 +91,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     if !options.yes && !confirm("", "you want these changes", &format!("apply this on {reached}"))? {
         return Ok(sysexits::USAGE);
     }
-    let _lock = lock(&control)?;
+    let (_lock, added) = (lock(&control)?, trial.added(&standings));
     let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
     let apply = if options.at_once { apply } else { apply.with_trial(trial) };
     let changes_nodes = reports.values().any(|report| report.preview.nodes.len() != nodes.names().len());
@@ -97,7 +100,31 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         return Ok(sysexits::REFUSED);
     }
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
-    Ok(report_absent(&absent))
+    // A first start may need the nodes that are absent.
+    let works = !absent.is_empty() || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
+    Ok(if works { report_absent(&absent) } else { sysexits::REFUSED })
+}
+
+/// Waits for the resources that the change has added, and reports each. Returns whether all of them work.
+fn await_added(config: &Config, added: &BTreeSet<String>, wait: Duration, look: impl Fn() -> Standings) -> bool {
+    let starts_by_itself =
+        |name: &&String| config.resource(name).is_none_or(|it| it.auto_takeover || it.role_on_start == Role::Primary);
+    let (mut all, mut works) = (Standings::new(), true);
+    for name in added.iter().filter(starts_by_itself) {
+        // One look serves all resources that were running by then.
+        let mut is_first = !all.is_empty();
+        let verdict = super::verdict::wait(name, wait, || {
+            if !std::mem::take(&mut is_first) {
+                all = look();
+            }
+            of_added(name, &all)
+        });
+        if let Err(why) = verdict {
+            log::error!("the new resource {name} does not work: {why}. Next: hastmonctl explain {name}");
+            works = false;
+        }
+    }
+    works
 }
 
 /// The configuration to apply, as resolved for this node, and its files.

@@ -23,9 +23,7 @@ use crate::ctl::client::{
 use crate::ctl::man;
 use crate::ctl::probe;
 use crate::ctl::replication;
-use crate::ctl::replies::{
-    exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply, steps_text,
-};
+use crate::ctl::replies::{exit_code_of, no_resource, show_pause_reply, show_role_reply, show_status_reply};
 use crate::ctl::setup::deploy;
 use crate::ctl::shorten;
 use crate::ctl::view;
@@ -110,14 +108,10 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             Shell::Fish => include_str!("completion/hastmonctl.fish"),
         }),
         CtlCommand::CompleteNames { of } => complete_names(args, *of),
-        CtlCommand::Switchover { resource, to } => {
-            let reply = forward::switchover(&control_in_use(args)?, resource, to.as_deref())?;
-            print(&steps_text(&reply.steps))?;
-            reply.outcome.map(|()| sysexits::OK).map_err(ControlError::Refused)
-        }
+        CtlCommand::Switchover { resource, to } => operate::switchover(&control_in_use(args)?, resource, to.as_deref()),
         CtlCommand::Import(import) => crate::ctl::import::import(import),
         CtlCommand::Cluster { json } => cluster::cluster(&control_in_use(args)?, *json),
-        CtlCommand::Drain { target } => operate::drain(&control_in_use(args)?, target),
+        CtlCommand::Drain { target, for_shutdown } => operate::drain(&control_in_use(args)?, target, *for_shutdown),
         CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
         CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
         CtlCommand::Start { names } => operate::start(&control_in_use(args)?, names),

@@ -24,6 +24,7 @@ mod setup;
 mod shorten;
 mod test_exec;
 mod upgrade;
+mod verdict;
 mod view;
 mod watch;
 

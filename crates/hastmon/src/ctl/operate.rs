@@ -1,4 +1,4 @@
-//! `hastmonctl stop`, `start`, `restart`, `drain` and `undrain`. The core decides each step and their order.
+//! `hastmonctl stop`, `start`, `restart`, `switchover`, `drain` and `undrain`. The core decides each step and their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,10 +10,10 @@ use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::Request;
 
-use crate::ctl::client::{ControlError, done, operator};
+use crate::ctl::client::{ControlError, done, operator, print};
 use crate::ctl::forward::{self, ask, detail_of, holder, remote_holder};
-use crate::ctl::replies::show_pause_reply;
-use crate::ctl::{cluster, procedure};
+use crate::ctl::replies::{show_pause_reply, steps_text};
+use crate::ctl::{cluster, procedure, verdict};
 use crate::os::sysexits;
 
 pub(super) fn request(
@@ -42,6 +42,19 @@ pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Resul
     show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
 }
 
+pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>) -> Result<u8, ControlError> {
+    let before = verdict::before(control, name);
+    let reply = forward::switchover(control, name, to)?;
+    print(&steps_text(&reply.steps))?;
+    reply.outcome.map_err(ControlError::Refused)?;
+    match before.map_or(Ok(()), |before| verdict::of_primary(control, name, &before)) {
+        Ok(()) => Ok(sysexits::OK),
+        Err(why) => Err(ControlError::Refused(format!(
+            "{name} has moved, but {why}. Correct that, or move it back with: hastmonctl switchover {name}"
+        ))),
+    }
+}
+
 /// The resources that `node` belongs to, including any that only other nodes know.
 fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
     let view = cluster::fetch(control)?;
@@ -56,7 +69,8 @@ fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError>
     Ok(resources.map(|resource| resource.name).collect())
 }
 
-pub(super) fn drain(control: &Path, node: &str) -> Result<u8, ControlError> {
+/// With `for_shutdown`, the command succeeds only if the host can be switched off.
+pub(super) fn drain(control: &Path, node: &str, for_shutdown: bool) -> Result<u8, ControlError> {
     let code = run(control, Drain::new(node, resources_of(control, node)?));
     if code != sysexits::OK {
         return Ok(code);
@@ -67,7 +81,9 @@ pub(super) fn drain(control: &Path, node: &str) -> Result<u8, ControlError> {
         Err(error) => vec![format!("it is unknown whether {node} is needed ({error}): see hastmonctl cluster")],
     };
     reasons.iter().for_each(|why| log::warn!("{why}"));
-    done(&format!("Do NOT shut {node} down yet. To ask again: hastmonctl drain {node}\n"))
+    let flag = if for_shutdown { "--for-shutdown " } else { "" };
+    print(&format!("Do NOT shut {node} down yet. To ask again: hastmonctl drain {flag}{node}\n"))?;
+    Ok(if for_shutdown { sysexits::TEMPFAIL } else { sysexits::OK })
 }
 
 /// Asks the primary of each resource why it could not do without `node`.

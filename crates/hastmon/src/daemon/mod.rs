@@ -15,6 +15,7 @@ mod inbound;
 mod keepalive;
 mod legacy;
 mod metrics;
+mod next_start;
 mod notify;
 mod outbound;
 mod part_checks;

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Host, ReplicationMode, Resource};
+use hastmon_core::config::{Address, Host, Part, Program, ReplicationMode, Resource};
 use hastmon_core::node::Input;
 use hastmon_core::replication::CopyOrder;
 use hastmon_replica::Report;
@@ -87,12 +88,34 @@ fn helper_setup(resource: &Resource, node: String, statedir: &str) -> Option<Hel
         node,
         peers: peers.map(|(address, name)| (name.clone(), hosts(address))).collect(),
         own_hosts: resource.own_addresses.iter().flat_map(hosts).collect(),
+        addresses: server_addresses(resource),
         state_dir: Path::new(statedir).join(format!("replica-{}", file_name(&resource.name))),
         synchronous: replication.mode != ReplicationMode::Async,
         password: password(resource),
         heartbeat: resource.heartbeat_interval,
         inherit_locale: resource.inherit_locale,
     })
+}
+
+/// The floating addresses, unless they may be meant for another program of the resource. A link-local one needs an
+/// interface, which a server's access rules cannot name.
+fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
+    let Program::Parts(parts) = &resource.exec else { return Vec::new() };
+    let mut addresses = Vec::new();
+    for part in parts {
+        match part {
+            Part::Address { address: IpAddr::V6(address), .. } if address.is_unicast_link_local() => {}
+            Part::Address { address, .. } => addresses.push(*address),
+            Part::Postgresql { .. } | Part::Redis { .. } | Part::Filesystem { .. } => {}
+            Part::Unit(_)
+            | Part::Process(_)
+            | Part::Ocf { .. }
+            | Part::Exec(_)
+            | Part::Drbd { .. }
+            | Part::ReplicatedExec(_) => return Vec::new(),
+        }
+    }
+    addresses
 }
 
 fn hosts(address: &Address) -> Vec<String> {

@@ -196,7 +196,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
         let votes = VoteStore::new(urgent.clone(), store)?;
         let resolver = Resolver::with_saved(&recovered.names);
-        let (parts_changed, reloaded) = start_part_tasks(&to_loop, &starter, args);
+        let (parts_changed, reloaded) = start_tasks(&to_loop, &starter, &source, args);
         let shell = Shell {
             source,
             apply,
@@ -244,15 +244,17 @@ fn enable_realtime(is_wanted: bool) {
     }
 }
 
-/// Starts the tasks that look after parts. Returns what wakes them: for a change of parts, and for a reload.
-fn start_part_tasks(
+/// Starts the tasks that look after parts and files. Returns what wakes them: for a change of parts, and for a reload.
+fn start_tasks(
     to_loop: &mpsc::Sender<super::LoopEvent>,
     starter: &Rc<Starter>,
+    source: &ConfigSource,
     args: &DaemonArgs,
 ) -> (Rc<Notify>, Rc<Notify>) {
     let (parts_changed, reloaded) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
     tokio::task::spawn_local(part_checks::watch(to_loop.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
     tokio::task::spawn_local(part_checks::reserve_output_space(to_loop.clone(), Rc::clone(starter)));
+    tokio::task::spawn_local(super::next_start::watch(to_loop.clone(), source.clone(), args.legacy_peers));
     let pidfile = args.pidfile.display().to_string();
     tokio::task::spawn_local(super::units::keep_up(to_loop.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
     (parts_changed, reloaded)

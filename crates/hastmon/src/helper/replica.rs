@@ -9,6 +9,7 @@ mod outbox;
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead as _, BufReader, Lines};
+use std::net::IpAddr;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -56,6 +57,8 @@ pub(crate) struct HelperSetup {
     pub(crate) node: String,
     pub(crate) peers: Vec<(String, Vec<String>)>,
     pub(crate) own_hosts: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) addresses: Vec<IpAddr>,
     pub(crate) state_dir: PathBuf,
     pub(crate) synchronous: bool,
     pub(crate) password: Option<String>,
@@ -150,6 +153,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
                 Err(why) => failed(why.clone()),
             };
             report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
+            report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
             let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
             if is_ending && (opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
                 return;
@@ -204,9 +208,10 @@ fn take_lock(directory: &Path) -> io::Result<File> {
 }
 
 fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
-    let HelperSetup { part, resource, node, peers, own_hosts, state_dir, synchronous, password, .. } = setup;
+    let HelperSetup { part, resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, .. } = setup;
     let launcher = parts::launcher;
-    let setup = ReplicaSetup { resource, node, peers, own_hosts, state_dir, synchronous, password, launcher };
+    let setup =
+        ReplicaSetup { resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, launcher };
     Ok(match part {
         Part::Postgresql { directory, options } => {
             Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup).with_disk_watch(disk))

@@ -74,6 +74,56 @@ fn replica_with_other_users_or_settings_is_not_ready() {
 }
 
 #[test]
+fn refused_writes_and_a_failing_next_start_are_reported_until_they_are_repaired() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    let (replica, keys) = (cluster.other(primary), call(cluster, primary, "DBSIZE"));
+    let (path, shows) = (redis::config(cluster, replica), |text: &str| cluster.ctl("w", &["status"]).contains(text));
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(&path, format!("{config}loadmodule /missing.so\n")).unwrap();
+    call(cluster, primary, "CONFIG SET min-replicas-to-write 2");
+    call(cluster, replica, "CONFIG SET min-replicas-to-write 1");
+    for text in ["a write fails: the server replies: NOREPLICAS", "but a failover leaves 0", "would not start again: "]
+    {
+        wait_for(text, || {
+            cluster
+                .ctl("w", &["explain", cluster.name()])
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains(text)
+        });
+    }
+    fs::write(&path, config).unwrap();
+    ["a", "b"].iter().for_each(|node| _ = call(cluster, node, "CONFIG SET min-replicas-to-write 0"));
+    wait_for("all is well", || shows(" is ready\n") && !shows("fail") && !shows("not start"));
+    assert_eq!((cluster.wait_in_sync(), call(cluster, primary, "DBSIZE")), (primary, keys));
+}
+
+#[test]
+fn writes_continue_if_the_worker_dies_while_its_stop_delays_them() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    // The stop waits for a replica that acknowledges nothing.
+    let replica = server(cluster, cluster.other(primary));
+    process::signal(replica, Signal::STOP);
+    writer.wait_writes(primary);
+    let mut restart = Command::new(crate::support::lab::hastmonctl());
+    restart.arg("-c").arg(cluster.lab.config()).args(["-n", primary, "restart", cluster.name()]);
+    std::thread::scope(|scope| {
+        let worker = cluster.lab.worker(primary, &format!("hastmon: {} (primary)", cluster.name())).unwrap();
+        scope.spawn(|| run(&mut restart));
+        let is_stopping = || call(cluster, primary, "CONFIG GET repl-ping-replica-period").contains("1000000");
+        wait_for("the stop has begun", is_stopping);
+        process::signal(worker, Signal::KILL);
+        wait_for("the stop is undone", || !is_stopping());
+    });
+    process::signal(replica, Signal::CONT);
+    writer.wait_writes(cluster.wait_in_sync());
+}
+
+#[test]
 fn switchover_loses_nothing_and_keeps_the_servers() {
     let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
     let (first, writer) = start(cluster);

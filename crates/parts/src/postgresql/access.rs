@@ -139,7 +139,7 @@ pub(super) fn update(
     Ok(error)
 }
 
-/// A line for each address of the other nodes, and whether all their names were resolved.
+/// A line for each address of the other nodes and for each floating address, and whether all names were resolved.
 fn peer_lines(instance: &Instance, cluster: &Cluster) -> (BTreeSet<Vec<u8>>, bool) {
     // A host name in the file would cost every client a reverse lookup.
     let hosts = cluster.peers.iter().flat_map(|(_, hosts)| hosts);
@@ -147,9 +147,11 @@ fn peer_lines(instance: &Instance, cluster: &Cluster) -> (BTreeSet<Vec<u8>>, boo
     let is_complete = resolved.iter().all(Result::is_ok);
     let needs_tls = matches!(instance.option("sslmode"), Some("require" | "verify-ca" | "verify-full"));
     let kind = if needs_tls { "hostssl" } else { "host" };
-    let line = |address: IpAddr| {
+    let line = |kind: &str, databases: &str, address: IpAddr| {
         let bits = if address.is_ipv4() { 32 } else { 128 };
-        format!("{kind} replication,postgres {ROLE} {address}/{bits} scram-sha-256 {HBA_MARK}\n").into_bytes()
+        format!("{kind} {databases} {ROLE} {address}/{bits} scram-sha-256 {HBA_MARK}\n").into_bytes()
     };
-    (resolved.into_iter().flatten().flatten().map(|found| line(found.ip())).collect(), is_complete)
+    let peers = resolved.into_iter().flatten().flatten().map(|found| line(kind, "replication,postgres", found.ip()));
+    // The test of a floating address does not leave the host, so it needs no TLS.
+    (peers.chain(cluster.addresses.iter().map(|address| line("host", "postgres", *address))).collect(), is_complete)
 }

@@ -1,17 +1,26 @@
-//! Examines a running server for what would hurt its clients after a failover: its settings, access rules, free space
-//! and replay.
+//! Examines a running server. `clients`, `next_start` and `archiver` test results. This file finds what would differ
+//! after a failover: the settings, access rules, free space and replay.
+
+mod archiver;
+mod clients;
+mod next_start;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
+
+use hastmon_replica::{Check, Finding};
 
 use super::access::HBA_MARK;
+use super::cluster::Cluster;
 use super::connection::{Connection, Row};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::wal::parse_lsn;
-use crate::audit::{INTERVAL, QUERY_TIMEOUT, Sample, lack_of_space, listens_everywhere};
+use crate::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, lack_of_space, listens_everywhere};
+use crate::program::now;
 
 /// A smaller backlog is not reported. The last received record can stay incomplete on an idle server.
 const MIN_BACKLOG: u64 = 1 << 20;
@@ -36,30 +45,61 @@ const STATE: &str = "SELECT current_setting('listen_addresses'), current_setting
     current_setting('recovery_min_apply_delay'), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END";
 
-/// `hosts` are those of all data nodes. `received_before` is from the previous sample.
-pub(super) fn sample(instance: &Instance, hosts: &[String], received_before: u64) -> Result<Sample, String> {
+/// `hosts` are those of all data nodes.
+pub(super) fn sample(
+    instance: &Instance,
+    cluster: &Cluster,
+    hosts: &[String],
+    mut memory: Memory,
+) -> Result<Sample, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server does not run")?;
     let mut connection = Connection::open(instance, &postmaster)?.with_timeout(QUERY_TIMEOUT);
+    match connection.finish(QUERY_TIMEOUT) {
+        Err(why) if clients::is_fault(&connection) => {
+            return Ok(Sample { findings: vec![Finding::new(Check::Login, "", why)], memory, ..Sample::default() });
+        }
+        result => result?,
+    };
+    let mut sample = compared_state(instance, &mut connection, hosts, &mut memory.received)?;
+    sample.is_pending =
+        clients::test((instance, &postmaster), cluster, &mut connection, &mut memory.rota, &mut sample.findings)?;
+    sample.is_pending |= archiver::test(instance, &mut connection, &mut sample.findings)?;
+    sample.findings.extend(next_start::test(instance, &mut connection, &mut memory.next_start)?);
+    connection.close();
+    Ok(Sample { memory, ..sample })
+}
+
+/// Updates `received_before`, which is from the previous sample.
+fn compared_state(
+    instance: &Instance,
+    connection: &mut Connection,
+    hosts: &[String],
+    received_before: &mut (Duration, u64),
+) -> Result<Sample, String> {
     let [listen, ident_file, exempt, max_wal, delay, received, replayed, is_paused] = connection.row(STATE)?;
     let mut settings = BTreeMap::new();
     for [name, value, is_forced, file] in connection.query(SETTINGS)?.into_iter().flat_map(<[String; 4]>::try_from) {
         let is_managed = is_forced == "t" || Path::new(&file).starts_with(&instance.side);
         settings.insert(name, (!is_managed).then_some(value));
     }
-    settings.insert("pg_hba.conf".into(), Some(access_rules(read_rules(&mut connection)?, hosts)));
+    settings.insert("pg_hba.conf".into(), Some(access_rules(read_rules(connection)?, hosts)));
     settings.insert("pg_ident.conf".into(), Some(without_comments(&files::text(Path::new(&ident_file)))));
     settings.insert("listen_addresses".into(), Some(listens_everywhere(&listen)));
     settings.extend(exempt.split([',', ' ']).filter(|name| !name.is_empty()).map(|name| (name.to_lowercase(), None)));
 
     let [received, replayed] = [received, replayed].map(|lsn| parse_lsn(&lsn).unwrap_or_default());
+    // Rounds can follow each other quickly, and replay needs its time.
+    let (noted_at, _) = *received_before;
+    let awaited =
+        if now() >= noted_at + INTERVAL / 2 { std::mem::replace(received_before, (now(), received)).1 } else { 0 };
     let replay = match is_paused.as_str() {
         "t" => Some("its replay is paused: run SELECT pg_wal_replay_resume() there".to_owned()),
         "f" if delay != "0" => Some(format!("its replay is delayed by {delay}: remove recovery_min_apply_delay there")),
-        "f" => backlog(received_before, received, replayed).or_else(|| super::slots::problem(instance)),
+        "f" => backlog(awaited, received, replayed).or_else(|| super::slots::problem(instance)),
         _ => None,
     };
     let space = space(instance, max_wal.parse().unwrap_or_default());
-    Ok(Sample { scheme: "1".to_owned(), settings, space, replay, received })
+    Ok(Sample { scheme: "1".to_owned(), settings, space, replay, ..Sample::default() })
 }
 
 /// The administrator's rules as they are in the files. A promotion includes a reload, so the files decide.

@@ -126,7 +126,8 @@ pub(super) fn replicable(instance: &Instance) -> Result<(), String> {
     UNUSABLE.iter().try_for_each(|(setting, _)| usable(setting, &instance.configured(setting)?))
 }
 
-fn usable(setting: &str, value: &str) -> Result<(), String> {
+/// Fails if replication cannot work with this value.
+pub(super) fn usable(setting: &str, value: &str) -> Result<(), String> {
     if UNUSABLE.contains(&(setting, &value.to_lowercase())) {
         return Err(format!("{setting} = '{value}' prevents replication: remove it from the server's configuration"));
     }
@@ -176,6 +177,7 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
                 .to_owned(),
         );
     }
+    found.extend(settings::overridden(instance));
     found.extend(is("full_page_writes", &["off"]).map(|_| "with full_page_writes = off, each rewind fails".to_owned()));
     // PostgreSQL's default is localhost too, but hastmon replaces that.
     let is_set =

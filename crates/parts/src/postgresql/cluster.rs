@@ -1,5 +1,6 @@
 //! The other nodes, and the names and connection strings used for replication between them.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hastmon_replica::{CopyId, Upstream};
@@ -27,6 +28,8 @@ pub(super) struct Cluster {
     pub(super) node: String,
     /// The other data nodes, with their host names or IP addresses.
     pub(super) peers: Vec<(String, Vec<String>)>,
+    /// The floating addresses at which clients expect the server.
+    pub(super) addresses: Vec<IpAddr>,
     /// The password of the replication role. It is the same on all nodes.
     pub(super) password: String,
 }

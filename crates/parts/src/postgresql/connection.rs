@@ -19,23 +19,30 @@ use crate::program::{last_lines, now};
 /// The time limit of a query that needs no disk. A step of the replica should not take much longer.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Makes the session independent of the administrator's defaults, and keeps its queries out of the server's log.
-const SESSION: [(&str, &str); 9] = [
+/// Keeps the queries of every superuser's session unambiguous, and out of the server's log.
+const COMMON: [(&str, &str); 6] = [
     ("application_name", "hastmon"),
     ("search_path", "pg_catalog"),
-    ("synchronous_commit", "local"),
-    ("default_transaction_read_only", "off"),
     ("default_transaction_isolation", "read committed"),
-    ("statement_timeout", "0"),
     ("log_statement", "none"),
     ("log_min_duration_statement", "-1"),
     ("log_replication_commands", "off"),
 ];
+/// Makes the session independent of the administrator's defaults, so that it also works when no client can log in.
+const SESSION: [(&str, &str); 5] = [
+    ("synchronous_commit", "local"),
+    ("default_transaction_read_only", "off"),
+    ("statement_timeout", "0"),
+    ("session_preload_libraries", ""),
+    ("local_preload_libraries", ""),
+];
+/// A session that stands for a client keeps those defaults. It must end before a `DROP DATABASE` gives up, after 5 s.
+const CLIENT_SESSION: [(&str, &str); 1] = [("statement_timeout", "2s")];
 
 /// The SQLSTATE of a server without a free connection, and the class of a refused login.
-const TOO_MANY_CONNECTIONS: &str = "53300";
+pub(super) const TOO_MANY_CONNECTIONS: &str = "53300";
 const NOT_AUTHORIZED: &str = "28";
-/// The SQLSTATE of a role that may not make the settings of [`SESSION`].
+/// The SQLSTATE of a role that may not make the settings of [`COMMON`].
 const NOT_PRIVILEGED: &str = "42501";
 
 /// The values of one row. NULL is an empty string.
@@ -82,6 +89,8 @@ pub(super) struct Connection {
     fallback: Option<(Postmaster, BytesMut)>,
     /// The server has refused the role or its password.
     pub(super) is_denied: bool,
+    /// The SQLSTATE of the last error.
+    pub(super) error_code: String,
     /// The server has not finished the login or the last query.
     is_busy: bool,
     timeout: Duration,
@@ -114,16 +123,36 @@ impl Connection {
         let login = |is_sender| {
             let (mut message, mode) = (BytesMut::new(), if is_sender { "database" } else { "false" });
             let own = [("user", instance.superuser()), ("database", database), ("replication", mode)];
-            frontend::startup_message(own.into_iter().chain(SESSION), &mut message).map(|()| message)
+            frontend::startup_message(own.into_iter().chain(COMMON).chain(SESSION), &mut message).map(|()| message)
         };
-        let mut stream = dial(postmaster)?;
-        stream.write_all(&login(is_sender)?)?;
+        let fallback = if is_sender { None } else { Some((postmaster.clone(), login(true)?)) };
+        let password = Password::new(instance, postmaster, database);
+        Ok(Self { fallback, ..Self::begin(dial(postmaster)?, &login(is_sender)?, password)? })
+    }
+
+    /// Like [`open_database`](Self::open_database), with the defaults that a client would get.
+    pub(super) fn open_as_client(instance: &Instance, postmaster: &Postmaster, name: &str) -> Result<Self, QueryError> {
+        let (mut login, own) = (BytesMut::new(), [("user", instance.superuser()), ("database", name)]);
+        frontend::startup_message(own.into_iter().chain(COMMON).chain(CLIENT_SESSION), &mut login)?;
+        Self::begin(dial(postmaster)?, &login, Password::new(instance, postmaster, name))
+    }
+
+    /// Begins to log in as an ordinary role, on a non-blocking socket.
+    pub(super) fn open_as(stream: UnixStream, role: &str, password: &str) -> Result<Self, QueryError> {
+        let mut login = BytesMut::new();
+        frontend::startup_message([("user", role), ("database", "postgres"), COMMON[0]], &mut login)?;
+        Self::begin(stream, &login, Password::known(role, password))
+    }
+
+    fn begin(mut stream: UnixStream, login: &[u8], password: Password) -> Result<Self, QueryError> {
+        stream.write_all(login)?;
         Ok(Self {
             stream,
             input: BytesMut::new(),
-            password: Password::new(instance, postmaster, database),
-            fallback: if is_sender { None } else { Some((postmaster.clone(), login(true)?)) },
+            password,
+            fallback: None,
             is_denied: false,
+            error_code: String::new(),
             is_busy: true,
             timeout: QUERY_TIMEOUT,
             backend: 0,
@@ -133,6 +162,14 @@ impl Connection {
     /// Gives up the non-blocking socket, for a caller that reads the result of [`send`](Self::send) itself.
     pub(super) fn into_stream(self) -> UnixStream {
         self.stream
+    }
+
+    /// Ends the session in order, so that the server's statistics do not count it as abandoned.
+    pub(super) fn close(mut self) {
+        let mut message = BytesMut::new();
+        frontend::terminate(&mut message);
+        // The server may have closed the connection already.
+        let _ = self.stream.write_all(&message);
     }
 
     /// Sets the time limit of each query.
@@ -190,6 +227,7 @@ impl Connection {
 
     fn on_error(&mut self, error: &ErrorResponseBody) -> Result<(), QueryError> {
         let (code, text) = (error_field(error, b'C')?, error_field(error, b'M')?);
+        self.error_code.clone_from(&code);
         match self.fallback.take() {
             Some((postmaster, login)) if code == TOO_MANY_CONNECTIONS => {
                 (self.stream, self.input) = (dial(&postmaster)?, BytesMut::new());

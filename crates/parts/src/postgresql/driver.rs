@@ -114,6 +114,11 @@ impl Driver {
         Ok(self.last.clone())
     }
 
+    /// Whether the server has the settings, the role and the access rules that it is going to get.
+    pub(super) fn is_prepared(&self) -> bool {
+        self.running.as_ref().is_none_or(|running| running.upkeep.has_run || !running.gets_upkeep)
+    }
+
     fn is_being_promoted(&self, goal: &Goal) -> bool {
         matches!(goal, Goal::Lead { .. })
             && self.last.state != CopyState::Writable
@@ -403,6 +408,7 @@ impl Driver {
     fn run_primary(&mut self, goal: &Goal, marks: &Marks, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(true);
         let running = running(&mut self.running, postmaster, true);
+        running.gets_upkeep = matches!(goal, Goal::Lead { .. });
         let mut report = running.as_primary((&self.instance, postmaster), goal, &self.last)?;
         if let (Goal::Lead { .. }, CopyState::Writable, Some(copy)) =
             (goal, report.state, self.data.and_then(|data| data.copy))
@@ -425,6 +431,7 @@ impl Driver {
     fn run_standby(&mut self, goal: &Goal, data: Data, postmaster: &Postmaster) -> Result<Report, String> {
         self.launcher.on_ready(false);
         let running = running(&mut self.running, postmaster, false);
+        running.gets_upkeep = may_act(goal);
         let found = running.as_standby((&self.instance, postmaster), may_act(goal), self.follower.as_mut(), &self.last);
         let Cluster { node, resource, .. } = &self.cluster;
         let mut report = found.map_err(|why| {

@@ -1,9 +1,10 @@
 //! Starts the server as a standby, and stops a standby.
 
-mod start_error;
+pub(super) mod start_error;
 
 use std::os::unix::process::CommandExt as _;
-use std::process::Child;
+use std::path::Path;
+use std::process::{Child, Command};
 use std::time::{Duration, SystemTime};
 
 use hastmon_replica::Approval;
@@ -56,10 +57,7 @@ impl Launcher {
     pub(super) fn has_child(&mut self, instance: &Instance) -> bool {
         let Some(child) = &mut self.child else { return false };
         let pid = Pid::from_child(child);
-        if matches!(
-            waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT),
-            Ok(None)
-        ) {
+        if !has_exited(pid) {
             return true;
         }
         // The postmaster writes its options once it has accepted its settings, key and ports. It then loads the access
@@ -157,18 +155,30 @@ fn options_time(instance: &Instance) -> Option<SystemTime> {
     instance.data.join("postmaster.opts").metadata().and_then(|file| file.modified()).ok()
 }
 
-/// Runs the server's program. Only standby.signal makes it a standby.
-pub(super) fn spawn(instance: &Instance, restore_command: &str, raised: &Limits) -> Result<Child, String> {
+/// Whether a child has exited. It is not reaped, so its statistics can still be read.
+pub(super) fn has_exited(child: Pid) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::Pid(child), options), Ok(None))
+}
+
+/// The server's program, with hastmon's main file `config` and the settings that nothing may override.
+pub(super) fn command(instance: &Instance, config: &Path) -> Result<Command, String> {
     let mut command = instance.tool("postgres")?;
-    instance.locate(&mut command, &settings::write_main(instance)?);
+    instance.locate(&mut command, config);
     command.args(settings::FORCED).args(instance.option("port").map(|port| format!("--port={port}")));
-    command.arg(format!("--restore_command={restore_command}"));
     match instance.major() {
         // Debian's directory for statistics exists only after a start by pg_ctlcluster.
         Some(14) => command.args(["--promote_trigger_file=", "--stats_temp_directory=pg_stat_tmp"]),
         Some(15) => command.arg("--promote_trigger_file="),
         _ => &mut command,
     };
+    Ok(command)
+}
+
+/// Runs the server's program. Only standby.signal makes it a standby.
+pub(super) fn spawn(instance: &Instance, restore_command: &str, raised: &Limits) -> Result<Child, String> {
+    let mut command = command(instance, &settings::write_main(instance)?)?;
+    command.arg(format!("--restore_command={restore_command}"));
     let log = instance.log_file();
     command.args(limits::arguments(raised)).stdin(files::open(&instance.path(Entry::ServerInput))?);
     command.stdout(files::open(&log)?).stderr(files::open(&log)?);

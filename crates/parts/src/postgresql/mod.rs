@@ -13,7 +13,7 @@
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
-//! - `audit`: whether the server is ready for the primary's clients
+//! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
 //! - `connection`, `password`, `session`: queries
 
 use std::path::PathBuf;
@@ -229,6 +229,7 @@ impl PostgresqlReplica {
             resource: setup.resource,
             node: setup.node,
             peers: setup.peers,
+            addresses: setup.addresses,
             password: setup.password.unwrap_or_default(),
         };
         Self {
@@ -265,9 +266,10 @@ impl PostgresqlReplica {
 impl Replica for PostgresqlReplica {
     fn step(&mut self, goal: &Goal) -> Report {
         let report = self.try_step(goal).unwrap_or_else(|why| driver::report(CopyState::Failed, why));
-        let report = self.auditor.complete(report, &self.evidence, |received| {
-            let (server, hosts) = (self.server.clone(), self.hosts.clone());
-            move || server.act(|instance| audit::sample(instance, &hosts, received))
+        let is_prepared = self.driver.as_ref().is_none_or(Driver::is_prepared);
+        let report = self.auditor.complete((report, is_prepared), &self.evidence, |memory| {
+            let (server, cluster, hosts) = (self.server.clone(), self.cluster.clone(), self.hosts.clone());
+            move || server.act(|instance| audit::sample(instance, &cluster, &hosts, memory))
         });
         self.disk.complete(report)
     }

@@ -20,6 +20,8 @@ pub(super) struct Password {
     file: PathBuf,
     /// The socket's directory, the port, the database and the user.
     key: [String; 4],
+    /// The password, if it does not come from the file.
+    known: Option<String>,
     scram: Option<ScramSha256>,
 }
 
@@ -28,7 +30,17 @@ impl Password {
         let file = instance.option("passfile").map_or_else(|| instance.account.home.join(".pgpass"), PathBuf::from);
         let directory = postmaster.socket.as_ref().and_then(|path| path.parent()?.to_str()).unwrap_or_default();
         let port = postmaster.port.unwrap_or_default().to_string();
-        Self { file, key: [directory, &port, database, instance.superuser()].map(str::to_owned), scram: None }
+        Self {
+            file,
+            key: [directory, &port, database, instance.superuser()].map(str::to_owned),
+            known: None,
+            scram: None,
+        }
+    }
+
+    pub(super) fn known(user: &str, password: &str) -> Self {
+        let key = ["", "", "", user].map(str::to_owned);
+        Self { file: PathBuf::new(), key, known: Some(password.to_owned()), scram: None }
     }
 
     /// The reply to a message of the server; empty if none is needed.
@@ -64,6 +76,9 @@ impl Password {
     }
 
     fn read(&self) -> io::Result<Vec<u8>> {
+        if let Some(known) = &self.known {
+            return Ok(known.clone().into_bytes());
+        }
         let is_public = fs::metadata(&self.file).is_ok_and(|file| file.mode() & 0o077 != 0);
         let found = find(&files::text(&self.file), &self.key).filter(|_| !is_public);
         found.map(String::into_bytes).ok_or_else(|| io::Error::other("the server asks for a password"))

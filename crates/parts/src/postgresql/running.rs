@@ -32,6 +32,8 @@ const LIMITS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Running {
     pub(super) session: Session,
     pub(super) upkeep: Upkeep,
+    /// False for a server that accepts no connections, or that is only observed.
+    pub(super) gets_upkeep: bool,
     standby: Standby,
     closed: Closed,
     /// Set once the promotion has finished.
@@ -44,6 +46,7 @@ impl Running {
         Self {
             session: Session::new(postmaster, is_promoted),
             upkeep: Upkeep::new(is_promoted),
+            gets_upkeep: false,
             standby: Standby::default(),
             closed: Closed::default(),
             leader: None,

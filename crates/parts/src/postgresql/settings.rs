@@ -124,6 +124,19 @@ pub(super) fn check_overrides(instance: &Instance) -> Result<(), String> {
         })
 }
 
+/// A warning about the lines of the administrator's postgresql.conf whose value hastmon replaces with another.
+pub(super) fn overridden(instance: &Instance) -> Option<String> {
+    let path = instance.config_file();
+    let text = files::text(&path);
+    let forced = FORCED.iter().filter_map(|argument| argument.strip_prefix("--")?.split_once('='));
+    let is_other = |(name, own): &(&str, &str)| {
+        text.lines().any(|line| sets(line.as_bytes(), name))
+            && instance.configured(name).is_ok_and(|value| !value.is_empty() && value != *own)
+    };
+    let names: Vec<_> = forced.chain(MANAGED.map(|name| (name, ""))).filter(is_other).map(|(name, _)| name).collect();
+    names.first().map(|_| format!("hastmon overrides {} in {}: remove that there", names.join(", "), path.display()))
+}
+
 /// Lets the server's program check the names and values of the `pg_setting` lines. That needs no data.
 pub(super) fn validate(instance: &Instance) -> Result<(), String> {
     if instance.settings().next().is_none() {

@@ -75,6 +75,8 @@ entries! {
     RejectedRules = "pg_hba.rejected",
     /// One line of postgresql.auto.conf, while the server's program checks it.
     SettingTest = "setting.test",
+    /// The data directory of a second server, while it tests whether the next start would work.
+    StartTest = "start.test",
     /// The server's log, unless it uses Debian's file.
     ServerLog = "server.log",
     /// The server's log before its last rotation.

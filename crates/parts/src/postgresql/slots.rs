@@ -16,6 +16,7 @@ use super::side::Entry;
 use super::task::Task;
 use super::{files, settings};
 use crate::program::now;
+use crate::unchanged::Unchanged;
 
 mod mirror;
 mod plan;
@@ -34,6 +35,11 @@ const LOCAL_CONSUMER_GRACE: Duration = Duration::from_secs(5);
 const FAILOVER_MAJOR: u32 = 17;
 /// Makes the primary keep the catalog rows that a logical mirror needs.
 const FEEDBACK: &str = "hot_standby_feedback = on\n";
+
+/// A mirror that PostgreSQL maintains may stay behind for this long. Its worker pauses for up to 30 s.
+const SYNC_TIME: Duration = Duration::from_secs(45);
+const NOT_SYNCHRONIZED: &str =
+    "PostgreSQL has not synchronized it; if this lasts, see the server's log, or turn sync_replication_slots off";
 
 /// Selects the slots of users, without those that a subscription uses only to copy a table.
 fn of_users() -> String {
@@ -75,6 +81,7 @@ pub(super) struct Slots {
     task: Option<(Upstream, Task<Round>)>,
     due: Duration,
     next_restart: Duration,
+    behind: Unchanged<Option<(String, Option<u64>)>>,
     problem: Option<String>,
 }
 
@@ -88,8 +95,13 @@ impl Slots {
         self.task.take_if(|(source, _)| source != primary);
         if let Some(result) = self.task.as_ref().and_then(|(_, task)| task.result(Duration::ZERO)) {
             (self.task, self.due) = (None, now() + INTERVAL);
-            let problem =
-                result.and_then(|round| self.install((instance, postmaster), &round.files).map(|()| round.problem));
+            let problem = result.and_then(|round| {
+                let is_stuck = self.behind.age(round.behind.clone()) > SYNC_TIME;
+                let stuck = round.behind.filter(|_| is_stuck);
+                let stuck =
+                    stuck.map(|(name, _)| format!("the replication slot {name} falls behind: {NOT_SYNCHRONIZED}"));
+                self.install((instance, postmaster), &round.files).map(|()| round.problem.or(stuck))
+            });
             self.problem = problem.unwrap_or_else(|why| Some(format!("cannot mirror the replication slots: {why}")));
             // On a full disk, the report still has it.
             let _ = files::replace_unsynced(

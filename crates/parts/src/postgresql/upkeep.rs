@@ -39,6 +39,10 @@ const REWIND_FUNCTIONS: [&str; 4] = [
     "pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
 
+/// Gives the archiver a segment. Otherwise an idle server would try a new `archive_command` only after `apply` has ended.
+const TRY_ARCHIVE: &str = "SELECT pg_logical_emit_message(false, 'hastmon', ''), pg_switch_wal()
+    WHERE current_setting('archive_mode') <> 'off'";
+
 /// The state of the server's configuration after a round.
 enum Finding {
     InEffect,
@@ -55,6 +59,8 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
     role: Arc<Mutex<Option<String>>>,
+    /// A round has ended, so the server has the configured settings unless `problem` says otherwise.
+    pub(super) has_run: bool,
     /// Why the last round failed.
     pub(super) problem: Option<String>,
     /// The server ignores reloads or refuses hastmon's login. It could then neither follow a new primary nor stop waiting
@@ -72,7 +78,7 @@ impl Upkeep {
             self.is_unfit = matches!(result, Ok(Finding::Unfit(_)));
             self.has_succeeded |= result.is_ok() && !self.is_unfit;
             let delay = if result.is_err() || self.is_unfit { RETRY_DELAY } else { INTERVAL };
-            (self.task, self.due) = (None, now() + delay);
+            (self.task, self.due, self.has_run) = (None, now() + delay, true);
             self.problem = match result {
                 Ok(Finding::InEffect) => None,
                 Ok(Finding::Unfit(why) | Finding::Warning(why)) | Err(why) => Some(why),
@@ -85,6 +91,13 @@ impl Upkeep {
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
         self.task = Some(Task::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
+            // This needs no login, so it also takes back a setting that prevents one. An earlier release may have started
+            // the server with fewer included files.
+            let main = if is_first { settings::write_main(&instance).map(drop) } else { Ok(()) };
+            let written = settings::write_cluster(&instance);
+            if is_first || written == Ok(true) {
+                postmaster.reload();
+            }
             let mut connection = match access::log_in(&instance, &postmaster, STATEMENT_TIMEOUT) {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
@@ -98,14 +111,7 @@ impl Upkeep {
                 )?;
             }
             let rejected = access::update((&instance, &postmaster), &cluster, &mut connection, is_first)?;
-            if is_first {
-                // An earlier release may have started the server with fewer included files.
-                settings::write_main(&instance)?;
-            }
-            let written = settings::write_cluster(&instance);
-            if is_first || written == Ok(true) {
-                postmaster.reload();
-            }
+            main?;
             if let Some(why) = slots.and_then(|()| why_reloads_fail(&mut connection))? {
                 if repair::auto_conf(&instance) == Ok(true) {
                     postmaster.reload();
@@ -113,6 +119,9 @@ impl Upkeep {
                 return Ok(Finding::Unfit(why));
             }
             limits::record(&instance, &mut connection)?;
+            if is_promoted && written == Ok(true) && instance.settings().any(|(name, _)| name.starts_with("archive_")) {
+                connection.query(TRY_ARCHIVE)?;
+            }
             let warning = rejected
                 .or(written.and_then(|_| settings::check_overrides(&instance)).err())
                 .or(slots::neglected(&mut connection)?)

@@ -51,7 +51,7 @@ impl Error {
         self.is_full() || self.is_wrong_password()
     }
 
-    fn is_wrong_password(&self) -> bool {
+    pub(super) fn is_wrong_password(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("WRONGPASS"))
     }
 
@@ -141,6 +141,7 @@ impl Client {
                 let count: u16 = count.parse().map_err(|_| Error::Io(ErrorKind::InvalidData.into()))?;
                 (0..count).map(|_| self.read_reply(false)).collect()
             }
+            Some(("$", "-1")) => Ok(String::new()),
             Some(("$", length)) => Ok(self.read_string(length)?),
             _ => Err(Error::Io(ErrorKind::ConnectionAborted.into())),
         }
@@ -178,6 +179,16 @@ impl Client {
     /// Sets the seconds between two pings to the replicas.
     pub(super) fn set_ping_period(&mut self, seconds: &str) -> Result<(), Error> {
         self.call_if_allowed(&["CONFIG", "SET", "repl-ping-replica-period", seconds])
+    }
+
+    /// The reply to a command; `None` if the administrator has disabled it.
+    pub(super) fn ask_if_allowed(&mut self, words: &[&str]) -> Result<Option<String>, Error> {
+        self.call(words).map(Some).or_else(|error| if error.is_disabled() { Ok(None) } else { Err(error) })
+    }
+
+    /// The value of a setting, if the server tells.
+    pub(super) fn setting(&mut self, name: &str) -> Result<Option<String>, Error> {
+        Ok(self.ask_if_allowed(&["CONFIG", "GET", name])?.and_then(|reply| reply.lines().nth(1).map(str::to_owned)))
     }
 
     /// Sends a command that an administrator may have disabled.

@@ -145,6 +145,12 @@ impl Instance {
         Ok(client)
     }
 
+    /// Logs in as hastmon on another connection.
+    pub(super) fn log_in(&self, client: &mut Client) -> Result<(), Error> {
+        let [_, user, password, _] = self.access()?;
+        client.call(&["AUTH", &user, &password]).map(drop)
+    }
+
     /// Follows a change of the password in the configuration of a server with an ACL file, once the server accepts it.
     pub(super) fn update_login(&self, within: Duration) -> Result<(), String> {
         if files::read_text(&self.directory.join("config")).is_ok_and(|text| text.contains("\nuser ")) {
@@ -218,8 +224,8 @@ impl Instance {
     pub(super) fn last_messages(&self) -> String {
         let text = self.server.last_text();
         let output = last_lines(&text);
-        if let Some((before, line)) = output.split_once(">>> ") {
-            return format!("{before}{}", line.rsplit_once("'; ").map_or("", |(_, after)| after));
+        if let Some(error) = configuration_error(&text) {
+            return error;
         }
         // The server prints these lines even if it has a log file.
         let is_routine =
@@ -235,8 +241,15 @@ impl Instance {
     }
 }
 
+/// The server's complaint about a line of its configuration, without that line, which may have a password.
+pub(super) fn configuration_error(output: &str) -> Option<String> {
+    let output = last_lines(output);
+    let (before, line) = output.split_once(">>> ")?;
+    Some(format!("{before}{}", line.rsplit_once("'; ").map_or("", |(_, after)| after)))
+}
+
 /// The errors at the end of a server's log, or else its last lines.
-fn last_errors(log: &str) -> Option<String> {
+pub(super) fn last_errors(log: &str) -> Option<String> {
     // Each entry begins with a process ID. The report on a damaged snapshot follows the error without one.
     let entries = log.lines().rev().filter(|line| line.starts_with(|first: char| first.is_ascii_digit()));
     // `#` marks errors, and also advice on tuning the host. The last error often only says that the server gives up.

@@ -79,9 +79,10 @@ impl Replica for RedisReplica {
         (self.keeper, self.was_refused) = (keeper.ok(), report.refused.is_some());
         let works = matches!(report.state, CopyState::Streaming | CopyState::Writable);
         let kept = self.keeper.as_mut().map(|keeper| keeper.maintain(works)).unwrap_or_default();
-        let report = self.auditor.complete(report, &self.evidence, |_| {
+        let is_prepared = report.state != CopyState::Writable || !self.instance.has(BLOCKED);
+        let report = self.auditor.complete((report, is_prepared), &self.evidence, |memory| {
             let (line, setup) = (self.instance.line.clone(), self.setup.clone());
-            move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher))
+            move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher), &setup, memory)
         });
         Report { kept, ..report }
     }

@@ -14,6 +14,8 @@ use crate::{files, unit};
 pub(super) const CONTROL_USER: &str = "hastmon";
 /// The server's user for replication. A server that hastmon did not launch lacks it, so no replica synchronizes from one.
 pub(super) const REPLICATION_USER: &str = "hastmon-replica";
+/// The keys that hastmon's user may name. The test of writes uses one that does not exist.
+pub(super) const TEST_KEYS: &str = "~hastmon:write-test:*";
 /// The deepest nesting of `include`. It ends a file that includes itself.
 const MAX_INCLUDE_DEPTH: usize = 8;
 /// The longest path of a Unix socket on all supported systems.
@@ -118,6 +120,8 @@ impl RedisLine {
 #[derive(Default)]
 pub(super) struct Settings {
     lines: Vec<(String, Vec<String>)>,
+    /// The file and its includes.
+    pub(super) files: Vec<PathBuf>,
     /// The files that set `dir`, themselves or through an include.
     directory_sources: Vec<PathBuf>,
     /// Whether a user other than root owns one of the files.
@@ -156,6 +160,7 @@ impl Settings {
             }
         }
         self.directory_sources.extend((directory != self.directory()).then(|| path.to_owned()));
+        self.files.push(path.to_owned());
         self.is_user_owned |= !belongs_to(path, 0);
         Ok(())
     }
@@ -184,6 +189,13 @@ impl Settings {
 
     pub(super) fn path_or(&self, name: &'static str, default: &str) -> PathBuf {
         Path::new(self.directory()).join(self.get(name).unwrap_or(default))
+    }
+
+    /// The certificates, modules and other files that the server reads when it starts.
+    pub(super) fn named_files(&self) -> impl Iterator<Item = PathBuf> {
+        let is_written = |name: &str| ["logfile", "dbfilename", "appendfilename"].contains(&name);
+        let values = self.lines.iter().filter(move |(name, _)| !is_written(name)).flat_map(|(_, values)| values);
+        values.map(|value| Path::new(self.directory()).join(value)).filter(|path| path.exists())
     }
 
     pub(super) fn has_log(&self) -> bool {
@@ -265,7 +277,7 @@ impl Settings {
             text += &format!("unixsocket {}\nunixsocketperm 600\n", quote(&self.socket()));
         }
         if self.takes_users() {
-            text += &format!("user {CONTROL_USER} on >{control_password} +@all\n");
+            text += &format!("user {CONTROL_USER} on >{control_password} +@all {TEST_KEYS}\n");
         }
         if let Some(password) = shared_password.filter(|_| self.takes_users()) {
             text += &format!("user {REPLICATION_USER} on >{password} +psync +sync +replconf +ping\n");

@@ -157,6 +157,7 @@ impl Node {
                 node: self.name.to_owned(),
                 peers,
                 own_hosts: Vec::new(),
+                addresses: Vec::new(),
                 state_dir: self.home.path().to_owned(),
                 synchronous: true,
                 password: Some("pass:word".to_owned()),

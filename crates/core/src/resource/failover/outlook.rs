@@ -91,6 +91,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
         has_slow_disk: supervisor.inbound().has_slow_disk(),
+        next_start: supervisor.inbound().next_start.clone(),
         is_unstopped: supervisor.owes_stop(),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now))),

@@ -299,8 +299,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// Whether this secondary leaves the takeover to a more advanced replica. The wait is bounded, because that replica
-    /// may be unable to win. The target of a switchover does not wait.
+    /// Whether this secondary leaves the takeover to a better replica. The wait is bounded, because that replica may be
+    /// unable to win. The target of a switchover does not wait.
     pub(in crate::resource) fn has_better_copy_elsewhere(&self, facts: &Facts<'_>) -> bool {
         let (me, heartbeat) = (Some(facts.me), facts.settings.heartbeat_interval);
         let is_chosen = facts.reserved_for == me || facts.votes_for == me;
@@ -313,12 +313,20 @@ impl Replicas {
             return true;
         }
         let is_early = self.last_leader.as_ref().is_some_and(|(at, _)| facts.now.since(*at) < FINAL_POSITION_WAIT);
-        let own = self.report().and_then(|report| report.position);
+        // Synchronous members all have every acknowledged write, so serving all clients comes first. Otherwise the data does.
+        let rank = |report: Option<&Report>| {
+            let serves = report.is_some_and(|report| !report.audit.fails_clients());
+            (serves && facts.settings.is_synchronous(), report.and_then(|report| report.position), serves)
+        };
+        let is_better = |node| {
+            let theirs = self.recent_status(facts, node).and_then(|status| status.report.as_ref());
+            theirs.is_some_and(|report| report.position.is_some()) && rank(theirs) > rank(self.report())
+        };
         let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
         rivals.any(|node| {
             let is_streaming = self.status_within(facts, node, Duration::MAX).and_then(|status| status.state())
                 == Some(CopyState::Streaming);
-            (is_early && is_streaming) || self.recent_status(facts, node).is_some_and(|status| status.position() > own)
+            (is_early && is_streaming) || is_better(node)
         })
     }
 

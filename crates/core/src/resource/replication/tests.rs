@@ -163,16 +163,47 @@ impl Cluster {
     }
 }
 
+fn lacks_locale() -> Vec<hastmon_replica::Finding> {
+    [hastmon_replica::Finding::new(hastmon_replica::Check::Database, "shop", "no such locale")].into()
+}
+
+#[test]
+fn failed_checks_of_the_primary_and_a_failing_next_start_are_reported_everywhere_and_move_nothing() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.stores[A].audit.findings = lacks_locale();
+    cluster.net.give(C, crate::node::Input::NextStartChecked(Some("line 3".into())));
+    cluster.run(30_000);
+    for detail in [A, B, C].map(|at| cluster.net.detail(at, RESOURCE)) {
+        let problems: Vec<_> = detail.problems.iter().map(|it| (it.is_severe, it.text.as_str())).collect();
+        let next_start = "hastmon on c would not start again: line 3; run hastmonctl check there";
+        assert_eq!(problems, [(true, "clients of the server on a fail: no such locale"), (false, next_start)]);
+        assert_eq!(detail.runs_on.as_deref(), Some("a"));
+    }
+}
+
+#[test]
+fn standby_that_would_fail_clients_takes_over_only_if_no_other_can() {
+    for (faulty, winners) in [(&[B][..], &[C][..]), (&[C], &[B]), (&[B, C], &[B, C])] {
+        let mut cluster = Cluster::running("node", DATABASE);
+        faulty.iter().for_each(|at| cluster.stores[*at].audit.findings = lacks_locale());
+        cluster.run(10_000);
+        cluster.power_off(A);
+        assert!(cluster.run(6000));
+        assert!(winners.iter().any(|at| cluster.net.runs(*at, RESOURCE)), "{faulty:?}");
+    }
+}
+
 #[test]
 fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
     type Fault = fn(&mut [Store; 3]);
-    let cases: [(Fault, &str); 7] = [
+    let cases: [(Fault, &str); 8] = [
         (|all| all[A].audit.settings = [("timezone".into(), 1)].into(), "differs from that on a in timezone: "),
         (|all| all[A].audit.unreached = [("b".into(), "b:1".into())].into(), "a cannot reach the server on b at b:1"),
         (|all| all[B].audit.unreached = [("a".into(), "a:1".into())].into(), "b cannot reach the server on a at a:1"),
         (|all| all[B].audit.space = Some("no space".into()), "no space"),
         (|all| all[B].audit.replay = Some("delayed".into()), "delayed"),
         (|all| all[B].audit.error = Some("hunter2".into()), "on its server fails: […]"),
+        (|all| all[B].audit.findings = lacks_locale(), "clients of the server on b would fail: […]"),
         (|all| all[B].is_cut_off = true, "its copy does not replicate"),
     ];
     let mut cluster = Cluster::running("witness", DATABASE);

@@ -150,7 +150,8 @@ impl Quorum {
         let rated = secondaries.filter_map(|peer| {
             let (node, reply) = (peer.node.clone()?, peer.reply.as_ref()?);
             let is_ready = self.why_not_ready(&node).is_none();
-            Some((!is_ready, reply.readiness.takeover.is_some(), reply.priority, node))
+            let fails_clients = reply.readiness.replica.as_ref().is_some_and(|copy| copy.fails_clients());
+            Some((!is_ready, reply.readiness.takeover.is_some(), fails_clients, reply.priority, node))
         });
         rated.min().map(|(.., node)| node)
     }

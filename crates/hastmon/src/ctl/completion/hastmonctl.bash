@@ -36,6 +36,7 @@ _hastmonctl() {
             '') choice+=' -V --version' ;;
             role) choice+=' --force --yes' ;;
             cluster) choice+=' --json' ;;
+            drain) choice+=' --for-shutdown' ;;
             pause) choice+=' --for' ;;
             status) choice+=' --json --probe -w --watch' ;;
             watch) choice+=' -s --statedir' ;;

@@ -23,6 +23,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status check hist
 complete -c hastmonctl -n '__fish_seen_subcommand_from status' -s w -l watch -d 'Show live changes'
 complete -c hastmonctl -n '__fish_seen_subcommand_from status' -l probe -d 'One line and an exit code'
 complete -c hastmonctl -n '__fish_seen_subcommand_from watch history' -s s -l statedir -r -F -d 'State directory'
+complete -c hastmonctl -n '__fish_seen_subcommand_from drain' -l for-shutdown -d 'Fail unless the host can be switched off'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drill' -s n -l rounds -x -d 'Number of round trips'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -s n -l lines -x -d 'Only the last N events'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -l since -x -d 'Only events since this time'

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use hastmon_core::config::Resource;
 use hastmon_core::pause::Pause;
+use hastmon_core::rollout::verdict::Before;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::NodeDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
@@ -23,7 +24,7 @@ use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
 use crate::cli::{CtlArgs, DrillArgs};
 use crate::config_file::ConfigSource;
 use crate::ctl::client::{ControlError, confirm, control_in_use, print, status};
-use crate::ctl::forward;
+use crate::ctl::{forward, verdict};
 use crate::history::reader::{EventFilter, HistoryReader};
 use crate::os::{clock, sysexits, thread};
 
@@ -80,6 +81,8 @@ trait DrillCluster {
     fn observe(&mut self) -> Result<DrillView, String>;
     /// Requests a switchover. `Err` means that there was no reply.
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String>;
+    /// Fails if the running server does worse in its checks than before the drill.
+    fn verdict(&mut self) -> Result<(), String>;
     /// Sleeps briefly and returns the time that passed.
     fn pause(&mut self) -> Duration;
     /// Whether the drill was interrupted by a signal.
@@ -215,7 +218,13 @@ impl<C: DrillCluster> DrillRun<'_, C> {
             }
             self.cluster.report_leg(&leg);
             let has_arrived = (round, direction) == (1, Direction::There) && leg.outcome.is_ok();
+            let is_tested =
+                leg.outcome.is_ok() && (has_arrived || (round, direction) == (self.report.rounds, Direction::Back));
             self.report.legs.push(leg);
+            if is_tested && let Err(why) = self.cluster.verdict() {
+                self.report.end = DrillOutcome::DoesNotStay(why);
+                continue;
+            }
             if let Some(node) = has_arrived.then(|| self.crashed_on()).flatten() {
                 self.report.end = DrillOutcome::DoesNotStay(format!(
                     "the resource exited on {node} right after it started, so a failover to {node} would not work. Run there: hastmonctl explain {}",
@@ -369,6 +378,8 @@ struct HomeDaemon {
     resource: String,
     is_interrupted: Arc<AtomicBool>,
     shows_legs: bool,
+    /// `None` if the resource has no server with checks.
+    before: Option<Before>,
 }
 
 impl DrillCluster for HomeDaemon {
@@ -387,6 +398,10 @@ impl DrillCluster for HomeDaemon {
         let request = Request::Switchover { resource: self.resource.clone(), to: to.map(ToString::to_string) };
         forward::ask(&self.control, self.node.as_deref(), &request, SwitchoverReply::decode)
             .map_err(|error| error.to_string())
+    }
+
+    fn verdict(&mut self) -> Result<(), String> {
+        self.before.as_ref().map_or(Ok(()), |before| verdict::of_primary(&self.control, &self.resource, before))
     }
 
     fn pause(&mut self) -> Duration {
@@ -413,6 +428,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
 
     let mut daemon = HomeDaemon {
         node: forward::controllable_holder(&control, &options.resource),
+        before: verdict::before(&control, &options.resource),
         control,
         resource: options.resource.clone(),
         is_interrupted: Arc::default(),

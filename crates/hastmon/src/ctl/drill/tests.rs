@@ -16,6 +16,7 @@ struct FakeCluster {
     paused: Option<String>,
     /// The resource does not stay up on b.
     crashes_on_b: bool,
+    fails_clients_on: Option<&'static str>,
     /// For how many pauses b is not ready after each switchover.
     catches_up_in: u32,
     /// For how many more pauses b is not ready.
@@ -34,6 +35,7 @@ fn fake() -> FakeCluster {
         state: State::Stopped,
         paused: None,
         crashes_on_b: false,
+        fails_clients_on: None,
         catches_up_in: 0,
         behind: 0,
     }
@@ -52,6 +54,10 @@ fn failed(why: &str) -> SwitchoverReply {
 }
 
 impl DrillCluster for FakeCluster {
+    fn verdict(&mut self) -> Result<(), String> {
+        if self.fails_clients_on == Some(self.on) { Err("clients fail".into()) } else { Ok(()) }
+    }
+
     fn observe(&mut self) -> Result<DrillView, String> {
         if self.returns_by_itself && self.on != "a" {
             self.on = "a";
@@ -243,4 +249,13 @@ fn resource_that_crashes_on_the_target_returns_and_fails_the_drill() {
         report.end
     );
     assert_eq!((report.completed(), report.legs.len(), report.runs_on.as_deref()), (0, 2, Some("a")));
+}
+
+#[test]
+fn server_that_fails_its_checks_on_either_node_fails_the_drill_and_the_resource_returns() {
+    for node in ["a", "b"] {
+        let report = run(&mut FakeCluster { fails_clients_on: Some(node), ..fake() }, 1, None);
+        assert_eq!(report.end, DrillOutcome::DoesNotStay("clients fail".into()));
+        assert_eq!((report.legs.len(), report.runs_on.as_deref()), (2, Some("a")));
+    }
 }

@@ -18,7 +18,7 @@ const ROUTINE: [&str; 6] = [
 const CAUSES: usize = 2;
 
 /// The reason, and the file that has it. The start has written to `log` from `offset` on.
-pub(super) fn read(data: &Path, log: PathBuf, offset: u64) -> (String, PathBuf) {
+pub(in crate::postgresql) fn read(data: &Path, log: PathBuf, offset: u64) -> (String, PathBuf) {
     let tail = files::tail(&log, offset);
     let current = files::text(&data.join("current_logfiles"));
     match current.lines().find_map(|line| line.strip_prefix("stderr ")).map(|name| data.join(name)) {

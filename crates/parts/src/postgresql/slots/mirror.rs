@@ -9,7 +9,7 @@ use std::time::Duration;
 use hastmon_replica::Upstream;
 
 use super::plan::{self, Change, Log, Slot};
-use super::{FEEDBACK, of_users};
+use super::{FEEDBACK, NOT_SYNCHRONIZED, of_users};
 use crate::postgresql::cluster::SLOT_PREFIX;
 use crate::postgresql::compare::ask;
 use crate::postgresql::connection::Connection;
@@ -27,6 +27,8 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) struct Round {
     pub(super) files: Vec<SlotFile>,
     pub(super) problem: Option<String>,
+    /// The first mirror that PostgreSQL maintains and that is behind its slot, with its position.
+    pub(super) behind: Option<(String, Option<u64>)>,
 }
 
 /// The state file of a logical slot of the primary.
@@ -71,7 +73,8 @@ fn listing() -> String {
         "SELECT coalesce(json_agg(slot), '[]') FROM (SELECT slot_name AS name, database,
             concat(plugin, two_phase, j->'failover') AS kind, restart_lsn - '0/0' AS restart,
             confirmed_flush_lsn - '0/0' AS confirmed, active AS is_active, xmin IS NOT NULL AS holds_rows,
-            j @> '{{\"wal_status\": \"lost\"}}' AS is_lost, j @> '{{\"failover\": true}}' AS has_failover
+            j @> '{{\"wal_status\": \"lost\"}}' AS is_lost, j @> '{{\"failover\": true}}' AS has_failover,
+            j @> '{{\"synced\": true}}' AS is_synced
          FROM pg_replication_slots s, to_jsonb(s) j WHERE {}) slot",
         of_users()
     )
@@ -109,8 +112,9 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
     sources.retain(|_| delay == "0");
     let mirrors = parse(&mirrors)?;
     let known = mirrors.iter().filter(|slot| recorded.lines().any(|name| name == slot.name));
-    let slots =
-        sources.iter().chain(known).filter(|slot| is_name(&slot.name) && !(slot.has_failover && is_native == "on"));
+    let is_of_server = |slot: &Slot| is_native == "on" && slot.has_failover;
+    let known = known.filter(|slot| !(is_of_server(slot) && slot.is_synced));
+    let slots = sources.iter().chain(known).filter(|slot| is_name(&slot.name));
     let names: BTreeSet<_> = slots.map(|slot| slot.name.as_str()).collect();
     files::replace(&instance.path(Entry::Slots), names.iter().flat_map(|name| [name, "\n"]).collect::<String>())?;
     let feedback = if sources.iter().any(|slot| slot.database.is_some()) { FEEDBACK } else { "" };
@@ -122,7 +126,15 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
     let mut work = Work { instance, postmaster, primary, connection, round: Round::default() };
     for name in names {
         let [source, mirror] = [&sources, &mirrors].map(|all| all.iter().find(|slot| slot.name == name));
-        if let Err(why) = work.change(name, source, plan::next(source, mirror, log)) {
+        let change = match source.filter(|source| is_of_server(source)) {
+            Some(source) => {
+                let behind = mirror.filter(|mirror| mirror.position() < source.position());
+                work.round.behind = work.round.behind.or(behind.map(|mirror| (name.to_owned(), mirror.position())));
+                plan::next_for_server(source, mirror)
+            }
+            None => plan::next(source, mirror, log),
+        };
+        if let Err(why) = work.change(name, source, change) {
             work.round
                 .problem
                 .get_or_insert(format!("the replication slot {name} would not survive a failover: {why}"));
@@ -146,6 +158,7 @@ impl Work<'_> {
             Change::Keep => return Ok(()),
             Change::AwaitConsumer => return Err("its consumer must first catch up with this node's oldest WAL".into()),
             Change::AwaitReplay => return Err("this node must first catch up with its consumer".into()),
+            Change::AwaitServer => return Err(NOT_SYNCHRONIZED.into()),
             Change::Copy => return self.fetch(name).and(Err("this node has not loaded it yet".into())),
             Change::Drop => format!("pg_drop_replication_slot('{name}')"),
             Change::Create { reserves_wal } => format!("pg_create_physical_replication_slot('{name}', {reserves_wal})"),

@@ -19,6 +19,15 @@ pub(super) struct Slot {
     holds_rows: bool,
     /// PostgreSQL mirrors it, if the standby has `sync_replication_slots`.
     pub(super) has_failover: bool,
+    /// PostgreSQL has made this mirror, and changes no other.
+    pub(super) is_synced: bool,
+}
+
+impl Slot {
+    /// The position of the consumer.
+    pub(super) fn position(&self) -> Option<u64> {
+        self.confirmed.or(self.restart)
+    }
 }
 
 /// The WAL that the standby has.
@@ -41,12 +50,25 @@ pub(super) enum Change {
     /// The consumer needs WAL that the standby no longer has.
     AwaitConsumer,
     AwaitReplay,
+    /// PostgreSQL has yet to make a usable mirror.
+    AwaitServer,
+}
+
+/// Like [`next`], for a slot that PostgreSQL mirrors. It gives up on all slots while the standby has one of the same name
+/// that it has not made, as a former primary does.
+pub(super) fn next_for_server(source: &Slot, mirror: Option<&Slot>) -> Change {
+    match mirror {
+        Some(mirror) if !mirror.is_synced => Change::Drop,
+        _ if source.is_lost || source.confirmed.is_none() => Change::Keep,
+        Some(mirror) if !mirror.is_lost => Change::Keep,
+        _ => Change::AwaitServer,
+    }
 }
 
 /// `source` is the primary's slot. A slot that the primary never had belongs to the standby and is not passed here.
 pub(super) fn next(source: Option<&Slot>, mirror: Option<&Slot>, log: Log) -> Change {
     let lacks_wal = |slot: &Slot| slot.restart.is_some_and(|restart| restart < log.oldest);
-    let position = |slot: &Slot| slot.confirmed.or(slot.restart);
+    let position = Slot::position;
     match (source.filter(|source| !source.is_lost), mirror) {
         (None, None) => Change::Keep,
         (_, Some(mirror)) if mirror.is_active => Change::Keep,

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
+use hastmon_core::replication::CopyDetail;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::files::{Replace, replace_file};
 use hastmon_parts::postgresql::Postgresql;
@@ -173,11 +174,11 @@ fn is_ready(view: &ClusterView) -> bool {
         && view.resources.iter().all(is_covered)
 }
 
-/// Whether a copy of the data waits for a command, as a new DRBD device does. Waiting longer is useless then.
-fn needs_operator(control: &Path) -> bool {
+/// The copies of the data of all resources.
+fn copies(control: &Path) -> Vec<CopyDetail> {
     let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
-    let mut replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
-    replicated.any(|replication| replication.copies.iter().any(|copy| copy.needs_operator))
+    let replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
+    replicated.flat_map(|replication| replication.copies).collect()
 }
 
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
@@ -186,11 +187,15 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
     let mut ready_since = None;
     let view = loop {
         let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
-        ready_since = view.as_ref().is_ok_and(is_ready).then(|| ready_since.unwrap_or(waited));
+        let copies = copies(&control);
+        let has_passed = copies.iter().all(|copy| copy.findings.is_empty() && !copy.is_pending);
+        ready_since = (has_passed && view.as_ref().is_ok_and(is_ready)).then(|| ready_since.unwrap_or(waited));
+        // Waiting longer is useless for a failed check, and for a copy that needs a command, as a new DRBD device does.
+        let needs_operator = copies.iter().any(|copy| copy.needs_operator || !copy.findings.is_empty());
         let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
         if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
             || waited >= limit
-            || (waited >= SETTLE_TIME && needs_operator(&control))
+            || (waited >= SETTLE_TIME && needs_operator)
         {
             break view.map_err(|error| error.to_string())?;
         }
@@ -201,12 +206,12 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         crate::ctl::sleep(POLL_INTERVAL);
     };
     let mut lines: Vec<String> = cluster::lines(&view).into_iter().map(|(_, line)| line).collect();
-    for resource in view.resources.iter().filter(|_| !is_ready(&view)) {
+    for resource in view.resources.iter().filter(|_| ready_since.is_none()) {
         let standbys = resource.standbys.iter().filter(|standby| !standby.ready).map(|standby| standby.text.clone());
         let sentences = forward::explain(&control, &resource.name).unwrap_or_default();
         let why = crate::ctl::view::sentences(&sentences, &jiff::tz::TimeZone::UTC);
         lines.push(format!("\n{}:", resource.name));
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
     }
-    Ok(Outcome { is_ready: is_ready(&view), text: lines.join("\n").trim_end().to_string() + "\n" })
+    Ok(Outcome { is_ready: ready_since.is_some(), text: lines.join("\n").trim_end().to_string() + "\n" })
 }

@@ -1,0 +1,51 @@
+//! Describes the failed checks of a server: whether it serves clients, would start again, and archives its WAL.
+
+use alloc::vec::Vec;
+
+use crate::readiness::sanitize;
+use crate::reason::message::{Message, public};
+use crate::replication::{Check, CopyState, Finding};
+use crate::wire::detail::{StatusDetail, StatusProblem};
+
+/// One finding about the server on `node`. Its text comes from that server, so it is not public.
+pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &Finding) -> Message {
+    let head = match finding.check {
+        Check::Start => public!("the server on {node} would not start again: "),
+        Check::Archive => public!("the WAL archive of {node} does not advance: "),
+        Check::Unknown => public!("the server on {node} cannot be tested: "),
+        _ if is_primary => public!("clients of the server on {node} fail: "),
+        _ => public!("clients of the server on {node} would fail: "),
+    };
+    head + sanitize(&finding.text)
+}
+
+/// The first finding that clients notice, and the number of the others.
+pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> Option<Message> {
+    let mut all = findings.iter().filter(|finding| finding.check.affects_clients());
+    let first = describe_finding(node, is_primary, all.next()?);
+    Some(match all.count() {
+        0 => first,
+        more => first + public!(" (and {more} more)"),
+    })
+}
+
+/// The findings of all copies, except those that the verdict on a standby has.
+pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
+    let mut problems = Vec::new();
+    for copy in detail.replication.iter().flat_map(|data| &data.copies) {
+        let is_primary = copy.state == Some(CopyState::Writable);
+        let has_verdict = detail.standbys.iter().any(|verdict| verdict.node == copy.node);
+        if !has_verdict {
+            // A missing library breaks only the queries that use its extension.
+            let is_severe =
+                is_primary && copy.findings.iter().any(|it| it.check.affects_clients() && it.check != Check::Library);
+            let text = of_clients(&copy.node, is_primary, &copy.findings);
+            problems.extend(text.map(|text| StatusProblem::new(is_severe, text)));
+        }
+        for check in [Check::Start, Check::Archive, Check::Unknown] {
+            let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
+            problems.extend(first.map(|it| StatusProblem::new(false, describe_finding(&copy.node, is_primary, it))));
+        }
+    }
+    problems
+}

@@ -1,0 +1,84 @@
+//! Tries the server as a client would: logs in through each address, and writes. A replica is tried as far as it can be.
+
+use std::net::IpAddr;
+
+use hastmon_replica::{Check, Finding};
+
+use crate::audit::{Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
+use crate::program::now;
+use crate::redis::client::{Client, Error, Info};
+use crate::redis::instance::Instance;
+use crate::redis::settings::{CONTROL_USER, TEST_KEYS};
+use crate::replica::ReplicaSetup;
+
+/// The server refuses this like any other write. The key does not exist, so nothing is stored or replicated.
+const WRITE: [&str; 4] = ["SET", "hastmon:write-test:absent", "", "XX"];
+
+/// Adds to `findings`. Returns whether some checks have no result yet.
+pub(super) fn test(
+    (instance, setup): (&Instance, &ReplicaSetup),
+    (mut client, info): (Client, &Info),
+    rota: &mut Rota,
+    findings: &mut Vec<Finding>,
+) -> Result<bool, String> {
+    let port = u16::try_from(info.number("tcp_port")).unwrap_or_default();
+    let unheard: Vec<IpAddr> = not_listening(&setup.addresses, port).collect();
+    findings.extend(unheard.iter().map(|address| {
+        let text = format!("nothing listens on {address}: remove bind from the configuration, and restart the server");
+        Finding::new(Check::Address, address.to_string(), text)
+    }));
+    if !info.is_writable() {
+        findings.extend(lack_of_replicas(&mut client, setup)?);
+        return Ok(false);
+    }
+    // This client cannot speak TLS, which a server without a plain port requires.
+    let is_plain = client.setting("port")?.is_some_and(|plain| plain == port.to_string());
+    let addresses = setup.addresses.iter().filter(|address| is_plain && !unheard.contains(address));
+    let addresses = addresses.map(|address| (address.to_string(), String::new())).collect();
+    let is_pending = rota.run(Check::Address, &addresses, |address| try_address(instance, address, port));
+    findings.extend(rota.finish());
+    client.deadline = now() + TRY_TIMEOUT;
+    findings
+        .extend(write(&mut client).err().map(|why| Finding::new(Check::Write, "", format!("a write fails: {why}"))));
+    Ok(is_pending)
+}
+
+/// A server may have no command or no right for this test, as an administrator has chosen.
+fn write(client: &mut Client) -> Result<(), Error> {
+    if client.ask_if_allowed(&WRITE)?.is_some() {
+        return Ok(());
+    }
+    // An earlier release has launched the server without this right.
+    if client.ask_if_allowed(&["ACL", "WHOAMI"])?.is_some_and(|user| user.trim_end() == CONTROL_USER) {
+        client.call_if_allowed(&["ACL", "SETUSER", CONTROL_USER, TEST_KEYS])?;
+    }
+    // The server refuses this command too when it would refuse writes for lack of disk space.
+    client.ask_if_allowed(&["PING"]).map(drop)
+}
+
+fn try_address(instance: &Instance, address: &str, port: u16) -> Tried {
+    let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
+    let error = match connect_through(parsed, port) {
+        Ok(None) => return Tried::TooEarly,
+        Ok(Some(stream)) => {
+            let login = Client::new(stream, now() + TRY_TIMEOUT).map_err(Error::Io);
+            // The replica reports a password that no longer works.
+            let error = login.and_then(|mut client| instance.log_in(&mut client)).err();
+            error.filter(|error| !error.is_wrong_password()).map(String::from)
+        }
+        Err(error) => Some(format!("{error}; check the firewall")),
+    };
+    let finding = |why| Finding::new(Check::Address, address, format!("at {address}, port {port}: {why}"));
+    Tried::Done(error.map(finding).into_iter().collect())
+}
+
+/// Whether this replica would refuse writes after the loss of the primary.
+fn lack_of_replicas(client: &mut Client, setup: &ReplicaSetup) -> Result<Option<Finding>, Error> {
+    let mut number = |name| Ok::<_, Error>(client.setting(name)?.and_then(|text| text.parse::<usize>().ok()));
+    let (needed, left) = (number("min-replicas-to-write")?.unwrap_or(0), setup.peers.len().saturating_sub(1));
+    let is_lacking = needed > left && number("min-replicas-max-lag")? != Some(0);
+    Ok(is_lacking.then(|| {
+        let text = format!("min-replicas-to-write is {needed}, but a failover leaves {left}: lower it");
+        Finding::new(Check::Write, "replicas", text)
+    }))
+}

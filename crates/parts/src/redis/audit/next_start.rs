@@ -1,0 +1,85 @@
+//! Tests whether the server would start with its present configuration. A second server starts on other ports and
+//! without the data files, and is killed as soon as it accepts a connection.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use hastmon_replica::Finding;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+
+use crate::account::Account;
+use crate::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
+use crate::files;
+use crate::program::{now, sleep};
+use crate::redis::client::{Client, Error};
+use crate::redis::instance::{Instance, configuration_error, last_errors};
+use crate::redis::settings::{Settings, WITHOUT_FILES, quote};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) fn test(instance: &Instance, last: &mut NextStart) -> Option<Finding> {
+    // On other systems, acting as the server's user would affect all threads.
+    if !cfg!(target_os = "linux") || !last.is_due() {
+        return None;
+    }
+    let loaded = instance.line.load().and_then(|loaded| Ok((loaded, instance.line.program()?)));
+    let ((settings, account), program) = match loaded {
+        Ok(loaded) => loaded,
+        Err(why) => return last.test(Inputs::default(), || Ok(Some(why))),
+    };
+    let paths = settings.named_files().chain(settings.files.clone()).chain([program.clone().into()]).collect();
+    let test = || account.act(|| start(&instance.line.config, &settings, (&program, &account)));
+    last.test(Inputs { paths, listed: Vec::new() }, test)
+}
+
+/// Returns the error of a server that exits.
+fn start(config: &str, settings: &Settings, (program, account): (&str, &Account)) -> Result<Option<String>, String> {
+    if let Some(log) = settings.path("logfile").filter(|log| !can_write(log)) {
+        return Ok(Some(format!("it cannot write to its logfile {}", log.display())));
+    }
+    let socket = Path::new(&settings.socket()).with_file_name(format!("hm{}.test", settings.port()));
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|error| format!("cannot create a password: {error}"))?;
+    let mut text = settings.launch_text(config, &format!("{:032x}", u128::from_le_bytes(random)), None) + WITHOUT_FILES;
+    text +=
+        &format!("unixsocket {}\npidfile \"\"\nlogfile \"\"\nsyslog-enabled no\n", quote(&socket.to_string_lossy()));
+    for (name, default) in [("port", "6379"), ("tls-port", "0")] {
+        if settings.get(name).unwrap_or(default) != "0" {
+            text += &format!("{name} {}\n", free_port()?);
+        }
+    }
+    let mut command = account.command(Path::new(program));
+    let spawned = command.arg("-").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut server = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
+    // A server that exits without reading this gives its reason below.
+    let _ = server.stdin.take().map(|mut input| input.write_all(text.as_bytes()));
+    let until = now() + START_TIMEOUT;
+    let outcome = loop {
+        match server.try_wait() {
+            Ok(None) if answers(&socket, until) => break Ok(true),
+            Ok(None) if now() < until => sleep(POLL_INTERVAL),
+            Ok(None) => break Err(format!("it takes over {START_TIMEOUT:?}")),
+            Ok(Some(_)) | Err(_) => break Ok(false),
+        }
+    };
+    // The server may have exited.
+    let _ = server.kill();
+    let output = server.wait_with_output().map_err(|error| error.to_string())?;
+    files::remove(&socket).map_err(|error| format!("cannot remove {}: {error}", socket.display()))?;
+    let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let reason = || configuration_error(&output).or_else(|| last_errors(&output)).unwrap_or("it exits".to_owned());
+    Ok((!outcome?).then(reason))
+}
+
+/// The server listens before it loads its modules and users, and replies only afterwards.
+fn answers(socket: &Path, until: Duration) -> bool {
+    let client = files::connect(socket).and_then(|stream| Client::new(stream, until));
+    client.is_ok_and(|mut client| !matches!(client.call(&["PING"]), Err(Error::Io(_))))
+}
+
+fn can_write(file: &Path) -> bool {
+    let path = if file.exists() { Some(file) } else { file.parent() };
+    path.is_some_and(|path| accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS).is_ok())
+}
