@@ -131,6 +131,8 @@ pub struct CopyDetail {
     pub findings: Vec<Finding>,
     /// Some checks have no result yet.
     pub is_pending: bool,
+    /// See [`Report::is_held`].
+    pub is_held: bool,
 }
 
 /// The replication of a resource, as shown to the operator.

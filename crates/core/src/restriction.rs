@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::config::{MAX_NAME_LEN, MAX_NODES};
@@ -18,8 +19,8 @@ use crate::time::Duration;
 pub const LONG_DRAIN: Duration = Duration::from_secs(24 * 3600);
 /// The most values of one resource: one for each node, and the stop.
 const MAX_VALUES: usize = MAX_NODES + 1;
-/// The maximum size of the text form in bytes. A line has three names and two numbers.
-pub const MAX_TEXT_LEN: usize = MAX_VALUES * (3 * MAX_NAME_LEN + 64);
+/// The maximum size of the text form in bytes. A line has three names, two numbers and a task.
+pub const MAX_TEXT_LEN: usize = MAX_VALUES * (3 * MAX_NAME_LEN + 72);
 /// The highest valid version. Some version must be able to follow any that normal use reaches.
 const MAX_VERSION: u64 = u64::MAX / 2;
 /// The first field of each line of the text form.
@@ -32,6 +33,33 @@ pub enum Scope {
     Everywhere,
     /// This node is drained.
     Node(String),
+}
+
+/// A task of `hastmonctl postgresql`. Its node alone may have the right data until it has ended.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::EnumString,
+    strum::IntoStaticStr,
+)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Maintenance {
+    /// The data is replaced with a backup.
+    Restore,
+    /// The data is converted for another major version.
+    Upgrade,
+    /// The server runs without hastmon. This lasts until it is undone.
+    Detach,
 }
 
 /// The last command about one scope. Of two values, the greater one wins.
@@ -48,6 +76,8 @@ pub struct Restriction {
     pub node: String,
     /// The operator.
     pub by: String,
+    /// The task that has imposed the restriction, and alone lifts it. Earlier releases obey the restriction, but drop this.
+    pub maintenance: Option<Maintenance>,
 }
 
 impl fmt::Display for Restriction {
@@ -97,6 +127,37 @@ impl Restrictions {
         self.drains().find(|(drained, _)| *drained == node).map(|(_, drain)| drain)
     }
 
+    /// The restrictions of a task that has not ended.
+    pub fn of_maintenance(&self) -> impl Iterator<Item = (&Scope, &Restriction)> {
+        self.iter().filter(|(_, value)| value.maintenance.is_some() && !value.is_lifted)
+    }
+
+    /// The task that has not ended, and one of its restrictions, which names its node.
+    pub fn maintenance(&self) -> Option<(Maintenance, &Restriction)> {
+        self.of_maintenance().find_map(|(_, value)| Some((value.maintenance?, value)))
+    }
+
+    /// Describes the task that has not ended, and the ways out of it.
+    pub fn describe_maintenance(&self, resource: &str) -> Option<String> {
+        let (task, Restriction { node, by, .. }) = self.maintenance()?;
+        Some(match task {
+            Maintenance::Detach => format!(
+                "detached by {by}: its server on {node} runs without hastmon. Remove the resource or hastmon, or take the \
+                 server back on {node}: hastmonctl postgresql undo {resource}"
+            ),
+            _ => format!(
+                "the {task} by {by} has not ended. If it was interrupted, run on {node}: hastmonctl postgresql continue \
+                 {resource}"
+            ),
+        })
+    }
+
+    /// Whether `other` has the same last command about a scope, whatever its release.
+    pub fn agrees_with(&self, other: &Self, scope: &Scope) -> bool {
+        let plain = |of: &Self| of.get(scope).map(|value| Restriction { maintenance: None, ..value.clone() });
+        plain(self) == plain(other)
+    }
+
     /// Whether the resource must not run on `node`.
     pub fn bars(&self, node: &str) -> bool {
         self.stop().is_some() || self.drain_of(node).is_some()
@@ -112,7 +173,14 @@ impl Restrictions {
     pub fn next(&self, scope: &Scope, is_lifted: bool, by: &str, node: &str, unix_now_s: u64) -> Restriction {
         let known = self.get(scope).map_or(0, |known| known.version);
         let version = if is_lifted { known } else { (known + 1).max(unix_now_s).min(MAX_VERSION) };
-        Restriction { version, is_lifted, since_unix_s: unix_now_s, node: node.to_string(), by: by.to_string() }
+        Restriction {
+            version,
+            is_lifted,
+            since_unix_s: unix_now_s,
+            node: node.to_string(),
+            by: by.to_string(),
+            maintenance: None,
+        }
     }
 
     /// Stores a value if it wins over the known one.
@@ -144,9 +212,10 @@ impl Restrictions {
     /// The form for messages and files: a line for each value, with tabs between its fields.
     pub fn to_text(&self) -> String {
         let line = |(scope, value): (&Scope, &Restriction)| {
-            let Restriction { version, is_lifted, since_unix_s, node, by } = value;
+            let Restriction { version, is_lifted, since_unix_s, node, by, maintenance } = value;
+            let task = maintenance.map(|task| format!("\t{task}")).unwrap_or_default();
             let drained = if let Scope::Node(drained) = scope { drained.as_str() } else { "" };
-            format!("{KEYWORD}\t{drained}\t{version}\t{is_lifted}\t{since_unix_s}\t{node}\t{by}\n")
+            format!("{KEYWORD}\t{drained}\t{version}\t{is_lifted}\t{since_unix_s}\t{node}\t{by}{task}\n")
         };
         self.iter().map(line).collect()
     }
@@ -173,6 +242,7 @@ fn parse_line(line: &str) -> Option<(Scope, Restriction)> {
         since_unix_s: next()?.parse().ok()?,
         node: next()?.to_string(),
         by: next()?.to_string(),
+        maintenance: next().and_then(|task| task.parse().ok()),
     };
     Some((scope, value))
 }

@@ -8,6 +8,7 @@ pub mod drain;
 pub mod guard;
 mod lineage;
 mod lock;
+pub mod maintenance;
 mod message;
 mod outdated;
 mod preview;

@@ -240,6 +240,9 @@ pub struct Report {
     /// went down. It is promoted only if it [contains](Self::contains) all other copies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unverified: bool,
+    /// An operator's task keeps the server from being started. `detail` has its progress.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_held: bool,
     /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,

@@ -60,7 +60,7 @@ impl super::Resource {
     }
 
     /// The nodes that have a copy of the data.
-    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &str> {
+    pub fn data_nodes(&self) -> impl Iterator<Item = &str> {
         self.replication.iter().flat_map(|replication| &replication.data_nodes).map(String::as_str)
     }
 }

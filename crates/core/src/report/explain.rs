@@ -126,7 +126,8 @@ pub(crate) fn explain(
     let (name, restrictions) = (explainer.name(), &explainer.detail.restrictions);
     why.splice(..0, crate::report::restriction::explain(name, restrictions));
     if supervisor.is_stopped() {
-        let (change, script) = ([format!("hastmonctl start {name}")].into(), explainer.script_failures());
+        let start = restrictions.maintenance().is_none().then(|| format!("hastmonctl start {name}"));
+        let (change, script) = (start.into_iter().collect(), explainer.script_failures());
         return Explanation { paused: explainer.paused(), why, change, script, ..Explanation::default() };
     }
     let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);

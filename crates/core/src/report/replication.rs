@@ -67,6 +67,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             disk: report.and_then(|report| report.disk),
             size: report.and_then(|report| report.size),
             findings: report.map(findings).unwrap_or_default(),
+            is_held: report.is_some_and(|report| report.is_held),
             is_pending: report.is_some_and(|report| report.audit.is_pending),
             lag: status.and_then(|status| status.lag),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
@@ -114,7 +115,13 @@ fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
             format!("{me} is NOT in sync: it is missing writes{when}{amount}.")
         }
     };
-    format!("{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.")
+    let task = supervisor.restrictions().maintenance().filter(|(_, of)| of.node != me);
+    let task =
+        task.map(|(task, of)| format!(" This ends the {task} on {}, whose server MAY BE TAKING WRITES.", of.node));
+    format!(
+        "{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.{}",
+        task.unwrap_or_default()
+    )
 }
 
 fn is_strict(supervisor: &Supervisor) -> bool {

@@ -14,11 +14,15 @@ fn dated(restriction: &Restriction) -> String {
 /// The lines of `status`, as pairs of name and value.
 pub(super) fn lines(restrictions: &Restrictions) -> impl Iterator<Item = (&'static str, String)> {
     let drains = restrictions.drains().map(|(node, drain)| ("drained", format!("{node} {}", dated(drain))));
-    restrictions.stop().map(|stop| ("stopped", dated(stop))).into_iter().chain(drains)
+    let task = restrictions.maintenance().map(|(task, of)| ("maintenance", format!("{task} {}", dated(of))));
+    restrictions.stop().map(|stop| ("stopped", dated(stop))).into_iter().chain(drains).chain(task)
 }
 
 /// The sentences of `explain` for the resource `name`.
 pub(super) fn explain(name: &str, restrictions: &Restrictions) -> Vec<String> {
+    if let Some(task) = restrictions.describe_maintenance(name) {
+        return [format!("{name} is in maintenance: {task}")].into();
+    }
     let stop = restrictions.stop().map(|stop| format!("{name} is stopped {}. No node starts it.", dated(stop)));
     let drains = restrictions.drains().map(|(node, drain)| {
         format!(

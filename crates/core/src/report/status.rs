@@ -20,6 +20,7 @@ use crate::report::restriction;
 use crate::report::{findings, probes, replication, standbys};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
+use crate::restriction::Maintenance;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::detail::{
@@ -29,6 +30,10 @@ use crate::wire::detail::{
 /// The suffix of the protection line of a forced primary.
 const FORCED_SUFFIX: &str =
     ": forced by an operator without a vote; the lease applies again once a quorum votes for this node";
+
+/// The problem of a forced primary, with what ends that state.
+const FORCED_PROBLEM: &str = "forced by an operator: it stops when hastmon or the host restarts, until a quorum is back. \
+    Repair or replace the missing nodes";
 
 impl ConfigDifference {
     /// Returns a description of the setting if its values would mean nothing to a reader. Long values are sent only as
@@ -273,6 +278,19 @@ fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
     Some(StatusProblem::new(false, public!("paused by {} on {node} {until}", paused.by)))
 }
 
+/// Reports a task of `hastmonctl postgresql` with its progress.
+fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+    let text = Message::public(detail.restrictions.describe_maintenance(&supervisor.settings().name)?);
+    let (task, of) = detail.restrictions.maintenance()?;
+    let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+    let copy = copies.find(|copy| copy.node == of.node && copy.is_held);
+    let text = match copy.and_then(|copy| copy.detail.clone()) {
+        Some(progress) => text + " (" + progress + ")",
+        None => text,
+    };
+    Some(StatusProblem::new(task != Maintenance::Detach && detail.runs_on.is_none(), text))
+}
+
 /// Reports a standby that this primary has failed to fence.
 fn fence_failure(supervisor: &Supervisor) -> Option<Message> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
@@ -335,15 +353,18 @@ fn collect_problems(
         problems.push(StatusProblem::new(true, text));
     }
     problems.extend(supervisor.unreleased_proxies().map(|unreleased| StatusProblem::new(false, unreleased)));
+    let maintenance = maintenance(supervisor, detail);
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused
             .into_iter()
             .chain(problems)
-            .chain(stopped)
+            .chain(maintenance.or(stopped))
             .chain(standbys::next_starts(now, supervisor))
             .collect();
     }
+    problems.extend(maintenance);
+    problems.extend(detail.is_forced.then(|| StatusProblem::new(true, FORCED_PROBLEM)));
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
     problems.extend(probes::problems(detail));
@@ -369,9 +390,6 @@ fn collect_problems(
         add(false, "this node does not vote".into());
     }
     move_advice(supervisor).into_iter().for_each(|move_it| add(false, Message::public(move_it)));
-    if detail.is_forced {
-        add(true, "forced by an operator".into());
-    }
     let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
     for (nodes, text) in group_by_text(differences) {
         add(false, text + public!(" on {}", nodes.join(", ")));

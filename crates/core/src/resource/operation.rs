@@ -13,7 +13,7 @@ use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
 use crate::lease::timing::takeover_time;
-use crate::restriction::Scope;
+use crate::restriction::{Maintenance, Scope};
 use crate::role::RoleMachine;
 use crate::role::part_restart::RestartStage;
 use crate::time::{Duration, Instant};
@@ -60,7 +60,8 @@ impl Supervisor {
         self.quorum().into_iter().flat_map(|quorum| quorum.replies())
     }
 
-    fn node_states(&self, now: Instant, scope: &Scope) -> Vec<NodeState<'_>> {
+    /// Without a scope, a node must have recorded all restrictions.
+    fn node_states(&self, now: Instant, scope: Option<&Scope>) -> Vec<NodeState<'_>> {
         let own = NodeState {
             name: self.inbound.me(),
             role: self.role,
@@ -76,7 +77,8 @@ impl Supervisor {
             cannot_tell: reply.readiness.script.is_some(),
             bound: reply.bound.as_deref(),
             has_recorded: reply.pause.as_ref().map(|pause| &pause.restrictions).is_some_and(|theirs| {
-                theirs.get(scope) == self.restrictions().get(scope)
+                let mut scopes = self.restrictions().iter().filter(|(of, _)| scope.is_none_or(|scope| scope == *of));
+                scopes.all(|(scope, _)| theirs.agrees_with(self.restrictions(), scope))
                     && reply.readiness.recorded_restrictions == Some(theirs.digest())
             }),
         });
@@ -127,10 +129,23 @@ impl Supervisor {
                 Err(format!("it is still on {node}: repeat the command"))
             }
             Operation::Restrict(Scope::Node(node)) | Operation::CheckDrain(node) => self.may_drain(now, node),
+            Operation::BeginMaintenance(task) => self.may_begin_maintenance(now, *task),
             Operation::Lift(Scope::Node(_))
+            | Operation::LiftMaintenanceStop
+            | Operation::EndMaintenance
             | Operation::Restart
             | Operation::RestartPart(_)
             | Operation::CheckOff(_) => Ok(()),
+        }
+    }
+
+    /// Only the running primary is known to have all data, which every task but a restore needs.
+    fn may_begin_maintenance(&self, now: Instant, task: Maintenance) -> Result<(), String> {
+        self.may_switch(now)?;
+        match self.restrictions().describe_maintenance(&self.settings.name) {
+            Some(other) => Err(other),
+            None if task == Maintenance::Restore || (self.runs_here() && self.holds_lease(now)) => Ok(()),
+            None => Err(format!("it no longer runs on {}", self.inbound.me())),
         }
     }
 
@@ -138,7 +153,8 @@ impl Supervisor {
         let name = &self.settings.name;
         self.may_switch(now)?;
         if let Some(stop) = self.restrictions().stop() {
-            return Err(format!("it is stopped {stop}: hastmonctl start {name}"));
+            let maintenance = self.restrictions().describe_maintenance(name);
+            return Err(maintenance.unwrap_or_else(|| format!("it is stopped {stop}: hastmonctl start {name}")));
         }
         if self.role_machine().is_some_and(RoleMachine::is_restarting_parts) {
             return Err("one of its parts is being restarted: wait for that".into());
@@ -179,7 +195,7 @@ impl Supervisor {
 
     /// Checks that the resource has somewhere else to run.
     fn may_drain(&self, now: Instant, node: &str) -> Result<(), String> {
-        let states = self.node_states(now, &Scope::Everywhere);
+        let states = self.node_states(now, None);
         let must_move = self.is_held_by(now, node);
         if must_move {
             self.may_switch(now)?;
@@ -207,7 +223,14 @@ impl Supervisor {
 
     /// Begins an operation that [`may_operate`](Self::may_operate) has allowed.
     pub(crate) fn operate(&mut self, cx: &mut Context<'_>, operation: &Operation, by: &str, unix_now_s: u64) {
+        let is_in_maintenance = self.restrictions().maintenance().is_some();
         match operation {
+            // These would replace the restrictions of the task.
+            Operation::Lift(_) if is_in_maintenance => {}
+            Operation::Restrict(Scope::Everywhere) if is_in_maintenance && self.is_stopped() => {}
+            Operation::BeginMaintenance(task) => self.begin_maintenance(cx, *task, by, unix_now_s),
+            Operation::LiftMaintenanceStop => self.end_maintenance(cx, Some(&Scope::Everywhere), by, unix_now_s),
+            Operation::EndMaintenance => self.end_maintenance(cx, None, by, unix_now_s),
             Operation::Restrict(scope) | Operation::Lift(scope) => {
                 let is_lifted = matches!(operation, Operation::Lift(_));
                 let value = self.restrictions().next(scope, is_lifted, by, self.inbound.me(), unix_now_s);
@@ -234,7 +257,8 @@ impl Supervisor {
     pub(crate) fn operation_timeout(&self, operation: &Operation) -> Duration {
         let settings = &self.settings;
         let hooks = match operation {
-            Operation::Restrict(_) => settings.stop_timeout,
+            Operation::Restrict(_) | Operation::BeginMaintenance(_) => settings.stop_timeout,
+            Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
             Operation::Lift(Scope::Everywhere) => settings.start_timeout,
             Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
             Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) | Operation::CheckOff(_) => Duration::ZERO,
@@ -251,7 +275,16 @@ impl Supervisor {
     pub(crate) fn progress(&self, now: Instant, operation: &Operation, worker: Option<WorkerId>) -> Progress {
         let (scope, lifts) = match operation {
             Operation::Restrict(scope) => (scope, false),
-            Operation::Lift(scope) => (scope, true),
+            Operation::BeginMaintenance(_) => (&Scope::Everywhere, false),
+            Operation::Lift(scope) => match (scope, self.restrictions().describe_maintenance(&self.settings.name)) {
+                (_, None) => (scope, true),
+                (Scope::Everywhere, Some(task)) => return Progress::Failed(task),
+                // The node's other resources are undrained by the same request.
+                (Scope::Node(node), Some(task)) => return Progress::Done(format!("stays off {node}: {task}")),
+            },
+            Operation::LiftMaintenanceStop | Operation::EndMaintenance => {
+                return self.await_record(&self.node_states(now, None)).unwrap_or(Progress::Done("recorded".into()));
+            }
             Operation::Restart => return self.restart_progress(worker),
             Operation::RestartPart(part) => return self.part_restart_progress(part),
             Operation::CheckOff(node) => return Progress::Done(format!("does not need {node}")),
@@ -260,12 +293,9 @@ impl Supervisor {
         if let Some(other) = self.restrictions().get(scope).filter(|value| value.is_lifted != lifts) {
             return Progress::Failed(format!("a command {other} has overridden this one"));
         }
-        let states = self.node_states(now, scope);
-        let (recorded, needed) = (states.iter().filter(|of| of.has_recorded).count(), self.recorders_needed());
-        if recorded < needed {
-            return Progress::Waiting(format!(
-                "{needed} nodes must record the change, and {recorded} did. It may still take effect: see hastmonctl cluster"
-            ));
+        let states = self.node_states(now, Some(scope));
+        if let Some(waiting) = self.await_record(&states) {
+            return waiting;
         }
         let running = states.iter().find(|of| (of.role, of.state) == (Role::Primary, State::Run));
         match (scope, lifts, running) {
@@ -277,6 +307,15 @@ impl Supervisor {
                 self.settings.name
             )),
         }
+    }
+
+    fn await_record(&self, states: &[NodeState<'_>]) -> Option<Progress> {
+        let (recorded, needed) = (states.iter().filter(|of| of.has_recorded).count(), self.recorders_needed());
+        (recorded < needed).then(|| {
+            Progress::Waiting(format!(
+                "{needed} nodes must record the change, and {recorded} did. It may still take effect: see hastmonctl cluster"
+            ))
+        })
     }
 
     fn restriction_progress(&self, scope: &Scope, states: &[NodeState<'_>]) -> Progress {

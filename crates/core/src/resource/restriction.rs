@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason};
-use crate::restriction::{Restriction, Restrictions, Scope};
+use crate::restriction::{Maintenance, Restriction, Restrictions, Scope};
 use crate::types::Role;
 
 impl Supervisor {
@@ -67,6 +67,26 @@ impl Supervisor {
         self.adopt_restrictions(cx, &change);
     }
 
+    /// Stops the resource and drains the other data nodes in one change. An operator's drain stays as it is.
+    pub(super) fn begin_maintenance(&mut self, cx: &mut Context<'_>, task: Maintenance, by: &str, unix_now_s: u64) {
+        let (me, known, mut change) = (self.inbound.me(), self.restrictions(), Restrictions::NONE);
+        let others = self.settings.data_nodes().filter(|node| *node != me && known.drain_of(node).is_none());
+        for scope in others.map(|node| Scope::Node(node.into())).chain([Scope::Everywhere]) {
+            let value = Restriction { maintenance: Some(task), ..known.next(&scope, false, by, me, unix_now_s) };
+            change.insert(scope, value);
+        }
+        self.adopt_restrictions(cx, &change);
+    }
+
+    /// Lifts the restrictions of a task, or `only` one of them.
+    pub(super) fn end_maintenance(&mut self, cx: &mut Context<'_>, only: Option<&Scope>, by: &str, unix_now_s: u64) {
+        let (known, mut change) = (self.restrictions(), Restrictions::NONE);
+        for (scope, _) in known.of_maintenance().filter(|(scope, _)| only.is_none_or(|only| only == *scope)) {
+            change.insert(scope.clone(), known.next(scope, true, by, self.inbound.me(), unix_now_s));
+        }
+        self.adopt_restrictions(cx, &change);
+    }
+
     /// Makes a barred primary give up its role. This must precede each step of the role machine, which might start the
     /// resource.
     pub(super) fn check_restrictions(&mut self, cx: &mut Context<'_>) {
@@ -86,8 +106,11 @@ impl Supervisor {
     }
 
     /// Ends the restrictions of this node for `role --force primary`, which must work when no quorum is left for `start`
-    /// or `undrain`.
+    /// or `undrain`. It also ends the task of another node, which must not continue with its own data afterwards.
     pub(crate) fn override_restrictions(&mut self, cx: &mut Context<'_>) {
+        if let Some((_, of)) = self.restrictions().maintenance().filter(|(_, of)| of.node != self.inbound.me()) {
+            self.end_maintenance(cx, None, "role --force", of.since_unix_s);
+        }
         for scope in [Scope::Everywhere, Scope::Node(self.inbound.me().into())] {
             if let Some(old) = self.restrictions().get(&scope).filter(|old| !old.is_lifted) {
                 let lifted =

@@ -18,6 +18,16 @@ pub trait Procedure {
     fn step(&mut self, now: Instant, replies: Replies<Self::Answer>, shown: &mut String) -> Next<Self::Ask>;
 }
 
+/// Lets the caller examine a procedure after it has run.
+impl<P: Procedure> Procedure for &mut P {
+    type Ask = P::Ask;
+    type Answer = P::Answer;
+
+    fn step(&mut self, now: Instant, replies: Replies<Self::Answer>, shown: &mut String) -> Next<Self::Ask> {
+        P::step(self, now, replies, shown)
+    }
+}
+
 /// The replies to one round.
 pub type Replies<T> = Vec<Result<T, Failure>>;
 

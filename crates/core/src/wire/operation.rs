@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use core::fmt;
 
 use super::nv::List;
-use crate::restriction::Scope;
+use crate::restriction::{Maintenance, Scope};
 
 /// A cluster-wide command for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,12 @@ pub enum Operation {
     RestartPart(String),
     /// Tests whether the resource could do without this node, and changes nothing.
     CheckOff(String),
+    /// Stops the resource and drains the other data nodes, for a task on the node that receives the request.
+    BeginMaintenance(Maintenance),
+    /// Lifts the stop of that task, so that only its node runs the resource.
+    LiftMaintenanceStop,
+    /// Lifts all restrictions of that task.
+    EndMaintenance,
 }
 
 impl Operation {
@@ -35,6 +41,9 @@ impl Operation {
             Self::RestartPart(part) => ("restart-part", Some(part)),
             Self::CheckOff(node) => ("check-off", Some(node)),
             Self::Restart => ("restart", None),
+            Self::BeginMaintenance(task) => (task.into(), None),
+            Self::LiftMaintenanceStop => ("start-in-maintenance", None),
+            Self::EndMaintenance => ("end-maintenance", None),
         }
     }
 
@@ -53,6 +62,9 @@ impl Operation {
             ("restart", None) => Self::Restart,
             ("restart-part", Some(part)) => Self::RestartPart(part),
             ("check-off", Some(node)) => Self::CheckOff(node),
+            ("start-in-maintenance", None) => Self::LiftMaintenanceStop,
+            ("end-maintenance", None) => Self::EndMaintenance,
+            (task, None) => Self::BeginMaintenance(task.parse().ok()?),
             _ => return None,
         })
     }

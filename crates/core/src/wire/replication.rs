@@ -76,6 +76,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
         .with_flag("copy_unverified", report.is_unverified)
+        .with_flag("copy_held", report.is_held)
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
         .with_some(report.port, |list, port| list.with_u64("copy_port", port.into()))
@@ -99,6 +100,7 @@ fn report(list: &List) -> Option<Report> {
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
         is_unverified: list.flag("copy_unverified"),
+        is_held: list.flag("copy_held"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })
@@ -202,6 +204,7 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
         let name = |field: &str| format!("copy_{field}{i}.{j}");
         with_kept(with_findings(list, &name("audit"), &copy.findings), &name("kept"), &copy.kept)
             .with_flag(&name("pending"), copy.is_pending)
+            .with_flag(&name("held"), copy.is_held)
             .with_str(&name("on"), &copy.node)
             .with_flag(&name("replica_only"), copy.is_replica_only)
             .with_flag(&name("refused"), copy.needs_operator)
@@ -230,6 +233,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             size: fields.u64(&name("size")),
             findings: findings(fields, &name("audit")),
             is_pending: fields.flag(&name("pending")),
+            is_held: fields.flag(&name("held")),
             lag: fields.u64(&name("lag")),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })

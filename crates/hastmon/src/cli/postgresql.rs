@@ -1,17 +1,25 @@
 //! The command line of `hastmonctl postgresql`.
 
+use super::values::HostSpec;
+
 pub(super) const USAGE: &str = "\
-hastmonctl postgresql [--yes] restore RESOURCE COMMAND
-       hastmonctl postgresql [--yes] [--link] upgrade RESOURCE DIR [OPTION...]
-       hastmonctl postgresql [--yes] detach RESOURCE";
+hastmonctl postgresql [--yes] [--dry-run] restore RESOURCE COMMAND
+       hastmonctl postgresql [--yes] [--dry-run] [--link] [--all-nodes]
+                  [--before-start COMMAND] upgrade RESOURCE DIR [OPTION...]
+       hastmonctl postgresql [--yes] [--dry-run] detach RESOURCE
+       hastmonctl postgresql [--yes] continue|undo RESOURCE";
 
 pub(super) const HELP: &str = "\
 Each task is checked while the database runs, and asks before it stops anything.
 
 restore recovers the backup that COMMAND writes to $PGDATA, and replaces the
 database on all nodes with it. upgrade runs pg_upgrade into DIR; run it on
-the primary, then on each standby. detach makes the primary an ordinary server,
-so that hastmon can be removed.";
+the primary, then on each standby, or add --all-nodes. detach makes the primary
+an ordinary server, so that hastmon can be removed.
+
+The cluster keeps the database stopped until a task has ended, even after a
+reboot. continue ends an interrupted task, as repeating its command does. undo
+returns to the old data, or takes a detached server back.";
 
 /// The arguments of `hastmonctl postgresql`.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -22,7 +30,19 @@ pub struct PostgresqlArgs {
     /// upgrade: use hard links instead of copying the data
     #[arg(long)]
     pub link: bool,
-    /// restore, upgrade or detach
+    /// Prepare and check the task, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// upgrade: also upgrade the standbys, through ssh
+    #[arg(long)]
+    pub all_nodes: bool,
+    /// upgrade: reach this host at another ssh destination
+    #[arg(long, value_name = "NAME=DEST", requires = "all_nodes")]
+    pub ssh: Vec<HostSpec>,
+    /// upgrade: run this on the new data in $PGDATA
+    #[arg(long, value_name = "COMMAND")]
+    pub before_start: Option<String>,
+    /// restore, upgrade, detach, continue or undo
     #[arg(hide_possible_values = true)]
     pub task: PostgresqlTask,
     /// The resource
@@ -41,4 +61,8 @@ pub enum PostgresqlTask {
     Upgrade,
     /// Run the server without hastmon
     Detach,
+    /// End an interrupted task
+    Continue,
+    /// Return to the old data
+    Undo,
 }

@@ -199,7 +199,7 @@ fn rounds(word: &str) -> Result<u32, String> {
 }
 
 /// The arguments of `hastmonctl apply`.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct ApplyArgs {
     /// Only show what would change
     #[arg(long)]

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hastmon_core::health::ProbeState;
 use hastmon_core::replication::CopyState;
-use hastmon_core::restriction::Restrictions;
+use hastmon_core::restriction::{Maintenance, Restrictions};
 use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
@@ -126,8 +127,20 @@ fn node_view(
     }
 }
 
+/// An operator's drain. That of a task ends with the task, and not with `undrain`.
 fn drain_of(node: &str, all: &[Reports<'_>]) -> Option<Order> {
-    all.iter().find_map(|reports| reports.restrictions.drain_of(node)).map(Order::from)
+    let mut drains = all.iter().filter_map(|reports| reports.restrictions.drain_of(node));
+    drains.find(|drain| drain.maintenance.is_none()).map(Order::from)
+}
+
+/// Whether a running resource passes its probes and checks, according to its primary.
+fn works(detail: &StatusDetail) -> bool {
+    let mut probes = detail.probes.iter().filter(|(node, _)| *node == detail.node);
+    let mut copies = detail.replication.iter().flat_map(|data| &data.copies).filter(|copy| copy.node == detail.node);
+    detail.part_problems.is_empty()
+        && detail.recent_exits.is_none()
+        && probes.all(|(_, probe)| probe.state != ProbeState::Failing)
+        && copies.all(|copy| !copy.findings.iter().any(|finding| finding.check.affects_clients()))
 }
 
 fn runs_anything(node: &str, all: &[Reports<'_>]) -> bool {
@@ -221,6 +234,7 @@ impl<'a> Reports<'a> {
         let Some(best) = self.best() else { return Health::Unknown };
         match self.running().count() {
             1 if best.problems.iter().all(|problem| !problem.is_severe) => Health::Healthy,
+            1 if best.is_forced && works(best) => Health::Forced,
             1.. => Health::Failing,
             0 if is_in(State::Starting) => Health::Starting,
             0 if is_in(State::Stopping) => Health::Stopping,
@@ -255,6 +269,7 @@ impl<'a> Reports<'a> {
                 since_unix_seconds: paused.since_unix_s,
             }),
             stopped: self.restrictions.stop().map(Order::from),
+            maintenance: self.restrictions.maintenance().map(|(task, _)| task),
             takeover_node: next.map(|detail| detail.node.clone()),
             takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
             no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
@@ -302,8 +317,13 @@ impl<'a> Reports<'a> {
     /// for what only one node can know: a failed `stop` or fence agent.
     fn problems(&self, view: &ResourceView) -> Vec<Problem> {
         let name = self.name;
+        let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
+        let is_held = copies.any(|copy| copy.is_held);
         let verb = match (&view.paused, view.health) {
             (Some(_), Health::Healthy | Health::Stopped) => "resume",
+            // Only the operator knows whether a detached server is to be taken back.
+            _ if view.maintenance == Some(Maintenance::Detach) && !is_held => "explain",
+            _ if view.maintenance.is_some() || is_held => "postgresql continue",
             (None, Health::Stopped) => "start",
             _ => "explain",
         };

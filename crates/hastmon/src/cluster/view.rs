@@ -4,7 +4,7 @@
 use std::fmt;
 
 use hastmon_core::readiness::Verdict;
-use hastmon_core::restriction::Restriction;
+use hastmon_core::restriction::{Maintenance, Restriction};
 use serde::{Deserialize, Serialize};
 
 /// Incremented when a field is removed or changes its meaning.
@@ -125,6 +125,8 @@ pub(crate) struct ResourceView {
     pub(crate) epoch: u64,
     pub(crate) paused: Option<Order>,
     pub(crate) stopped: Option<Order>,
+    /// The task of `hastmonctl postgresql` that has not ended.
+    pub(crate) maintenance: Option<Maintenance>,
     /// The node that would take over, and the approximate failover time.
     pub(crate) takeover_node: Option<String>,
     pub(crate) takeover_seconds: Option<f64>,
@@ -146,6 +148,8 @@ pub(crate) enum Health {
     Healthy,
     /// It runs, but a check fails or it has another severe problem.
     Failing,
+    /// It runs on an operator's order without a quorum, and passes its checks.
+    Forced,
     Starting,
     Stopping,
     /// An operator has stopped it.

@@ -132,6 +132,7 @@ fn node_row(view: &ClusterView, node: &NodeView) -> (Severity, [String; 5]) {
 fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
     let (level, health) = match resource.health {
         Health::Healthy => (Severity::Ok, "healthy"),
+        Health::Forced => (Severity::Warning, "FORCED"),
         Health::Starting => (Severity::Warning, "starting"),
         Health::Stopping => (Severity::Warning, "stopping"),
         Health::Stopped => (Severity::Warning, "stopped"),

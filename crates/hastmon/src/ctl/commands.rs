@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use hastmon_core::types::{ErrorCode, Role, State};
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{
     Entry, PauseReply, ReloadReply, Reply, ResourceStatus, RoleReply, StatusReply, WorkerStatus,
 };
@@ -51,6 +52,14 @@ Do that only when the other nodes are certainly off: switched off, or cut off fr
 writes to. A node that merely does not answer may run it, and what two nodes write at once may be lost for good:
 when they reconnect, the resource keeps running here and is stopped on the other node.
 ";
+
+/// The consequences of a forced start.
+const FORCED_ADVICE: &str = "\
+A restart of hastmon or of this host ends the forcing: nothing runs then until you force it again.
+To return to normal, bring the missing nodes back, or replace them with hastmonctl setup --deploy.
+";
+/// How long to wait for forced resources to run. A slower one is reported as not running yet.
+const FORCE_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs hastmonctl and returns the process exit code.
 pub fn main(args: &CtlArgs) -> ExitCode {
@@ -161,11 +170,39 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
     let reply = query(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
     report_unknown(&control, &reply);
-    // Only on a terminal: scripts should not be delayed for a message that they do not read.
-    if code == sysexits::OK && role == Role::Primary && io::stderr().is_terminal() {
+    // Without --force, only on a terminal: scripts should not be delayed for a message that they do not read.
+    if code == sysexits::OK && role == Role::Primary && force {
+        report_forced(&control, names);
+    } else if code == sysexits::OK && role == Role::Primary && io::stderr().is_terminal() {
         report_waiting(&control, names);
     }
     Ok(code)
+}
+
+/// Waits briefly for forced resources to run, and reports the state of each. The exit code only says that the role is set.
+fn report_forced(control: &Path, names: &[String]) {
+    let (until, runs_here) =
+        (clock::now() + FORCE_WAIT, |detail: &StatusDetail| detail.runs_on.as_ref() == Some(&detail.node));
+    let details = loop {
+        let entries = status(control, names).unwrap_or_default().into_iter();
+        let details: Vec<_> = entries.filter_map(|entry| Some((entry.resource, entry.outcome.ok()?.detail?))).collect();
+        let has_result =
+            |(_, detail): &(String, StatusDetail)| detail.runs_on.is_some() || !detail.script_failures.is_empty();
+        if details.iter().all(has_result) || clock::now() >= until {
+            break details;
+        }
+        crate::ctl::sleep(POLL_INTERVAL);
+    };
+    for (name, detail) in &details {
+        match &detail.runs_on {
+            Some(node) if runs_here(detail) && detail.is_forced => eprintln!("{name}: runs on {node}, forced"),
+            Some(node) => eprintln!("{name}: runs on {node}"),
+            None => eprintln!("{name}: does NOT RUN yet. More: hastmonctl explain {name}"),
+        }
+    }
+    if details.iter().any(|(_, detail)| detail.is_forced) {
+        eprint!("{FORCED_ADVICE}");
+    }
 }
 
 /// Waits briefly for the resources to begin starting here, then logs why any have not.

@@ -74,7 +74,7 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
 fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let mut drains = entry.outcome.as_ref().ok()?.detail.as_ref()?.restrictions.drains();
     let age = |since_unix_s| Duration::from_secs(clock::unix_time_s().saturating_sub(since_unix_s));
-    let (node, _) = drains.find(|(_, drain)| age(drain.since_unix_s) > LONG_DRAIN)?;
+    let (node, _) = drains.find(|(_, drain)| drain.maintenance.is_none() && age(drain.since_unix_s) > LONG_DRAIN)?;
     Some(StatusProblem::new(false, format!("{node} has been drained for over a day (hastmonctl undrain {node})")))
 }
 

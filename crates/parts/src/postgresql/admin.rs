@@ -2,12 +2,11 @@
 //! carried out once that has stopped. All functions block, and the programs write to the operator's terminal.
 
 mod detach;
+mod private;
 mod restore;
 mod upgrade;
 
-use std::process::{Command, Stdio};
-
-use super::instance::Instance;
+use super::hold::Hold;
 use super::side::Entry;
 use super::{Postgresql, files, processes};
 
@@ -22,34 +21,76 @@ pub enum Task {
         new: Postgresql,
         /// Share the files with the old directory instead of copying them.
         link: bool,
+        /// A shell command to run on the new data before its first start.
+        before_start: Option<String>,
     },
     /// Run the server without hastmon.
     Detach,
 }
 
+/// A task that is ready to be carried out.
+pub struct Prepared {
+    /// The consequences that the operator has to confirm.
+    pub warning: String,
+    /// The backup is not of the database that the other nodes have, so they do not replace theirs by themselves.
+    pub is_other_database: bool,
+}
+
 impl Postgresql {
-    /// Does all of a task that is possible while the database runs. Returns what the operator has to confirm.
+    /// Does all of a task that is possible while the database runs. It first removes what an earlier attempt has left.
     ///
     /// # Errors
     /// If the task cannot work. Nothing has changed then.
-    pub fn prepare(&self, task: &Task) -> Result<String, String> {
+    pub fn prepare(&self, task: &Task) -> Result<Prepared, String> {
+        self.instance()?.create_directories(matches!(task, Task::Restore(_)))?;
+        let only = |warning| Prepared { warning, is_other_database: false };
         self.act(|instance| match task {
-            Task::Restore(command) => restore::prepare(instance, command),
-            Task::Upgrade { new, link } => upgrade::prepare(instance, &upgrade::locate(instance, new)?, *link),
-            Task::Detach => detach::prepare(instance),
+            Task::Restore(command) => restore::prepare(instance, command)
+                .map(|(warning, is_other_database)| Prepared { warning, is_other_database }),
+            Task::Upgrade { new, link, .. } => {
+                upgrade::prepare(instance, &upgrade::locate(instance, new)?, *link).map(only)
+            }
+            Task::Detach => detach::prepare(instance).map(only),
         })
     }
 
-    /// Removes what [`prepare`](Self::prepare) has created.
+    /// Removes what a task has created, and makes the old data usable again unless it has been set aside.
     ///
     /// # Errors
-    /// If a file cannot be removed.
-    pub fn abandon(&self, task: &Task) -> Result<(), String> {
+    /// If a process does not end, or a file cannot be changed.
+    pub fn take_back(&self, task: &Task) -> Result<(), String> {
         self.act(|instance| match task {
             Task::Restore(_) => restore::abandon(instance),
-            Task::Upgrade { new, .. } => upgrade::abandon(&upgrade::locate(instance, new)?),
-            Task::Detach => Ok(()),
+            Task::Upgrade { new, .. } => upgrade::abandon(instance, &upgrade::locate(instance, new)?),
+            Task::Detach => detach::take_back(instance),
         })
+    }
+
+    /// Keeps hastmon from starting the server until [`release`](Self::release). Unless it `may_stop` the server, it does not
+    /// touch it at all. `progress` follows the word "while".
+    ///
+    /// # Errors
+    /// If the mark cannot be written.
+    pub fn hold(&self, may_stop: bool, progress: &str) -> Result<(), String> {
+        self.act(|instance| Hold::write(instance, may_stop, progress))
+    }
+
+    /// Ends a [`hold`](Self::hold). The directory of an upgrade may get clients from now on, so nothing removes it any more.
+    ///
+    /// # Errors
+    /// If a mark cannot be removed.
+    pub fn release(&self) -> Result<(), String> {
+        self.act(|instance| {
+            [Entry::UpgradeTarget, Entry::Hold].iter().try_for_each(|mark| files::remove(&instance.path(*mark)))?;
+            let _ = crate::files::sync_directory(&instance.side);
+            Ok(())
+        })
+    }
+
+    /// Whether the server is detached.
+    #[must_use]
+    pub fn is_detached(&self) -> bool {
+        self.instance().is_ok_and(|instance| instance.path(Entry::Detached).exists())
     }
 
     /// Whether no process uses the data.
@@ -58,56 +99,32 @@ impl Postgresql {
         self.act(processes::of_server).is_ok_and(|all| all.is_empty())
     }
 
-    /// Carries out a prepared task. The server must be down, and no other node may be able to take over.
+    /// Carries out a prepared task, or finishes an interrupted restore or detach. The server must be down and held, and no
+    /// other node may be able to take over.
     ///
     /// # Errors
     /// If the task has failed. The other nodes still have the old data.
     pub fn carry_out(&self, task: &Task) -> Result<(), String> {
         match task {
             Task::Restore(_) => self.act(restore::install),
-            Task::Upgrade { new, link } => self.act(|old| upgrade::convert(old, &upgrade::locate(old, new)?, *link)),
+            Task::Upgrade { new, link, before_start } => {
+                self.act(|old| upgrade::convert(old, &upgrade::locate(old, new)?, *link, before_start.as_deref()))
+            }
             Task::Detach => detach::carry_out(&self.instance()?),
         }
     }
 
-    /// Creates the empty directory and the configuration with which a standby clones an upgraded primary.
+    /// Creates the empty directory and the configuration with which a standby clones an upgraded primary. With
+    /// `is_dry_run`, it only checks that it could.
     ///
     /// # Errors
     /// If the programs are missing, or the directory is in use.
-    pub fn prepare_upgraded_standby(&self, new: &Self) -> Result<(), String> {
-        self.act(|old| upgrade::create_directories(old, &upgrade::locate(old, new)?))
+    pub fn prepare_upgraded_standby(&self, new: &Self, is_dry_run: bool) -> Result<(), String> {
+        self.act(|old| {
+            let new = upgrade::locate(old, new)?;
+            upgrade::abandon(old, &new)?;
+            upgrade::create_directories(old, &new)?;
+            if is_dry_run { upgrade::abandon(old, &new) } else { Ok(()) }
+        })
     }
-}
-
-fn run(what: &str, command: &mut Command) -> Result<(), String> {
-    let status = command.stdin(Stdio::null()).status().map_err(|error| format!("cannot run {what}: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("{what} has ended with {status}")) }
-}
-
-/// The arguments for a server that runs beside the real one. Only its user can reach it, it waits for no standby, and it
-/// touches neither the archive nor a publisher.
-fn private_settings(real: &Instance, major: Option<u32>) -> Result<Vec<String>, String> {
-    let rules = real.path(Entry::PrivateRules);
-    files::replace_unsynced(&rules, "local all all trust\n")?;
-    let fixed = [
-        "--listen_addresses=",
-        "--unix_socket_permissions=0700",
-        "--synchronous_standby_names=",
-        "--archive_command=",
-        "--max_logical_replication_workers=0",
-        "--shared_buffers=128MB",
-        "--huge_pages=off",
-        "--logging_collector=off",
-        "--ssl=off",
-        if major > Some(14) { "--archive_library=" } else { "--stats_temp_directory=pg_stat_tmp" },
-    ];
-    let paths = [
-        format!("--hba_file={}", rules.display()),
-        format!("--unix_socket_directories={}", real.side.display()),
-        format!("--external_pid_file={}", real.path(Entry::PrivatePid).display()),
-    ];
-    // The data may need these, such as `shared_preload_libraries`. Later arguments override them.
-    let shared =
-        real.settings().filter(|(name, _)| *name != "restore_command").map(|(name, value)| format!("--{name}={value}"));
-    Ok(shared.chain(fixed.map(String::from)).chain(paths).collect())
 }

@@ -16,7 +16,7 @@ stop)
 start)
     [ -e "$stopped" ] || exit 0
     rm "$stopped"
-    if hastmonctl status "$resource" | grep -q '^ *role: primary'; then exec hastmonctl restart "$resource" postgresql; fi
+    if hastmonctl status "$resource" | grep -q '^ *role: primary'; then exec hastmonctl restart "$resource"; fi
     exec hastmonctl replica restart "$resource"
     ;;
 *)

@@ -15,6 +15,7 @@ use super::decide::{Clearance, Observed, Server, Step, Trouble, decide, may_act,
 use super::directory::{Data, Directory};
 use super::disk::DiskWatch;
 use super::follow::Follower;
+use super::hold::Hold;
 use super::instance::Instance;
 use super::launch::{self, Launcher};
 use super::local_wal::LocalWal;
@@ -90,10 +91,24 @@ impl Driver {
     /// Takes one step as the server's user.
     pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
-        let mark = self.instance.path(Entry::Detached);
-        if mark.exists() {
-            return Err(format!("the server is detached; to manage it again, remove {}", mark.display()));
+        let Cluster { resource, node, .. } = &self.cluster;
+        let hold = if self.instance.path(Entry::Hold).exists() {
+            account.act(|| Ok(Hold::read(&self.instance)))?
+        } else {
+            None
+        };
+        let progress = hold.as_ref().map(|hold| hold.describe(resource, node));
+        if hold.as_ref().is_some_and(|hold| !hold.may_stop) {
+            (self.running, self.last) = Default::default();
+            return Ok(Report { state: CopyState::Preparing, detail: progress, is_held: true, ..Report::default() });
         }
+        if self.instance.path(Entry::Detached).exists() {
+            return Err(format!(
+                "the server is detached; to take it back, run on {node}: hastmonctl postgresql undo {resource}"
+            ));
+        }
+        let goal =
+            if hold.is_some() && matches!(goal, Goal::Standby | Goal::Follow { .. }) { &Goal::Stop } else { goal };
         if !std::mem::replace(&mut self.has_drop_ins, true) && debian::has_systemd() {
             debian::begin_drop_ins(self.instance.clone(), self.cluster.resource.clone());
         }
@@ -111,7 +126,7 @@ impl Driver {
             Ok(self.describe_data(found))
         });
         self.last = found.unwrap_or_else(failed);
-        Ok(self.last.clone())
+        Ok(Report { is_held: hold.is_some(), detail: progress.or(self.last.detail.clone()), ..self.last.clone() })
     }
 
     /// Whether the server has the settings, the role and the access rules that it is going to get.

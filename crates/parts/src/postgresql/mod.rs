@@ -12,7 +12,7 @@
 //! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
-//! - `admin`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
+//! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
 //! - `connection`, `password`, `session`: queries
 
@@ -21,10 +21,11 @@ use std::time::Duration;
 
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 
-pub use self::admin::Task;
+pub use self::admin::{Prepared, Task};
 use self::cluster::Cluster;
 pub use self::disk::DiskWatch;
 use self::driver::Driver;
+use self::hold::Hold;
 use self::instance::Instance;
 use self::side::Entry;
 pub use self::unused::Contents;
@@ -56,6 +57,7 @@ mod follow;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod golden_tests;
+mod hold;
 mod hooks;
 mod instance;
 mod launch;
@@ -135,9 +137,12 @@ impl Postgresql {
         instance.account.act(|| work(&instance))
     }
 
-    /// Whether this node has neither data nor a user to run a server, or the server is detached.
+    /// Whether this node has neither data nor a user to run a server, or the server is detached or in the hands of a task.
     fn is_absent(&self) -> bool {
-        self.instance().map_or_else(|_| files::is_empty(&self.directory), |found| found.path(Entry::Detached).exists())
+        let Ok(instance) = self.instance() else { return files::is_empty(&self.directory) };
+        let is_in_task =
+            || instance.account.act(|| Ok(Hold::read(&instance).is_some_and(|hold| !hold.may_stop))) == Ok(true);
+        instance.path(Entry::Detached).exists() || (instance.path(Entry::Hold).exists() && is_in_task())
     }
 }
 

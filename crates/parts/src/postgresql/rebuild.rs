@@ -168,7 +168,7 @@ impl Rebuilder {
 /// Sets the data aside and moves `restored` into its place, on an operator's order. Blocks.
 pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -> Result<(), String> {
     let is_empty = Contents::read(instance)?.is_empty();
-    // The caller has stopped the resource, and will replace the in-sync set.
+    // The caller has stopped the resource, and will replace the in-sync set. Both moves stay beside the data.
     let facts = Facts { is_empty, is_ordered: true, has_left_set: true, has_room: true, ..Facts::default() };
     let order = Order {
         approval: authorize(Act::Clone, &facts, &Evidence::default()).map_err(|refusal| format!("{refusal:?}"))?,
@@ -190,14 +190,27 @@ pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -
         fork: Position::default(),
         control_file: control::file_identity(instance).unwrap_or_default(),
     };
+    run_for_operator(instance, mark, Some(&order))?;
+    if restored.major().is_none() { finish_replacing(instance) } else { Err(failure(instance)) }
+}
+
+/// Completes a [`replace`] that was interrupted after it had moved the backup. Fails unless the data is that backup.
+pub(super) fn finish_replacing(instance: &Instance) -> Result<(), String> {
+    if let Some(mark) = Mark::unfinished(instance, &instance.marks())? {
+        run_for_operator(instance, mark, None)?;
+    }
+    let marks = instance.marks();
+    let is_done = marks.rebuilding.is_absent() && Mark::unproven(&marks).is_some_and(|mark| mark.is_from_backup());
+    if is_done { Ok(()) } else { Err(failure(instance)) }
+}
+
+fn run_for_operator(instance: &Instance, mark: Mark, order: Option<&Order>) -> Result<(), String> {
     let (lock, log) =
         (files::open(&instance.path(Entry::RebuildLock))?, files::open(&instance.path(Entry::RebuildLog))?);
-    // A helper that finds the lock taken in the role init would kill the tools that read it. So they read another file.
     flock(&lock, FlockOperation::LockExclusive).map_err(|error| format!("cannot lock the data: {error}"))?;
     let input = files::open(&instance.path(Entry::RestoreInput))?;
-    Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(Some(&order));
-    let is_done = instance.marks().rebuilding.is_absent() && restored.major().is_none();
-    if is_done { Ok(()) } else { Err(failure(instance)) }
+    Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(order);
+    Ok(())
 }
 
 /// Removes files that the running command has created itself, and that no client has written to.

@@ -39,6 +39,8 @@ entries! {
     Promoting = "promoting",
     /// While this file exists, hastmon neither starts nor stops the server.
     Detached = "detached",
+    /// While this file exists, a task of `hastmonctl postgresql` keeps the server from being started.
+    Hold = "hold",
     /// Exists if the data was last seen on a file system of its own.
     Mounted = "mounted",
     /// The record of a rewind or clone that has not finished. The data is unusable meanwhile.
@@ -99,7 +101,7 @@ entries! {
     RestoreSuspended = "restore.suspended",
     /// The backup that `hastmonctl postgresql restore` recovers beside the running server.
     Restored = "restore",
-    /// The standard input of the programs that move that backup into place.
+    /// The standard input of the programs that a restore or an upgrade runs, by which the next attempt finds them.
     RestoreInput = "restore.input",
     /// The access rules of a server that runs beside the real one.
     PrivateRules = "private_hba.conf",
@@ -107,6 +109,8 @@ entries! {
     PrivatePid = "private.pid",
     /// Names the first superuser for `pg_upgrade`, which only a running server can tell.
     UpgradeUser = "upgrade.user",
+    /// Names the directory that an unfinished upgrade has created, and may remove again.
+    UpgradeTarget = "upgrade.target",
     /// The settings that a detached server keeps.
     DetachConfig = "detach.conf",
 }

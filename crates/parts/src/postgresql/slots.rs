@@ -42,7 +42,7 @@ const NOT_SYNCHRONIZED: &str =
     "PostgreSQL has not synchronized it; if this lasts, see the server's log, or turn sync_replication_slots off";
 
 /// Selects the slots of users, without those that a subscription uses only to copy a table.
-fn of_users() -> String {
+pub(super) fn of_users() -> String {
     format!("NOT temporary AND slot_name !~ '^({SLOT_PREFIX}.+_[0-9a-f]{{16}}|pg_[0-9]+_sync_[0-9_]+)$'")
 }
 

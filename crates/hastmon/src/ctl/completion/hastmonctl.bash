@@ -18,7 +18,7 @@ _hastmonctl() {
         *:-c|*:--config|*:-n|*:--node)
             [ $((i + 1)) -lt "$COMP_CWORD" ] && options+=("$word" "${COMP_WORDS[i+1]}")
             ((i++)) ;;
-        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--postgresql|*:--drbd|*:--mount|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
+        *:-o|*:--output|*:--exec|*:--unit|setup:--check|setup:--require|*:--process|*:--postgresql|*:--drbd|*:--mount|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--before-start|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
         *:-*) ;;
         *) if [ -z "$command" ]; then command=$word; else ((count++)); fi ;;
         esac
@@ -47,7 +47,7 @@ _hastmonctl() {
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
             setup) choice+=' --witness --instance --fence --address --unit --process --postgresql --drbd --mount --exec --check --require --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --wait' ;;
-            postgresql) choice+=' --yes --link' ;;
+            postgresql) choice+=' --yes --link --dry-run --all-nodes --ssh --before-start' ;;
             test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
@@ -59,7 +59,7 @@ _hastmonctl() {
             switchover:0|drill:0|explain:0|restart:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
-            postgresql:0) choice='restore upgrade detach' ;;
+            postgresql:0) choice='restore upgrade detach continue undo' ;;
             replica:0) choice='restart rebuild confirm init' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;

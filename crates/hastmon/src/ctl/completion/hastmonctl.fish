@@ -61,8 +61,12 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm init'
-complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade detach'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade detach continue undo'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l link -d 'Use hard links'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l dry-run -d 'Only check'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l all-nodes -d 'Also upgrade the standbys'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l ssh -x -d 'Another ssh destination'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l before-start -x -d 'Run this on the new data'
 complete -c hastmonctl -n '__fish_seen_subcommand_from completion' -a 'bash zsh fish'
 complete -c hastmonctl -n '__fish_seen_subcommand_from man' -a 'hastmon hastmonctl hastmon.conf'
 complete -c hastmonctl -n '__fish_seen_subcommand_from help' -a "$commands"

@@ -11,6 +11,7 @@ pub(in crate::ctl) mod step;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use hastmon_core::config::Address;
 use zeroize::Zeroizing;
 
 use self::members::Member;
@@ -33,6 +34,24 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(120);
 struct Shared {
     files: Files,
     key: Option<Zeroizing<String>>,
+}
+
+/// Another host, on which hastmonctl can be run as root.
+pub(in crate::ctl) struct Remote(Login<'static>);
+
+impl Remote {
+    /// Logs in at `destination`, or else at the first host of the node's `address`.
+    pub(in crate::ctl) fn open(node: &str, destination: Option<String>, address: &Address) -> Result<Self, String> {
+        Login::open(node, destination.or_else(|| Some(members::host_of(address))), None).map(Self)
+    }
+
+    pub(in crate::ctl) fn node(&self) -> &str {
+        &self.0.node
+    }
+
+    pub(in crate::ctl) fn run(&self, arguments: Vec<String>) -> Result<(), String> {
+        self.0.ask(Step::Run(arguments))
+    }
 }
 
 pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, ControlError> {

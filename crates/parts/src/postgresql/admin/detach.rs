@@ -1,19 +1,23 @@
 //! Turns the primary into an ordinary server that hastmon no longer touches.
 
 use std::process::Command;
+use std::time::Duration;
 
-use super::run;
+use super::private::run;
 use crate::postgresql::archive::shell::quote;
 use crate::postgresql::cluster::{ROLE, SLOT_PREFIX};
 use crate::postgresql::connection::Connection;
-use crate::postgresql::instance::Instance;
+use crate::postgresql::instance::{Instance, output_within};
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
-use crate::postgresql::{debian, files};
+use crate::postgresql::{check, debian, files};
 
 /// The settings that the server has from hastmon, and that its clients depend on.
 const INHERITED: [&str; 2] = ["listen_addresses", "port"];
+
+/// The time for the start of a server that was shut down cleanly.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn connect(instance: &Instance) -> Result<Connection, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server is not running")?;
@@ -40,11 +44,10 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     let unit = instance.account.act(|| {
         files::create(&instance.path(Entry::Detached))?;
         let path = instance.data.join("postgresql.auto.conf");
-        let old = files::read(&path)?.unwrap_or_default();
-        files::replace_with_backup(
-            &path,
-            [&old[..], b"\n", files::text(&instance.path(Entry::DetachConfig)).as_bytes()].concat(),
-        )?;
+        let (old, added) = (files::read(&path)?.unwrap_or_default(), added_lines(instance));
+        if !old.ends_with(added.as_bytes()) {
+            files::replace_with_backup(&path, [&old[..], added.as_bytes()].concat())?;
+        }
         files::remove(&instance.standby_signal())?;
         instance.debian_directory().map(|config| files::replace(&config.join("start.conf"), "auto\n")).transpose()?;
         Ok(instance.debian_name().filter(|_| debian::has_systemd()))
@@ -52,8 +55,10 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     match unit {
         Some(name) => {
             debian::remove_drop_ins(&name)?;
-            run("systemctl start", Command::new("systemctl").arg("start").arg(format!("postgresql@{name}")))?;
+            let mut start = Command::new("systemctl");
+            output_within(start.arg("start").arg(format!("postgresql@{name}")), START_TIMEOUT)?;
         }
+        None if instance.account.act(|| Ok(Postmaster::find(instance).is_some()))? => {}
         None => instance.account.act(|| start(instance))?,
     }
     instance.account.act(|| {
@@ -66,12 +71,29 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     })
 }
 
+fn added_lines(instance: &Instance) -> String {
+    format!("\n{}", files::text(&instance.path(Entry::DetachConfig)))
+}
+
+/// Lets hastmon take the server over again, like one that it has never seen. The added lines would override `pg_setting`.
+pub(super) fn take_back(instance: &Instance) -> Result<(), String> {
+    let (path, added) = (instance.data.join("postgresql.auto.conf"), added_lines(instance));
+    if instance.path(Entry::Detached).exists() {
+        let text = files::text(&path);
+        let kept = text.split_inclusive('\n').filter(|line| !added.split_inclusive('\n').any(|own| own == *line));
+        files::replace_with_backup(&path, kept.collect::<String>())?;
+        check::end_automatic_start(instance)?;
+    }
+    files::remove(&instance.path(Entry::Detached))
+}
+
 fn start(instance: &Instance) -> Result<(), String> {
     let mut server = Command::new("postgres");
     instance.locate(&mut server, &instance.config_file());
     let options: Vec<_> = server.get_args().map(|word| quote(&word.to_string_lossy())).collect();
     let mut command = instance.tool("pg_ctl")?;
     run(
+        instance,
         "pg_ctl start",
         command
             .args(["start", "-s", "-o", &options.join(" "), "-D"])

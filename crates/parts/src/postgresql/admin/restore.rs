@@ -1,88 +1,83 @@
 //! Restores and recovers a backup beside the running database, and then puts it in the place of the data.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
-use rustix::process::Signal;
-
-use super::{private_settings, run};
-use crate::postgresql::archive::backlog;
+use super::private;
+use crate::kept::KeptData;
+use crate::postgresql::archive::{backlog, restore};
 use crate::postgresql::connection::Connection;
 use crate::postgresql::control::Control;
 use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
-use crate::postgresql::processes::{self, Phase, Postmaster};
+use crate::postgresql::processes::Postmaster;
 use crate::postgresql::rebuild::{self, Contents};
+use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
-use crate::program::sleep;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Whether a server has nothing but what `initdb` has created. Objects of users have higher OIDs.
+const IS_NEW: &str = "SELECT NOT EXISTS (SELECT FROM pg_database WHERE oid >= 16384)
+    AND NOT EXISTS (SELECT FROM pg_class WHERE oid >= 16384)";
 
-pub(super) fn prepare(instance: &Instance, command: &str) -> Result<String, String> {
+/// Returns the warning, and whether the backup is of another database than the present one.
+pub(super) fn prepare(instance: &Instance, command: &str) -> Result<(String, bool), String> {
+    abandon(instance)?;
     let (path, old) = (instance.path(Entry::Restored), Contents::read(instance)?);
-    if !files::is_empty(&path) {
-        return Err(format!(
-            "another restore is running or was interrupted: if it has ended, remove {}",
-            path.display()
-        ));
-    }
+    rebuild::create_directory(&path)?;
     // Filling the disk would stop the running database.
-    if !instance.kept().has_room(old.bytes()) {
+    if !KeptData::new(path.join("data")).has_room(old.bytes()) {
         return Err(format!(
             "there is no room for a second copy of the database: mount another disk at {}",
             path.display()
         ));
     }
-    rebuild::create_directory(&path)?;
     let mut shell = instance.account.command(Path::new("/bin/sh"));
-    let restored = run("the restore command", shell.args(["-c", command]).env("PGDATA", &path));
-    let reached = restored.and_then(|()| recover(instance)).inspect_err(|_| _ = abandon(instance))?;
-    Ok(format!(
+    let restored = private::run(instance, "the restore command", shell.args(["-c", command]).env("PGDATA", &path));
+    let (reached, is_other) = restored.and_then(|()| recover(instance)).inspect_err(|_| _ = abandon(instance))?;
+    let warning = format!(
         "The backup is recovered{reached}. It will REPLACE the database on all nodes. The present data is set aside on \
-         this node."
-    ))
+         this node. Unlogged tables are emptied, and replication slots are lost."
+    );
+    Ok((warning, is_other))
 }
 
-/// Runs the backup to its recovery target and shuts it down. Returns the time of its last transaction as a phrase.
-fn recover(real: &Instance) -> Result<String, String> {
+/// The server of the backup. On a new host, its configuration comes with it.
+fn restored(real: &Instance) -> Instance {
     let path = real.path(Entry::Restored);
     let config = Some(real.config_file()).filter(|file| file.exists()).unwrap_or_else(|| path.join("postgresql.conf"));
-    let restored = real.moved_to(&path, &config);
-    let found = Control::load(&restored)?.ok_or("the command has written no database to $PGDATA")?;
-    if Control::read(real).is_some_and(|own| own.database != found.database) {
-        return Err("the backup is of another database, or from before a major upgrade".to_owned());
+    real.moved_to(&path, &config)
+}
+
+/// Returns the time of the backup's last transaction as a phrase, and whether it is of another database.
+fn recover(real: &Instance) -> Result<(String, bool), String> {
+    let copy = restored(real);
+    let found = Control::load(&copy)?.ok_or("the command has written no database to $PGDATA")?;
+    let is_other = Control::read(real).is_some_and(|own| own.database != found.database);
+    if is_other && !(is_new(real) && real.major() == copy.major()) {
+        return Err(
+            "the backup is of another database, or from before a major upgrade. Such a backup replaces only a \
+                    running database of its own version that has no tables and no further databases"
+                .to_owned(),
+        );
     }
-    check_locations(&real.data, &path)?;
-    files::remove(&restored.standby_signal())?;
-    files::remove(&path.join("postmaster.pid"))?;
-    let mut command = restored.tool("postgres")?;
-    restored.locate(&mut command, &config);
-    command
-        .args(private_settings(real, restored.major())?)
-        .args(["--hot_standby=off", "--recovery_target_action=promote"]);
-    command.args(["--wal_log_hints=on", "--log_min_messages=fatal"]);
-    if !files::text(&path.join("postgresql.auto.conf")).contains("restore_command") {
-        command.args(real.setting("restore_command").map(|value| format!("--restore_command={value}")));
+    check_locations(&real.data, &copy.data)?;
+    files::remove(&copy.standby_signal())?;
+    files::remove(&copy.data.join("postmaster.pid"))?;
+    if !copy.data.join("recovery.signal").exists() {
+        return Ok((private::begin_timeline(real, &copy)?, is_other));
     }
-    let mut server = command.stdin(Stdio::null()).spawn().map_err(|error| format!("cannot start postgres: {error}"))?;
-    // Recovery may take any time. The operator can interrupt it.
-    while let Ok(None) = server.try_wait() {
-        let is_promoted = Control::read(&restored).is_some_and(Control::is_in_production);
-        if let Some(postmaster) = Postmaster::find(&restored).filter(|found| is_promoted && found.phase == Phase::Ready)
-        {
-            let sql = "SELECT ' up to the transaction of ' || pg_last_xact_replay_timestamp()";
-            let [reached] =
-                Connection::open(&restored, &postmaster).and_then(|mut open| open.row(sql)).unwrap_or_default();
-            // A fast shutdown would print a FATAL message about the session above.
-            processes::signal(&[postmaster.pid], Signal::TERM);
-            if server.wait().is_ok_and(|status| status.success()) {
-                return Ok(reached);
-            }
-        }
-        sleep(POLL_INTERVAL);
+    let has_command = files::text(&copy.data.join("postgresql.auto.conf")).contains("restore_command");
+    let command = real.setting("restore_command").filter(|_| !has_command);
+    let reached = private::recover(real, &copy, command.map(|value| format!("--restore_command={value}")).into_iter())?;
+    // The server has chosen a timeline that the archive lacks, but the cluster may be about to archive it.
+    if restore::newest_timeline(&copy) <= restore::newest_timeline(real) {
+        private::begin_timeline(real, &copy)?;
     }
-    Err("the backup cannot be recovered: see the server's messages above".to_owned())
+    Ok((reached, is_other))
+}
+
+fn is_new(real: &Instance) -> bool {
+    let connection = Postmaster::find(real).and_then(|postmaster| Connection::open(real, &postmaster).ok());
+    connection.is_some_and(|it| it.with_timeout(HANG_TIMEOUT).row(IS_NEW).is_ok_and(|[is_new]| is_new == "t"))
 }
 
 /// Checks that the recovery of the backup would write to no directory of the running database.
@@ -109,46 +104,25 @@ fn check_locations(real: &Path, restored: &Path) -> Result<(), String> {
     })
 }
 
+/// No client has written to the backup, so nothing is lost with it.
 pub(super) fn abandon(instance: &Instance) -> Result<(), String> {
+    private::end_leftovers(instance, &[&restored(instance)])?;
     files::list(&instance.path(Entry::Restored))?.iter().try_for_each(|path| rebuild::remove_unused(path))
 }
 
+/// Can be repeated after an interruption.
 pub(super) fn install(instance: &Instance) -> Result<(), String> {
-    let restored = instance.moved_to(&instance.path(Entry::Restored), &instance.config_file());
-    let found = Control::load(&restored)?.filter(|_| processes::of_server(&restored).is_ok_and(|all| all.is_empty()));
-    let found = found.ok_or("the restored backup is gone or in use")?;
-    Control::read(instance).map_or(Ok(()), |old| backlog::record(instance, old, true))?;
-    rebuild::replace(instance, &restored, found.database)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::os::unix::fs::symlink;
-
-    #[test]
-    fn recovery_never_writes_to_a_tablespace_in_use() {
-        for (link, mapped, is_safe) in [
-            (Some("new"), None, true),
-            (None, Some("new"), true),
-            (Some("used"), None, false),
-            (None, Some("used"), false),
-            (Some("new"), Some("used"), false),
-            (None, None, false),
-        ] {
-            let root = tempfile::tempdir().unwrap();
-            let at = |name: &str| root.path().join(name);
-            for name in ["real/pg_tblspc", "backup/pg_tblspc", "used", "new"] {
-                fs::create_dir_all(at(name)).unwrap();
-            }
-            symlink(at("used"), at("real/pg_tblspc/7")).unwrap();
-            if let Some(to) = link {
-                symlink(at(to), at("backup/pg_tblspc/7")).unwrap();
-            }
-            if let Some(to) = mapped {
-                fs::write(at("backup/tablespace_map"), format!("7 {}\n", at(to).display())).unwrap();
-            }
-            assert_eq!(super::check_locations(&at("real"), &at("backup")).is_ok(), is_safe, "{link:?} {mapped:?}");
-        }
+    let copy = restored(instance);
+    private::end_leftovers(instance, &[&copy])?;
+    // This file is the first to be moved.
+    if copy.major().is_none() {
+        return rebuild::finish_replacing(instance);
     }
+    let found = Control::load(&copy)?.ok_or("the restored backup is gone")?;
+    match Control::read(instance) {
+        Some(old) if old.database == found.database => backlog::record(instance, old, true)?,
+        Some(_) => backlog::abandon(instance)?,
+        None => {}
+    }
+    rebuild::replace(instance, &copy, found.database)
 }

@@ -1,20 +1,22 @@
 //! Upgrades the data to another major version with `pg_upgrade`, into a new directory.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::{private_settings, run};
+use super::private::{self, run};
 use crate::kept::KeptData;
 use crate::postgresql::archive::shell::quote;
 use crate::postgresql::connection::Connection;
 use crate::postgresql::debian::MANUAL_START;
+use crate::postgresql::hold::Hold;
 use crate::postgresql::instance::{DEBIAN_CONFIG, Instance, output};
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::rebuild::{self, Contents};
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
-use crate::postgresql::{Postgresql, check, files};
+use crate::postgresql::{Postgresql, check, files, slots};
 
 /// From this version on, `initdb` enables checksums by default.
 const CHECKSUMS_BY_DEFAULT: u32 = 18;
@@ -24,6 +26,18 @@ const PROPERTIES: &str = "SELECT pg_get_userbyid(10), pg_encoding_to_char(encodi
 /// `pg_upgrade` takes a table with a low OID for part of the system, and silently leaves its rows behind.
 const SKIPPED_TABLES: &str = "SELECT oid::regclass FROM pg_class WHERE oid < 16384 AND relkind IN ('r', 'm')
     AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')";
+
+/// Each replication slot of a user that does not reach the new version, and the changes that its consumer has not read.
+/// From PostgreSQL 17 on, `pg_upgrade` takes logical slots along, and refuses to lose their changes.
+const LOST_SLOTS: &str = "SELECT format('%s (%s unread)', slot_name,
+        coalesce(pg_size_pretty(pg_current_wal_lsn() - coalesce(confirmed_flush_lsn, restart_lsn)), 'nothing'))
+    FROM pg_replication_slots WHERE (slot_type = 'physical' OR current_setting('server_version_num')::int < 170000)";
+const DATABASES: &str = "SELECT datname FROM pg_database WHERE datallowconn";
+const TABLESPACES: &str = "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE oid >= 16384";
+const EXTENSIONS: &str = "SELECT extname FROM pg_extension WHERE extname <> 'plpgsql'";
+/// Before PostgreSQL 17, `pg_upgrade` leaves a subscription disabled, and without its position.
+const SUBSCRIPTIONS: &str = "SELECT subname FROM pg_subscription";
+const ARCHIVE: &str = "SELECT 'on' WHERE current_setting('archive_mode') <> 'off'";
 
 pub(super) fn locate(old: &Instance, new: &Postgresql) -> Result<Instance, String> {
     let options: Vec<_> = new.options.iter().cloned().chain([("user".into(), old.account.name.clone())]).collect();
@@ -40,6 +54,9 @@ pub(super) fn create_directories(old: &Instance, new: &Instance) -> Result<(), S
     if let Some(used) = needed.into_iter().flatten().find(|path| !files::is_empty(path)) {
         return Err(format!("{} is not empty: move it away, or name another directory", used.display()));
     }
+    // Only these directories, which were empty, are ever removed again.
+    let created: Vec<_> = needed.into_iter().flatten().map(|path| path.to_string_lossy()).collect();
+    files::replace(&old.path(Entry::UpgradeTarget), created.join("\n"))?;
     // Debian's tools need to enter the directories of a version as any user.
     let create = |path: &Path| fs::create_dir_all(path).map_err(files::cannot("create", path));
     new.data.parent().map_or(Ok(()), create)?;
@@ -68,13 +85,42 @@ fn copy(instance: &Instance, paths: &[PathBuf], to: &Path) -> Result<(), String>
 }
 
 pub(super) fn prepare(old: &Instance, new: &Instance, link: bool) -> Result<String, String> {
-    create_directories(old, new)?;
-    check_upgrade(old, new, link).inspect_err(|_| _ = abandon(new))?;
+    abandon(old, new)?;
+    let checked = create_directories(old, new).and_then(|()| check_upgrade(old, new, link));
+    let notes = checked.and_then(|()| consequences(old)).inspect_err(|_| _ = abandon(old, new))?;
     let [from, to] = [old, new].map(|of| of.major().unwrap_or_default());
     let rest = if link { "The standbys keep the old data" } else { "All nodes keep the old data" };
     Ok(format!(
-        "The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. Unlogged tables are emptied. {rest}."
+        "The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. Unlogged tables are emptied. {rest}.{notes}"
     ))
+}
+
+/// A line for everything that is lost, or that needs the operator's work.
+fn consequences(old: &Instance) -> Result<String, String> {
+    let postmaster = Postmaster::find(old).ok_or("the server is not running")?;
+    let ask = |database: &str, sql: &str| {
+        let connection = Connection::open_database(old, &postmaster, database)?;
+        Ok::<_, String>(connection.with_timeout(HANG_TIMEOUT).query(sql)?.concat())
+    };
+    let mut extensions = BTreeSet::new();
+    for database in ask("postgres", DATABASES)? {
+        extensions.extend(ask(&database, EXTENSIONS)?);
+    }
+    let slots = ask("postgres", &format!("{LOST_SLOTS} AND {}", slots::of_users()))?;
+    let all = [
+        (slots, "These replication slots are LOST, with their unread changes. Create them again afterwards"),
+        (ask("postgres", SUBSCRIPTIONS)?, "These subscriptions may be disabled afterwards, and miss changes"),
+        (ask("postgres", TABLESPACES)?, "These tablespaces are kept, and need room for both versions on each node"),
+        (Vec::from_iter(extensions), "These extensions are kept, and each node needs them for the new version"),
+    ];
+    let lines = all.iter().filter(|(names, _)| !names.is_empty());
+    let mut text: String =
+        lines.flat_map(|(names, what)| ["\n", what, ": ", &names.join(", ")].map(str::to_owned)).collect();
+    if !ask("postgres", ARCHIVE)?.is_empty() {
+        text += "\nThe WAL archive continues on a new timeline, but old backups do not fit it: take a new one. A tool such as \
+                 pgBackRest must first learn of the new version, for example through --before-start.";
+    }
+    Ok(text)
 }
 
 fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), String> {
@@ -84,11 +130,7 @@ fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), Strin
     }
     let [user, encoding, collate, ctype, checksums, segment] =
         Connection::open(old, &postmaster)?.with_timeout(HANG_TIMEOUT).row(PROPERTIES)?;
-    for name in Connection::open(old, &postmaster)?
-        .with_timeout(HANG_TIMEOUT)
-        .query("SELECT datname FROM pg_database WHERE datallowconn")?
-        .concat()
-    {
+    for name in Connection::open(old, &postmaster)?.with_timeout(HANG_TIMEOUT).query(DATABASES)?.concat() {
         let tables =
             Connection::open_database(old, &postmaster, &name)?.with_timeout(HANG_TIMEOUT).query(SKIPPED_TABLES)?;
         if let Some(table) = tables.concat().first() {
@@ -105,7 +147,7 @@ fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), Strin
     let has_default = check::version(new).is_some_and(|(major, _)| major >= CHECKSUMS_BY_DEFAULT);
     initdb.args(if checksums == "0" { has_default.then_some("--no-data-checksums") } else { Some("--data-checksums") });
     let is_shared = old.data.metadata().is_ok_and(|found| found.permissions().mode() & 0o040 != 0);
-    run("initdb", initdb.args(is_shared.then_some("--allow-group-access")).stdout(std::process::Stdio::null()))?;
+    run(old, "initdb", initdb.args(is_shared.then_some("--allow-group-access")).stdout(std::process::Stdio::null()))?;
     ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"]
         .iter()
         .try_for_each(|name| files::remove(&new.data.join(name)))?;
@@ -117,7 +159,7 @@ fn check_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<(), Strin
     new.configured("port").map_err(|why| format!("the new version rejects the configuration: {why}"))?;
     files::replace_unsynced(&old.path(Entry::UpgradeUser), &user)?;
     let mut check = pg_upgrade(old, new, link)?;
-    run("pg_upgrade --check", check.arg("--check").args(postmaster.port.map(|port| format!("--old-port={port}"))))
+    run(old, "pg_upgrade --check", check.arg("--check").args(postmaster.port.map(|port| format!("--old-port={port}"))))
 }
 
 fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process::Command, String> {
@@ -128,7 +170,7 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
             format!("--data_directory={}", of.data.display()),
         ];
         let settings: Vec<_> =
-            private_settings(old, of.major())?.iter().chain(&places).map(|word| quote(word)).collect();
+            private::arguments(old, of.major())?.iter().chain(&places).map(|word| quote(word)).collect();
         command.arg(bin).arg(of.bin(of.major())?).arg(data).arg(&of.data).arg(options).arg(settings.join(" "));
     }
     command
@@ -139,20 +181,59 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
     Ok(command)
 }
 
-pub(super) fn convert(old: &Instance, new: &Instance, link: bool) -> Result<(), String> {
-    let mut command = pg_upgrade(old, new, link)?;
-    // No client writes to the old data, so the record of its origin stays true.
-    let origin = files::text(&old.standby_signal());
-    files::remove(&old.standby_signal())?;
-    let result = run("pg_upgrade", &mut command);
-    files::replace(&old.standby_signal(), origin).and(result).and_then(|()| files::create(&new.standby_signal()))
+pub(super) fn convert(old: &Instance, new: &Instance, link: bool, before_start: Option<&str>) -> Result<(), String> {
+    let (mut command, aside) = (pg_upgrade(old, new, link)?, hidden_signal(old));
+    if old.standby_signal().exists() {
+        fs::rename(old.standby_signal(), &aside).map_err(files::cannot("rename", &old.standby_signal()))?;
+    }
+    run(old, "pg_upgrade", &mut command)?;
+    restore_signal(old)?;
+    private::begin_timeline(old, new)?;
+    if let Some(script) = before_start {
+        let mut shell = new.account.command(Path::new("/bin/sh"));
+        run(old, "the command of --before-start", shell.args(["-c", script]).env("PGDATA", &new.data))?;
+    }
+    files::create(&new.standby_signal())
 }
 
-/// Removes the new directories, which were empty before. The reports of `pg_upgrade` are printed first.
-pub(super) fn abandon(new: &Instance) -> Result<(), String> {
-    let reports = files::entries(&new.data.join("pg_upgrade_output.d")).flat_map(|run| files::entries(&run));
+/// The place of standby.signal while `pg_upgrade` runs. No client writes to the old data, so its content stays true.
+fn hidden_signal(old: &Instance) -> PathBuf {
+    old.standby_signal().with_extension("signal.hastmon-old")
+}
+
+fn restore_signal(old: &Instance) -> Result<(), String> {
+    let aside = hidden_signal(old);
+    if aside.exists() {
+        fs::rename(&aside, old.standby_signal()).map_err(files::cannot("rename", &aside))
+    } else {
+        Ok(())
+    }
+}
+
+/// Undoes an upgrade whose new directory has had no client. The reports of `pg_upgrade` are printed first.
+pub(super) fn abandon(old: &Instance, new: &Instance) -> Result<(), String> {
+    let created = files::text(&old.path(Entry::UpgradeTarget));
+    let Some(data) = created.lines().next().map(Path::new) else { return Ok(()) };
+    // An earlier attempt may have named another directory.
+    let target = new.moved_to(data, &new.config_file());
+    // The old directory has a server of pg_upgrade only while the real one is held down.
+    let is_held = Hold::read(old).is_some_and(|hold| !hold.may_stop);
+    private::end_leftovers(old, &if is_held { vec![&target, old] } else { vec![&target] })?;
+    restore_signal(old)?;
+    // With --link, pg_upgrade renames this file, because the two directories must not both be used.
+    let control = old.data.join("global/pg_control");
+    if !control.exists() && control.with_extension("old").exists() {
+        fs::rename(control.with_extension("old"), &control).map_err(files::cannot("create", &control))?;
+    }
+    let reports = files::entries(&data.join("pg_upgrade_output.d")).flat_map(|run| files::entries(&run));
     reports.filter(|path| path.is_file()).for_each(|path| eprintln!("{}:\n{}", files::name(&path), files::text(&path)));
-    let inside = [Some(new.data.clone()), new.option("waldir").map(PathBuf::from)].into_iter().flatten();
-    let mut all = new.debian_directory().into_iter().chain(inside.flat_map(|path| files::entries(&path)));
-    all.try_for_each(|path| rebuild::remove_unused(&path))
+    let tablespaces = files::entries(&data.join("pg_tblspc")).flat_map(|link| files::entries(&link));
+    let prefix = target.major().filter(|major| Some(*major) != old.major()).map(|major| format!("PG_{major}_"));
+    let converted =
+        tablespaces.filter(|path| prefix.as_ref().is_some_and(|prefix| files::name(path).starts_with(prefix)));
+    let inside = created.lines().flat_map(|directory| files::entries(Path::new(directory)));
+    converted.chain(inside).try_for_each(|path| rebuild::remove_unused(&path))?;
+    // Debian's tools take even an empty directory of settings for a server. The directory may be a mount point.
+    created.lines().skip(1).for_each(|directory| _ = fs::remove_dir(directory));
+    files::remove(&old.path(Entry::UpgradeTarget))
 }

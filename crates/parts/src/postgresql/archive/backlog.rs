@@ -129,6 +129,16 @@ pub(in crate::postgresql) fn hand_back(instance: &Instance) -> Result<(), String
     waiting(&backlog)?.iter().filter(is_known).try_for_each(|name| files::remove(&mark(&backlog, name)))
 }
 
+/// Keeps a stopped copy's files of earlier timelines out of the archive, which may have other files under their names.
+pub(in crate::postgresql) fn skip_before(instance: &Instance, timeline: u64) -> Result<(), String> {
+    let wal = directories(instance).0;
+    for name in waiting(&wal)?.iter().filter(|name| timeline_of(name) < Some(timeline)) {
+        let ready = mark(&wal, name);
+        fs::rename(&ready, ready.with_extension("done")).map_err(cannot("rename", &ready))?;
+    }
+    sync_directory(&wal.join(STATUS)).map_err(cannot("sync", &wal))
+}
+
 /// Turns the backlog into kept data. WAL of a foreign history could replace the cluster's own files in the archive.
 pub(in crate::postgresql) fn abandon(instance: &Instance) -> Result<(), String> {
     let backlog = directories(instance).1;

@@ -34,7 +34,7 @@ fn history_file(instance: &Instance, timeline: u64) -> PathBuf {
     instance.data.join(format!("pg_wal/{timeline:08X}.history"))
 }
 
-fn newest_timeline(instance: &Instance) -> u64 {
+pub(in crate::postgresql) fn newest_timeline(instance: &Instance) -> u64 {
     LocalWal::find(instance).newest_timeline().max(Control::read(instance).map(Control::timeline)).unwrap_or(1)
 }
 
@@ -137,6 +137,20 @@ pub(in crate::postgresql) fn admit_timelines(
     Ok(written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < NOTICE_TIME)))
 }
 
+/// Gives a stopped copy a history file for each timeline that `real` or the archive has, so that its next promotion chooses
+/// a new number. Its recovery must not ask for the latest timeline.
+pub(in crate::postgresql) fn reserve_timelines(real: &Instance, copy: &Instance) -> Result<(), String> {
+    for timeline in newest_timeline(copy) + 1..=newest_timeline(real) {
+        let known = files::read(&history_file(real, timeline))?;
+        files::replace(&history_file(copy, timeline), known.unwrap_or_else(|| RESERVED.into()))?;
+    }
+    let mut reservations = Reservations::default();
+    // The restored files may have a command of their own, which leads to the archive too.
+    let command = copy.configured("restore_command").unwrap_or_default();
+    reservations.search(copy, &if command.is_empty() { command } else { shell::script(&command) })?;
+    reservations.settle()
+}
+
 /// The archive's history files for the timeline numbers that a promotion skips.
 #[derive(Default)]
 pub(in crate::postgresql) struct Reservations(Vec<(PathBuf, Vec<u8>)>);
@@ -144,7 +158,10 @@ pub(in crate::postgresql) struct Reservations(Vec<(PathBuf, Vec<u8>)>);
 impl Reservations {
     /// Makes the next promotion choose a number that the archive does not have yet.
     pub(in crate::postgresql) fn make(&mut self, instance: &Instance) -> Result<(), String> {
-        let script = files::text(&instance.path(Entry::RestoreCommand));
+        self.search(instance, &files::text(&instance.path(Entry::RestoreCommand)))
+    }
+
+    fn search(&mut self, instance: &Instance, script: &str) -> Result<(), String> {
         if script.is_empty() {
             return Ok(());
         }
@@ -152,7 +169,7 @@ impl Reservations {
         while now() < until {
             let path = history_file(instance, newest_timeline(instance) + 1);
             files::remove(&fetched)?;
-            let call = shell::call(instance, &script, &[files::name(&path), FETCHED, NO_RESTARTPOINT], SEARCH_TIMEOUT)?;
+            let call = shell::call(instance, script, &[files::name(&path), FETCHED, NO_RESTARTPOINT], SEARCH_TIMEOUT)?;
             // A pipeline can succeed without a file, and leave an empty one.
             let Some(history) = files::read(&fetched)?.filter(|text| call.succeeded() && !text.is_empty()) else {
                 return files::remove(&fetched);

@@ -24,11 +24,15 @@ impl Member {
     /// The first address, without its scheme and port.
     pub(super) fn default_destination(&self) -> String {
         let first = self.host.address.split('+').next().unwrap_or_default();
-        match first.parse::<Address>().map(|address| address.host) {
-            Ok(Host::Ip(ip)) => ip.to_string(),
-            Ok(Host::Name(name)) => name,
-            Err(_) => first.to_string(),
-        }
+        first.parse().map_or_else(|_| first.to_string(), |address| host_of(&address))
+    }
+}
+
+/// The host of an address, as ssh takes it.
+pub(super) fn host_of(address: &Address) -> String {
+    match &address.host {
+        Host::Ip(ip) => ip.to_string(),
+        Host::Name(name) => name.clone(),
     }
 }
 

@@ -31,6 +31,8 @@ pub(super) enum Step {
     Apply(Files),
     /// Returns an [`Outcome`] once a failover would work, or after this time.
     Await(Duration),
+    /// Runs hastmonctl with these arguments.
+    Run(Vec<String>),
 }
 
 /// The last line of the standard output.

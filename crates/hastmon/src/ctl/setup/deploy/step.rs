@@ -54,6 +54,7 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         }
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
         Step::Apply(files) => json!(Target::new(&node, &files)?.apply()?),
+        Step::Run(arguments) => json!(run(&node, &arguments)?),
         Step::Await(limit) => json!(await_failover(&source(&node, None)?, limit)?),
     })
 }
@@ -153,6 +154,12 @@ impl Target {
             _ => Err("apply has failed".to_string()),
         }
     }
+}
+
+fn run(node: &str, arguments: &[String]) -> Result<(), String> {
+    let ran = Command::new(INSTALLED).args(["-n", node]).args(arguments).output();
+    let ran = ran.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?;
+    if ran.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&ran.stderr).trim_end().to_owned()) }
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), String> {

@@ -9,6 +9,7 @@ const HEALTH = {
   down: ["critical", "Down"],
   failing: ["critical", "Failing"],
   unknown: ["unknown", "Unknown"],
+  forced: ["warning", "Running, forced"],
   starting: ["warning", "Starting"],
   stopping: ["warning", "Stopping"],
   stopped: ["warning", "Stopped"],

@@ -1,0 +1,389 @@
+//! The sequence of `hastmonctl postgresql restore`, `upgrade` and `detach`, from the moment when something stops.
+//!
+//! Three records make it safe to lose the command, a daemon or a host after any step. The cluster's restrictions keep
+//! every node from running the database. A [`Hold`] keeps this node from starting its server even as a standby. The
+//! [`Stage`] in this node's state directory says whether a later run continues or undoes the task.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::round::{Failure, Next, Procedure, Replies};
+use crate::replication::CopyState;
+use crate::restriction::Maintenance;
+use crate::time::{Duration, Instant};
+use crate::wire::detail::StatusDetail;
+use crate::wire::operation::Operation;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A request without its effect is repeated after this time. A daemon that restarts forgets a forced promotion.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far a task is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// The data is unchanged, and the database may still be running.
+    Stopping,
+    /// The data is being changed.
+    Working,
+    /// The new data is complete.
+    Promoting,
+    /// The new data is the cluster's, so the task can no longer be undone.
+    Ending,
+    /// The task is being undone.
+    Undoing,
+}
+
+/// How this node treats its server during a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// The server is not started again once it has stopped.
+    Down,
+    /// Nothing starts, stops or examines a server on the data.
+    Untouched,
+}
+
+/// An action of the command. Each can be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Asks for the [`Facts`].
+    Look,
+    /// Stores the stage durably, or removes the record.
+    Store(Option<Stage>),
+    /// Sets the hold on this node's server, or releases it.
+    Hold(Option<Hold>),
+    /// Sends a request to the local daemon.
+    Operate(Operation),
+    /// Changes the data, or finishes an interrupted change.
+    CarryOut,
+    /// Removes the work of the task, and makes the old data usable again as far as this node still has it.
+    TakeBack,
+    /// Puts the configuration for the new data into effect on this node, or the one from before.
+    Configure {
+        /// Whether it is the one for the new data.
+        is_new: bool,
+    },
+    /// Forces the promotion of this node's copy.
+    Force,
+    /// Accepts that unlogged tables are emptied, of which the operator was warned.
+    Confirm,
+}
+
+/// Where the database runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Place {
+    /// No node is known to run it.
+    #[default]
+    Nowhere,
+    /// It runs here, and a quorum has yet to record that this copy is the cluster's.
+    HereUnrecorded,
+    /// It runs here.
+    Here,
+    /// Another node runs it.
+    Elsewhere,
+}
+
+/// The state of the cluster and of this node's server.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Facts {
+    /// The local daemon answers and reaches a quorum, so it knows of every recorded change.
+    pub has_quorum: bool,
+    /// Restrictions of a task on this node are in effect.
+    pub is_reserved: bool,
+    /// They are not, and another node may run the database with its own data.
+    pub is_overruled: bool,
+    /// Where the database runs.
+    pub place: Place,
+    /// No process uses this node's data.
+    pub is_server_down: bool,
+    /// Another node has an in-sync copy.
+    pub has_other_copy: bool,
+    /// This node's server waits for a confirmation.
+    pub needs_confirmation: bool,
+}
+
+impl Facts {
+    /// The facts in the local daemon's status.
+    pub fn new(detail: &StatusDetail, is_server_down: bool) -> Self {
+        let (me, copies) = (&detail.node, || detail.replication.iter().flat_map(|data| &data.copies));
+        let own = copies().find(|copy| copy.node == *me);
+        let is_recorded =
+            !detail.is_forced && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
+        let is_reserved = detail.restrictions.maintenance().is_some_and(|(_, of)| of.node == *me);
+        let others = || copies().filter(|copy| copy.node != *me && copy.is_in_sync);
+        Self {
+            // A node with a lease has a quorum, even if it is one of two and the other is off.
+            has_quorum: detail.reachable >= Some(detail.needed) || (detail.runs_on.is_some() && !detail.is_forced),
+            is_reserved,
+            is_overruled: !is_reserved && others().any(|copy| !detail.restrictions.bars(&copy.node)),
+            place: match &detail.runs_on {
+                None => Place::Nowhere,
+                Some(node) if node != me => Place::Elsewhere,
+                Some(_) if is_recorded => Place::Here,
+                Some(_) => Place::HereUnrecorded,
+            },
+            is_server_down,
+            has_other_copy: others().next().is_some(),
+            needs_confirmation: own.is_some_and(|own| own.needs_operator),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Step {
+    Do(Ask),
+    /// Waits for a quorum, and then chooses between continuing and undoing. True: the operator wants the undo.
+    Choose(Stage, bool),
+    AwaitServerDown,
+    /// Forces the promotion, again after a restart of the daemon, until the quorum has recorded it.
+    Promote,
+    /// Lets the old data start here first, because no other node may have all of it.
+    RunHere,
+    /// Lifts the restrictions that are left.
+    End,
+}
+
+/// A task, or the rest of one.
+#[derive(Clone, Debug)]
+pub struct Task {
+    kind: Maintenance,
+    resource: String,
+    /// The time limit of each wait.
+    patience: Duration,
+    steps: VecDeque<Step>,
+    stage: Option<Stage>,
+    /// The request whose reply is awaited.
+    asked: Option<Ask>,
+    /// When the present step began, and when it last acted.
+    since: Option<Instant>,
+    acted_at: Option<Instant>,
+    is_undone: bool,
+    /// Why the task is undone, unless the operator has asked for that.
+    failure: Option<String>,
+}
+
+impl Task {
+    /// A task that is prepared and confirmed.
+    pub fn begin(kind: Maintenance, resource: &str, patience: Duration) -> Self {
+        let first = [
+            Ask::Store(Some(Stage::Stopping)),
+            Ask::Hold(Some(Hold::Down)),
+            Ask::Operate(Operation::BeginMaintenance(kind)),
+        ];
+        let mut task = Self::resume(kind, resource, patience, Stage::Stopping, false);
+        task.steps = first.map(Step::Do).into();
+        task.steps.extend([Step::AwaitServerDown, Step::Do(Ask::Store(Some(Stage::Working)))]);
+        task.steps.extend(task.work());
+        task
+    }
+
+    /// Continues a task that has reached `stage`, or undoes it if that is impossible or the operator `wants_undo`.
+    pub fn resume(kind: Maintenance, resource: &str, patience: Duration, stage: Stage, wants_undo: bool) -> Self {
+        let (steps, stage, resource) = ([Step::Choose(stage, wants_undo)].into(), Some(stage), resource.into());
+        Self {
+            kind,
+            resource,
+            patience,
+            steps,
+            stage,
+            asked: None,
+            since: None,
+            acted_at: None,
+            is_undone: false,
+            failure: None,
+        }
+    }
+
+    /// Whether the task has ended with the old data.
+    pub const fn is_undone(&self) -> bool {
+        self.is_undone
+    }
+
+    fn work(&self) -> Vec<Step> {
+        let work = [Ask::Hold(Some(Hold::Untouched)), Ask::CarryOut].map(Step::Do).into_iter();
+        match self.kind {
+            Maintenance::Detach => work.chain([Ask::Hold(None), Ask::Store(None)].map(Step::Do)).collect(),
+            _ => work.chain([Step::Do(Ask::Store(Some(Stage::Promoting)))]).chain(Self::promotion()).collect(),
+        }
+    }
+
+    fn promotion() -> [Step; 6] {
+        let [configure, release, ending, end] =
+            [Ask::Configure { is_new: true }, Ask::Hold(None), Ask::Store(Some(Stage::Ending)), Ask::Store(None)]
+                .map(Step::Do);
+        [configure, release, Step::Promote, ending, Step::End, end]
+    }
+
+    fn undo(&mut self) {
+        let asks = [Ask::Store(Some(Stage::Undoing)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
+        (self.steps, self.is_undone) = (asks.map(Step::Do).into(), true);
+        self.steps.extend((self.kind == Maintenance::Detach).then_some(Step::RunHere));
+        self.steps.extend([Step::End, Step::Do(Ask::Store(None))]);
+    }
+
+    /// The restrictions may have been lifted on another node, which has taken writes since.
+    fn choose(&mut self, stage: Stage, wants_undo: bool, facts: Facts) -> Result<(), String> {
+        let is_only_copy = !facts.has_other_copy && facts.place != Place::Elsewhere;
+        let may_have_writes = matches!(facts.place, Place::Here | Place::HereUnrecorded) || is_only_copy;
+        match stage {
+            Stage::Working if facts.is_reserved && !wants_undo && self.kind != Maintenance::Upgrade => {
+                self.steps = self.work().into();
+            }
+            Stage::Promoting | Stage::Ending if wants_undo && (may_have_writes || stage == Stage::Ending) => {
+                return Err(format!("the {} can no longer be undone", self.kind));
+            }
+            Stage::Promoting
+                if may_have_writes || (!facts.is_overruled && facts.place != Place::Elsewhere && !wants_undo) =>
+            {
+                self.steps = Self::promotion().into();
+            }
+            Stage::Ending => self.steps = [Step::End, Step::Do(Ask::Store(None))].into(),
+            _ => self.undo(),
+        }
+        Ok(())
+    }
+
+    /// Takes the first step, which needs facts. Returns a request, or what it waits for; neither once it is done.
+    fn decide(&mut self, now: Instant, facts: Facts) -> Result<Result<Option<Ask>, &'static str>, String> {
+        let is_due = self.acted_at.is_none_or(|at| now.since(at) >= REPEAT_INTERVAL);
+        let no_quorum = "the daemon does not answer, or reaches no quorum";
+        Ok(match self.steps.front().cloned() {
+            Some(Step::AwaitServerDown) if !facts.is_server_down || facts.place != Place::Nowhere => {
+                Err("the server does not stop")
+            }
+            Some(Step::AwaitServerDown) | Some(Step::Do(_)) | None => Ok(None),
+            _ if !facts.has_quorum => Err(no_quorum),
+            Some(Step::Choose(stage, wants_undo)) => {
+                self.choose(stage, wants_undo, facts)?;
+                self.steps.push_front(Step::Choose(stage, wants_undo));
+                Ok(None)
+            }
+            Some(Step::Promote | Step::RunHere) if facts.place == Place::Here => Ok(None),
+            Some(Step::Promote) if facts.place == Place::Elsewhere || facts.is_overruled => {
+                return Err("it was ended on another node".into());
+            }
+            Some(Step::Promote | Step::RunHere)
+                if facts.needs_confirmation && is_due && self.kind != Maintenance::Detach =>
+            {
+                Ok(Some(Ask::Confirm))
+            }
+            Some(Step::Promote) if facts.place == Place::Nowhere && is_due => Ok(Some(Ask::Force)),
+            Some(Step::RunHere | Step::End) if !facts.is_reserved && self.acted_at.is_none() => Ok(None),
+            Some(Step::RunHere) if self.acted_at.is_none() => Ok(Some(Ask::Operate(Operation::LiftMaintenanceStop))),
+            Some(Step::Promote | Step::RunHere) => Err("the server does not start"),
+            Some(Step::End) if is_due => Ok(Some(Ask::Operate(Operation::EndMaintenance))),
+            Some(Step::End) => Err("a quorum has not recorded its end"),
+        })
+    }
+
+    fn finish_step(&mut self) {
+        self.steps.pop_front();
+        (self.since, self.acted_at) = (None, None);
+    }
+
+    /// Undoes the task if the new data is not complete. Otherwise the task stays as it is, and the command ends.
+    fn fail(&mut self, why: &str) -> Option<Next<Ask>> {
+        let (name, kind) = (&self.resource, self.kind);
+        let is_choosing = matches!(self.steps.front(), Some(Step::Choose(..)));
+        if !self.is_undone && !is_choosing && matches!(self.stage, Some(Stage::Stopping | Stage::Working)) {
+            (self.failure, self.since, self.acted_at) = (Some(why.into()), None, None);
+            self.undo();
+            return None;
+        }
+        let cause =
+            self.failure.as_ref().map(|first| format!("{first}\nThe undo has failed too: ")).unwrap_or_default();
+        Some(Next::End(Err(Failure::Refused(format!(
+            "{cause}{why}\nThe {kind} of {name} has NOT ENDED. Look for the cause with hastmonctl explain {name}, and then \
+             run here: hastmonctl postgresql continue {name}"
+        )))))
+    }
+
+    fn ask(&mut self, wait: Duration, ask: Ask) -> Next<Ask> {
+        self.asked = Some(ask.clone());
+        Next::Round(wait, [ask].into())
+    }
+
+    /// Handles the reply to the last request. Returns `None` if the next step can begin.
+    fn read(&mut self, now: Instant, ask: &Ask, reply: Result<Option<Facts>, Failure>) -> Option<Next<Ask>> {
+        let is_late = now.since(*self.since.get_or_insert(now)) >= self.patience;
+        let waits_for = match (self.steps.front(), reply) {
+            (Some(Step::Do(_)), Ok(_)) => {
+                if let Ask::Store(stage) = ask {
+                    self.stage = *stage;
+                }
+                self.finish_step();
+                return None;
+            }
+            // The daemon may be restarting.
+            (Some(Step::Do(Ask::Configure { .. })), Err(Failure::Unsent(_) | Failure::Lost(_))) if !is_late => {
+                return Some(self.ask(REPEAT_INTERVAL, ask.clone()));
+            }
+            (Some(Step::Do(_)), Err(failure)) => return self.fail(&failure.to_string()),
+            (Some(Step::End), Ok(_)) if *ask != Ask::Look => {
+                self.finish_step();
+                return None;
+            }
+            (_, Ok(_)) if *ask != Ask::Look => return None,
+            (Some(Step::RunHere), Err(failure)) if *ask != Ask::Look => {
+                self.acted_at = None;
+                failure.to_string()
+            }
+            (_, Err(failure)) => failure.to_string(),
+            (_, Ok(facts)) => match self.decide(now, facts.unwrap_or_default()) {
+                Err(why) => return self.fail(&why),
+                Ok(Ok(None)) => {
+                    self.finish_step();
+                    return None;
+                }
+                Ok(Ok(Some(_))) if is_late => "it makes no progress".into(),
+                Ok(Ok(Some(ask))) => {
+                    self.acted_at = Some(now);
+                    return Some(self.ask(Duration::ZERO, ask));
+                }
+                Ok(Err(why)) => why.into(),
+            },
+        };
+        if is_late { self.fail(&waits_for) } else { Some(self.ask(POLL_INTERVAL, Ask::Look)) }
+    }
+}
+
+impl Procedure for Task {
+    type Ask = Ask;
+    /// Only [`Ask::Look`] has facts in its answer.
+    type Answer = Option<Facts>;
+
+    fn step(&mut self, now: Instant, replies: Replies<Self::Answer>, shown: &mut String) -> Next<Ask> {
+        if let Some((ask, reply)) = self.asked.take().zip(replies.into_iter().next())
+            && let Some(next) = self.read(now, &ask, reply)
+        {
+            return next;
+        }
+        let (name, kind) = (&self.resource, self.kind);
+        let ask = match self.steps.front() {
+            Some(Step::Do(ask)) => ask.clone(),
+            Some(_) => Ask::Look,
+            None => {
+                let failure = self
+                    .failure
+                    .as_ref()
+                    .map(|why| format!("{why}\nThe {kind} was undone: {name} keeps its old data."));
+                return Next::End(failure.map_or(Ok(()), |text| Err(Failure::Refused(text))));
+            }
+        };
+        *shown += &match ask {
+            Ask::Store(Some(Stage::Stopping)) => format!("Stopping {name} for the {kind}.\n"),
+            Ask::Store(Some(Stage::Working)) => format!("Carrying out the {kind}.\n"),
+            Ask::Configure { is_new: true } => format!("Starting {name} with the new data.\n"),
+            Ask::TakeBack => format!("Undoing the {kind}.\n"),
+            _ => String::new(),
+        };
+        self.ask(Duration::ZERO, ask)
+    }
+}
+
+#[cfg(test)]
+mod tests;

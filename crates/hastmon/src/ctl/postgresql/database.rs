@@ -1,0 +1,192 @@
+//! One database on this node: carries out the requests of a task, whose order `hastmon_core::rollout::maintenance` decides.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hastmon_core::config::Resource;
+use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::restriction::Maintenance;
+use hastmon_core::rollout::maintenance::{self, Ask, Facts, Hold};
+use hastmon_core::types::Role;
+use hastmon_core::wire::detail::StatusDetail;
+use hastmon_core::wire::operation::Operation;
+use hastmon_core::wire::reply::{PauseReply, ReloadReply, Reply, RoleReply};
+use hastmon_core::wire::request::Request;
+use hastmon_parts::postgresql::{Postgresql, Task};
+
+use super::journal::{Journal, Record};
+use super::line::{edit_line, line_of};
+use crate::cli::PostgresqlArgs;
+use crate::config_file::ConfigSource;
+use crate::config_file::install::Installation;
+use crate::config_file::snapshot::Snapshot;
+use crate::ctl::client::ControlError::{self, Refused};
+use crate::ctl::client::{about, query, query_within};
+use crate::ctl::forward::{self, detail_of};
+use crate::ctl::{operate, procedure};
+
+/// Added to the resource's own time limits, for the daemon's steps around a start or a stop.
+const EXTRA_WAIT: Duration = Duration::from_secs(60);
+
+pub(super) struct Database {
+    pub(super) control: PathBuf,
+    pub(super) source: ConfigSource,
+    pub(super) settings: Resource,
+    pub(super) journal: Journal,
+}
+
+impl Database {
+    pub(super) fn open(control: PathBuf, source: ConfigSource, name: &str) -> Result<Self, ControlError> {
+        let settings = line_of(&source.read()?.0, name)?.0.clone();
+        let daemon =
+            about(&control).ok_or_else(|| Refused("hastmon does not answer on this node: start it first".into()))?;
+        Ok(Self { journal: Journal::open(Path::new(&daemon.statedir), name)?, control, source, settings })
+    }
+
+    pub(super) fn detail(&self) -> Result<StatusDetail, ControlError> {
+        let name = &self.settings.name;
+        detail_of(&self.control, name)
+            .ok_or_else(|| Refused(format!("no running daemon on this node has the resource {name}")))
+    }
+
+    pub(super) fn files(&self) -> Result<Snapshot, ControlError> {
+        Ok(Snapshot::of(&self.source.files()?))
+    }
+
+    /// The server that a configuration names, and its directory.
+    pub(super) fn server_in(&self, files: &Snapshot) -> Result<(Postgresql, String), ControlError> {
+        let (config, _) = self.source.as_if(files).read()?;
+        let (_, directory, options) = line_of(&config, &self.settings.name)?;
+        Ok((Postgresql::new(directory, options), directory.to_owned()))
+    }
+
+    /// The configuration after an upgrade with these arguments, and its server.
+    pub(super) fn upgraded(&self, files: &Snapshot, words: &[String]) -> Result<(Snapshot, Postgresql), ControlError> {
+        let (new, changes) = words.split_first().ok_or_else(|| Refused("upgrade needs the new directory".into()))?;
+        let edited = Snapshot::from_text(&edit_line(files.text(), &self.server_in(files)?.1, new, changes));
+        Installation::new(self.source.current_path(), &edited)
+            .and_then(|(it, _)| it.check_access())
+            .map_err(Refused)?;
+        match self.server_in(&edited)? {
+            (server, directory) if Path::new(&directory) == Path::new(new) => Ok((edited, server)),
+            _ => Err(Refused(
+                "cannot change the `postgresql` line: write it on one line, and use paths without spaces".into(),
+            )),
+        }
+    }
+
+    pub(super) fn install(&self, files: &Snapshot) -> Result<(), ControlError> {
+        Installation::new(self.source.current_path(), files).and_then(|(found, _)| found.write()).map_err(Refused)?;
+        match query_within(&self.control, &Request::Reload, ReloadReply::decode, None)? {
+            ReloadReply::Done(_) => Ok(()),
+            ReloadReply::Refused(why) | ReloadReply::Faulty(why) => Err(Refused(why)),
+        }
+    }
+
+    pub(super) fn operate(&self, operation: Operation) -> Result<(), ControlError> {
+        all_succeed(operate::request(&self.control, None, std::slice::from_ref(&self.settings.name), operation)?)
+    }
+
+    /// Sends a command about the copy to `node`, or to the local daemon.
+    pub(super) fn command_copy(&self, node: Option<&str>, command: ReplicaCommand) -> Result<(), ControlError> {
+        let request = Request::Replica { resource: self.settings.name.clone(), command };
+        all_succeed(forward::ask(&self.control, node, &request, PauseReply::decode)?)
+    }
+
+    /// The time limit of each wait.
+    pub(super) fn patience(&self) -> Duration {
+        self.settings.stop_timeout.max(self.settings.start_timeout) + EXTRA_WAIT
+    }
+
+    /// The server from before a task, and the task as the part takes it.
+    pub(super) fn task_of(&self, record: &Record, wanted: &PostgresqlArgs) -> Result<(Postgresql, Task), ControlError> {
+        let files = Snapshot::from_text(&record.files);
+        let task = match record.task {
+            Maintenance::Restore => Task::Restore(record.words.concat()),
+            // The record was lost, so only the marks of the task can be removed.
+            Maintenance::Upgrade if record.words.is_empty() => {
+                Task::Upgrade { new: self.server_in(&files)?.0, link: false, before_start: None }
+            }
+            Maintenance::Upgrade => {
+                let new = self.upgraded(&files, &record.words)?.1;
+                Task::Upgrade { new, link: wanted.link, before_start: wanted.before_start.clone() }
+            }
+            Maintenance::Detach => Task::Detach,
+        };
+        Ok((self.server_in(&files)?.0, task))
+    }
+
+    /// Runs a task to its end. Returns whether it was undone.
+    pub(super) fn run(
+        &self,
+        mut steps: maintenance::Task,
+        record: &Record,
+        wanted: &PostgresqlArgs,
+    ) -> Result<bool, ControlError> {
+        let (server, task) = self.task_of(record, wanted)?;
+        let send = |ask: &Ask| self.carry_out(ask, record, (&server, &task)).map_err(procedure::failure);
+        procedure::run(&mut steps, |round| round.iter().map(send).collect()).map_err(|why| Refused(why.to_string()))?;
+        Ok(steps.is_undone())
+    }
+
+    fn carry_out(
+        &self,
+        ask: &Ask,
+        record: &Record,
+        (server, task): (&Postgresql, &Task),
+    ) -> Result<Option<Facts>, ControlError> {
+        match ask {
+            Ask::Look => return Ok(Some(Facts::new(&self.detail()?, server.is_down()))),
+            Ask::Store(stage) => self.journal.write(stage.map(|stage| Record { stage, ..record.clone() }).as_ref()),
+            Ask::Hold(Some(Hold::Down)) => server.hold(true, "stopping the server").map_err(Refused),
+            Ask::Hold(Some(Hold::Untouched)) => server.hold(false, describe_work(record.task)).map_err(Refused),
+            Ask::Hold(None) => server.release().map_err(Refused),
+            Ask::Operate(operation) => self.operate(operation.clone()),
+            Ask::CarryOut => server.carry_out(task).map_err(Refused),
+            Ask::TakeBack => server.take_back(task).map_err(Refused),
+            Ask::Configure { is_new } if record.task == Maintenance::Upgrade && !record.words.is_empty() => {
+                self.configure(record, *is_new)
+            }
+            Ask::Configure { .. } => Ok(()),
+            Ask::Force => self.force(),
+            Ask::Confirm => self.command_copy(None, ReplicaCommand::Confirm),
+        }
+        .map(|()| None)
+    }
+
+    /// Keeps the changes that an `apply` has made since the task began, or fails.
+    fn configure(&self, record: &Record, is_new: bool) -> Result<(), ControlError> {
+        let (before, now) = (Snapshot::from_text(&record.files), self.files()?);
+        let names_old = self.server_in(&now)?.1 == self.server_in(&before)?.1;
+        match (is_new, names_old) {
+            (true, true) => self.install(&self.upgraded(&now, &record.words)?.0),
+            // The file may have been written without the reload that follows.
+            (true, false) | (false, true) => self.install(&now),
+            (false, false) if now == self.upgraded(&before, &record.words)?.0 => self.install(&before),
+            (false, false) => {
+                Err(Refused("the configuration has changed since: put the old `postgresql` line back".into()))
+            }
+        }
+    }
+
+    fn force(&self) -> Result<(), ControlError> {
+        let request =
+            Request::SetRole { role: Role::Primary, resources: vec![self.settings.name.clone()], force: true };
+        match query(&self.control, &request, RoleReply::decode)? {
+            Reply::Entries(entries) if entries.iter().all(|entry| entry.outcome.is_ok()) => Ok(()),
+            _ => Err(Refused("the daemon refuses the role primary".into())),
+        }
+    }
+}
+
+fn all_succeed(reply: PauseReply) -> Result<(), ControlError> {
+    reply.entries.into_iter().try_for_each(|entry| entry.map(drop)).map_err(Refused)
+}
+
+const fn describe_work(task: Maintenance) -> &'static str {
+    match task {
+        Maintenance::Restore => "moving the backup into place",
+        Maintenance::Upgrade => "running pg_upgrade",
+        Maintenance::Detach => "starting the server without hastmon",
+    }
+}

@@ -1,0 +1,63 @@
+//! The record of an unfinished task on this node. It is in the state directory, which the server's user cannot change.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use hastmon_core::restriction::Maintenance;
+use hastmon_core::rollout::maintenance::Stage;
+use hastmon_parts::files::{self, Replace, replace_file};
+use rustix::fs::{FlockOperation, OFlags, flock};
+use serde::{Deserialize, Serialize};
+
+use crate::ctl::client::ControlError::{self, Refused};
+use crate::os::file::open_own;
+use crate::store::file_name::file_name;
+
+/// A task. Later releases read this record, so it may only gain optional fields.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) task: Maintenance,
+    pub(super) stage: Stage,
+    /// The arguments after the resource.
+    pub(super) words: Vec<String>,
+    /// The configuration from before the task.
+    pub(super) files: String,
+    pub(super) is_other_database: bool,
+}
+
+/// The file of the record. Only one command at a time has it.
+pub(super) struct Journal {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Journal {
+    pub(super) fn open(statedir: &Path, resource: &str) -> Result<Self, ControlError> {
+        let path = statedir.join(format!("task-{}.json", file_name(resource)));
+        let lock = path.with_extension("lock");
+        let file = open_own(&lock, OFlags::RDWR | OFlags::CREATE);
+        let file = file.map_err(|error| ControlError::Write { path: lock, source: error.into() })?;
+        let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+        locked.map_err(|_| Refused(format!("another hastmonctl postgresql is still working on {resource} here")))?;
+        Ok(Self { path, _lock: file })
+    }
+
+    pub(super) fn read(&self) -> Result<Option<Record>, ControlError> {
+        let failed = |why: &dyn std::fmt::Display| Refused(format!("cannot read {}: {why}", self.path.display()));
+        match std::fs::read(&self.path) {
+            // The parser's message could quote a secret.
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| failed(&"it is damaged, so remove it")),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    pub(super) fn write(&self, record: Option<&Record>) -> Result<(), ControlError> {
+        let written = match record {
+            Some(record) => replace_file(&self.path, serde_json::to_vec(record).unwrap_or_default(), Replace::DURABLE),
+            None => files::remove(&self.path).and_then(|()| self.path.parent().map_or(Ok(()), files::sync_directory)),
+        };
+        written.map_err(|source| ControlError::Write { path: self.path.clone(), source })
+    }
+}

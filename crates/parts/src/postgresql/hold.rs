@@ -1,0 +1,38 @@
+//! The mark with which a task of `hastmonctl postgresql` keeps this node from starting its server. It outlasts the
+//! command, the daemon and the host.
+
+use serde::{Deserialize, Serialize};
+
+use super::files;
+use super::instance::Instance;
+use super::side::Entry;
+
+/// The content of the mark.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Hold {
+    /// The server may still be stopped. Otherwise the task runs servers of its own on the data.
+    pub(super) may_stop: bool,
+    progress: String,
+    /// The process of the command.
+    pid: u32,
+}
+
+impl Hold {
+    /// A mark that cannot be read keeps the server untouched.
+    pub(super) fn read(instance: &Instance) -> Option<Self> {
+        let path = instance.path(Entry::Hold);
+        path.exists().then(|| serde_json::from_str(&files::text(&path)).unwrap_or_default())
+    }
+
+    pub(super) fn write(instance: &Instance, may_stop: bool, progress: &str) -> Result<(), String> {
+        let hold = Self { may_stop, progress: progress.to_owned(), pid: std::process::id() };
+        files::replace(&instance.path(Entry::Hold), serde_json::to_vec(&hold).unwrap_or_default()).map(drop)
+    }
+
+    pub(super) fn describe(&self, resource: &str, node: &str) -> String {
+        if files::text(format!("/proc/{}/comm", self.pid).as_ref()).starts_with("hastmonctl") {
+            return format!("now {}", self.progress);
+        }
+        format!("interrupted while {}; run on {node}: hastmonctl postgresql continue {resource}", self.progress)
+    }
+}
