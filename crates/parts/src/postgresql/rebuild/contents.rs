@@ -146,7 +146,7 @@ impl Contents {
         let ours: Vec<_> = ours.iter().filter_map(|path| path.canonicalize().ok()).collect();
         for location in locations {
             let is_ours = |path: &PathBuf| path.canonicalize().is_ok_and(|path| ours.contains(&path));
-            if let Some(other) = files::list(location)?.into_iter().find(|path| !is_ours(path)) {
+            if let Some(other) = versions_in(location, major)?.into_iter().find(|path| !is_ours(path)) {
                 return Err(format!("cannot clone the primary's tablespace: move {} away", other.display()));
             }
         }

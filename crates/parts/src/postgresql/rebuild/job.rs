@@ -222,6 +222,7 @@ impl Job {
         discard(Path::new(""), &rest)?;
         for link in tree::list(&instance.path(Entry::Links))? {
             contents::versions_in(&link, order.major)?.iter().try_for_each(|path| tree::remove(path))?;
+            tree::remove(&link.join(STAGING))?;
         }
         [&instance.data, &wal].iter().try_for_each(|parent| tree::remove(&parent.join(STAGING)))?;
         tree::sync_parent(&wal).map_err(cannot("sync", &instance.data))
@@ -249,7 +250,8 @@ impl Job {
             tree::remove(&wal)?;
             tree::link(path, &wal)?;
         }
-        for path in order.tablespaces.iter().filter(|path| files::is_empty(path)) {
+        let is_unused = |path: &&PathBuf| contents::versions_in(path, order.major).is_ok_and(|all| all.is_empty());
+        for path in order.tablespaces.iter().filter(is_unused) {
             tree::link(path, &links.join(format!("tablespace-{}", file_name(&path.to_string_lossy()))))?;
         }
         let private = |found: fs::Metadata| fs::Permissions::from_mode(found.permissions().mode() & !0o027);
@@ -266,6 +268,11 @@ impl Job {
         }
         let mut command = self.tool(order, "pg_basebackup", &instance.data.join(STAGING));
         command.arg("--waldir").arg(wal.join(STAGING)).args(["--dbname", &order.conninfo, "--slot", &order.slot]);
+        // The tool needs empty directories, but a location also has the files from before a major upgrade.
+        for location in order.tablespaces.iter().filter(|path| !files::is_empty(path)) {
+            let location = location.to_string_lossy().replace('=', "\\=");
+            command.arg(format!("--tablespace-mapping={location}={location}/{STAGING}"));
+        }
         self.execute(command.args(["--checkpoint=fast", "--no-manifest", "--no-password"]))
     }
 
@@ -288,9 +295,23 @@ impl Job {
     }
 }
 
+/// Moves the tablespaces that were cloned into a subdirectory of their location, and corrects their links.
+fn install_tablespaces(clone: &Path) -> Result<(), String> {
+    for link in tree::list(&clone.join("pg_tblspc"))? {
+        let Some(staged) = fs::read_link(&link).ok().filter(|target| target.ends_with(STAGING)) else { continue };
+        let (location, new) = (staged.parent().unwrap_or(&staged), clone.join("tablespace.new"));
+        tree::move_into(location, &tree::list(&staged)?, &Cancel::default())?;
+        tree::remove(&staged)?;
+        tree::link(location, &new)?;
+        fs::rename(&new, &link).and_then(|()| tree::sync_parent(&link)).map_err(cannot("replace", &link))?;
+    }
+    Ok(())
+}
+
 /// Moves the clone into place, except where the node has its own files. The control file comes last.
 fn install(data: &Path) -> Result<(), String> {
     let (wal, never) = (data.join("pg_wal"), Cancel::default());
+    install_tablespaces(&data.join(STAGING))?;
     tree::move_into(&wal, &tree::list(&wal.join(STAGING))?, &never)?;
     let is_wanted = |path: &PathBuf| {
         let target = tree::within(data, path);
