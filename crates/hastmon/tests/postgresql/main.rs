@@ -34,6 +34,7 @@ mod documented_clients;
 mod faults;
 mod from_patroni;
 mod haproxy;
+mod interruptions;
 mod mistakes;
 #[path = "../../benches/figures/patroni.rs"]
 #[expect(dead_code, reason = "this test only starts Patroni")]
@@ -44,6 +45,7 @@ mod production;
 mod random;
 mod readiness;
 mod released;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,43 +1,11 @@
-//! Replicas outside the in-sync set, clones from a backup, and `hastmonctl postgresql`, all under writing clients.
+//! Replicas outside the in-sync set, and pgBackRest as the source of clones and restores, under writing clients.
 
 use std::fs;
-use std::time::Duration;
 
-use crate::database::{Database, bin};
-use crate::support::command::Output;
-use crate::support::time::{pause, wait_some, wait_some_within};
+use crate::database::Database;
+use crate::support::time::wait_some;
+use crate::tasks::{await_status, sql, task};
 use crate::{THREE_COPIES, TWO_COPIES, assert_safe};
-
-/// Covers a clone on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-#[track_caller]
-fn await_status(db: &Database, node: &str, text: &str) {
-    wait_some_within(PATIENCE, text, || {
-        pause(Duration::from_millis(300));
-        db.ctl(node, &["status", "db"]).stdout.contains(text).then_some(())
-    });
-}
-
-fn sql(db: &Database, node: &str, sql: &str) -> Vec<String> {
-    wait_some("the server accepts a connection", || db.session(node).ok()).query(sql).unwrap()
-}
-
-/// Runs `hastmonctl postgresql` on a host, where it sees that host's servers.
-fn task(db: &Database, node: &str, args: &[&str]) -> Output {
-    let mut command = db.hosts.command(node, "sh");
-    command.args(["-c", "mount --bind run /run && exec ../hastmonctl \"$@\"", "sh"]).current_dir(db.path(node, ""));
-    let output = command
-        .arg("-c")
-        .arg(db.path("", "hastmon.conf"))
-        .args(["-n", node, "postgresql", "--yes"])
-        .args(args)
-        .output()
-        .unwrap();
-    let [stdout, stderr] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    println!("{stdout}{stderr}");
-    Output { code: output.status.code().unwrap(), stdout, stderr }
-}
 
 fn start(db: &Database) {
     db.nodes.iter().for_each(|node| db.start_daemon(node));
@@ -126,41 +94,4 @@ fn pgbackrest_clones_a_standby_and_restores_the_database() {
     assert_eq!(sql(&db, "b", "TABLE notes"), ["saved"]);
     await_status(&db, "a", "kept: a: old data");
     assert_safe(&db, since);
-}
-
-/// The new version is `HASTMON_NEWEST_PG_BIN`, or else the same one.
-#[test]
-fn major_upgrade_and_detaching_lose_no_row() {
-    let Some(db) = Database::create(&TWO_COPIES, "", "") else { return };
-    // pg_upgrade needs an absolute path of the socket.
-    db.shell("", "install -d -o postgres a/run/pg b/run/pg; echo \"unix_socket_directories = '/run/pg'\" >>a/disk/data/postgresql.conf");
-    start(&db);
-    assert_eq!(db.settle(), "a");
-    let programs = std::env::var("HASTMON_NEWEST_PG_BIN").unwrap_or_else(|_| bin().display().to_string());
-    let upgrade = |node| {
-        task(&db, node, &["upgrade", "db", db.path(node, "disk/new").to_str().unwrap(), &format!("bin={programs}")])
-    };
-    assert!(upgrade("b").stderr.contains("on the primary first"));
-    let server = db.pid("a", "disk/data/postmaster.pid");
-    assert!(upgrade("a").stderr.contains("single-user mode"));
-    sql(&db, "a", "ALTER TABLE written RENAME TO old; CREATE TABLE written AS TABLE old; DROP TABLE old");
-    sql(&db, "a", "CREATE UNLOGGED TABLE cache AS SELECT 1");
-    sql(&db, "a", "CREATE TABLE obstacle (name regproc)");
-    let failed = upgrade("a");
-    assert!(failed.stderr.contains("public.obstacle.name") && failed.stderr.contains("Nothing was changed"));
-    assert_eq!(db.pid("a", "disk/data/postmaster.pid"), server);
-    sql(&db, "a", "DROP TABLE obstacle");
-    assert_eq!([upgrade("a").code, upgrade("b").code], [0, 0]);
-    db.settle();
-    assert!(sql(&db, "b", "SHOW data_directory")[0].ends_with("/new"));
-    assert_safe(&db, 0);
-
-    assert_eq!(task(&db, "a", &["detach", "db"]).code, 0);
-    let server = db.pid("a", "disk/new/postmaster.pid");
-    assert_eq!(db.ctl("a", &["role", "secondary", "db"]).code, 0);
-    await_status(&db, "a", "the server is detached");
-    ["b", "w"].into_iter().for_each(|node| db.power_off(node));
-    assert_safe(&db, 0);
-    assert_eq!(db.pid("a", "disk/new/postmaster.pid"), server);
-    assert_eq!(sql(&db, "a", "SELECT count(*) FROM pg_replication_slots"), ["0"]);
 }

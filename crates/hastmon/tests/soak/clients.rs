@@ -30,6 +30,12 @@ pub(crate) struct Ack {
     origin: Option<Origin>,
 }
 
+impl Ack {
+    pub(crate) fn timeline(&self) -> Option<u32> {
+        self.origin.map(|origin| origin.timeline)
+    }
+}
+
 /// The PostgreSQL server that has acknowledged a row.
 #[derive(Clone, Copy, Debug)]
 struct Origin {
@@ -48,6 +54,10 @@ impl Acks {
 
     pub(crate) fn first(&self) -> Option<Ack> {
         self.0.lock().unwrap().first().copied()
+    }
+
+    pub(crate) fn last(&self) -> Option<Ack> {
+        self.0.lock().unwrap().last().copied()
     }
 
     /// Removes and returns the requests that were acknowledged before `until`, and whose numbers are not `stored`.

@@ -8,6 +8,8 @@ use crate::support::time::pause;
 
 /// A word that occurs only in a wrong configuration.
 pub(crate) const MISTAKE: &str = "mistake";
+/// Restores a backup that is taken at that moment. The shell reads `$IFS` as a space.
+const RESTORE_COMMAND: &str = "pg_basebackup$IFS-cfast$IFS-D$PGDATA";
 
 pub(crate) struct Command {
     pub(crate) name: &'static str,
@@ -62,6 +64,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         }
         order.words += " --rollback";
     }),
+    command("restore", 2, 9000, |order, scene| {
+        task(order, scene, &format!("restore db {RESTORE_COMMAND}"));
+        order.discards_rows = true;
+    }),
+    command("detach", 1, 3000, |order, scene| {
+        task(order, scene, "detach db");
+        order.undo = Some("postgresql --yes undo db".into());
+    }),
     command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
     command("daemon-stop-start", 1, 1500, |_, _| {}),
 ];
@@ -80,6 +90,8 @@ pub(crate) struct Order {
     pub(crate) file_before: Option<String>,
     /// The order is meant to cause an outage.
     pub(crate) stops_service: bool,
+    /// The operator has agreed to lose the rows that the old timeline takes from now on.
+    pub(crate) discards_rows: bool,
 }
 
 /// The cluster, and the random choices of a round.
@@ -112,6 +124,12 @@ impl Scene<'_> {
 fn lasting(order: &mut Order, command: &str, undo: &str, subject: &str) {
     order.words = format!("{command} {subject}");
     order.undo = Some(format!("{undo} {subject}"));
+}
+
+/// A task of `hastmonctl postgresql` on the primary.
+fn task(order: &mut Order, scene: &Scene, words: &str) {
+    let (host, words) = (scene.primary("db"), format!("postgresql --yes {words}"));
+    *order = Order { resource: "db", host, words, stops_service: true, ..Order::default() };
 }
 
 fn drain(order: &mut Order, scene: &mut Scene) {

@@ -147,8 +147,11 @@ impl Judge<'_, '_> {
     fn check_rows(&mut self) -> Result<(), Finding> {
         let rows = &self.scene.cluster.clients.rows;
         self.report.findings.extend(rows.two_primaries().map(|why| (Check::TwoPostgresql, why)));
-        let lost =
+        let mut lost =
             self.missing("db", rows, |node, limit| Postgresql::on(node, limit)?.query("SELECT id FROM written"))?;
+        if let Some(newest) = rows.last().filter(|_| self.case.order.discards_rows) {
+            lost.retain(|row| row.acked < self.case.began || row.timeline() == newest.timeline());
+        }
         if lost.is_empty() { Ok(()) } else { Err((Check::RowLost, self.describe_loss("rows", &lost))) }
     }
 

@@ -1,6 +1,7 @@
-//! What an operator does after a fault without counting as a human's help: undo the own order, remove an edit that was
-//! not applied, and repeat `apply` if hastmon says so.
+//! The operator's actions that do not count as a human's help: running the commands that `cluster` prints after "Next:",
+//! undoing the own order, and removing an edit that was not applied.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -14,6 +15,10 @@ use crate::waiting::now;
 const NOTICE_TIME: Duration = Duration::from_millis(1500);
 /// The operator leaves the nodes this long to finish or undo an apply by themselves.
 const APPLY_PATIENCE: Duration = Duration::from_secs(3);
+/// The operator reads the advice of `cluster` this often.
+const ADVICE_INTERVAL: Duration = Duration::from_secs(5);
+/// During a fault, the operator gives up an advised command after this time.
+const ADVICE_PATIENCE: Duration = Duration::from_secs(5);
 const MAX_REPEATS: usize = 3;
 /// The least time for the OK after a repeated apply.
 const AFTER_REPEAT: Duration = Duration::from_secs(15);
@@ -37,10 +42,27 @@ impl<'a> Operator<'a> {
 
     /// Acts until `cluster` says OK and all hosts have the same, correct file. Otherwise returns the reason.
     pub(crate) fn recover(&mut self, scene: &mut Scene, mended: Duration, limit: Duration) -> Result<(), String> {
-        let cluster = scene.cluster;
-        let mut end = (mended + limit).max(now() + limit / 2);
+        // The advice alone must lead back to OK. Only the operator knows whether a detach was meant to last.
+        if self.order.undo.is_some() && !self.is_task() && scene.random.below(2) == 0 {
+            self.await_ok(scene, (mended + limit).max(now() + limit / 2))?;
+        }
+        let end = (mended + limit).max(now() + limit / 2);
         self.undo(scene, end)?;
         pause((mended + NOTICE_TIME).saturating_sub(now()));
+        self.await_ok(scene, end)
+    }
+
+    fn is_task(&self) -> bool {
+        self.order.words.starts_with("postgresql")
+    }
+
+    /// The host for a command. That of a task runs where the task was begun, as its refusal elsewhere says.
+    fn host(&self, scene: &mut Scene) -> &'static str {
+        if self.is_task() { self.order.host } else { scene.member() }
+    }
+
+    fn await_ok(&mut self, scene: &mut Scene, mut end: Duration) -> Result<(), String> {
+        let (cluster, mut advised) = (scene.cluster, now());
         loop {
             let is_late = now() > end;
             let view = cluster.view(scene.member());
@@ -57,6 +79,13 @@ impl<'a> Operator<'a> {
             if is_due && are_all_up && !has_trial && self.follow_up_apply(cluster, &view) {
                 end = end.max(now() + AFTER_REPEAT);
             }
+            if now() > advised + ADVICE_INTERVAL {
+                for words in advice(&view) {
+                    cluster.order(self.host(scene), words);
+                    self.notes.extend((!words.starts_with("explain")).then(|| format!("advised: {words}")));
+                }
+                advised = now();
+            }
             pause(ASK_INTERVAL);
         }
     }
@@ -64,7 +93,7 @@ impl<'a> Operator<'a> {
     fn undo(&mut self, scene: &mut Scene, end: Duration) -> Result<(), String> {
         let Some(words) = &self.order.undo else { return Ok(()) };
         let mut failures = 0;
-        while scene.cluster.order(scene.member(), words) != Some(0) {
+        while scene.cluster.order(self.host(scene), words) != Some(0) {
             if now() > end {
                 return Err(format!("`{words}` keeps failing: {}", scene.cluster.summary()));
             }
@@ -103,6 +132,22 @@ impl<'a> Operator<'a> {
         self.repeats += 1;
         self.notes.push("apply repeated".to_owned());
         true
+    }
+}
+
+/// The arguments of each command that follows "Next:". None has `--yes`, and a question gets no answer.
+fn advice(view: &Value) -> BTreeSet<&str> {
+    let problems = view["problems"].as_array().into_iter().flatten();
+    problems.filter_map(|problem| problem["command"].as_str()?.strip_prefix("hastmonctl ")).collect()
+}
+
+/// Runs the advice of a host there, without waiting for the faults to end.
+pub(crate) fn follow_advice(scene: &mut Scene) {
+    let (cluster, host) = (scene.cluster, scene.member());
+    if cluster.site.machine(host).is_running() {
+        for words in advice(&cluster.view(host)) {
+            cluster.finish(&cluster.begin(host, words), ADVICE_PATIENCE);
+        }
     }
 }
 

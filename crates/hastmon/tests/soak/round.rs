@@ -8,6 +8,7 @@ use crate::cluster::Cluster;
 use crate::commands::{COMMANDS, Command, Order, Scene};
 use crate::faults::{FAULTS, Fault, Harm, KILL_DAEMON, Target};
 use crate::judge::{Case, judge};
+use crate::operator::follow_advice;
 use crate::random::Random;
 use crate::report::{Report, seconds};
 use crate::settings::{Choice, Settings};
@@ -92,6 +93,10 @@ impl Round {
             struck.push((fault.harm, at));
         }
         pause(end.saturating_sub(now()));
+        // Advice must also be safe while the fault lasts. It would end a pause, which has a check of its own.
+        if self.command.name != "pause" && scene.random.below(3) == 0 {
+            follow_advice(scene);
+        }
         case.must_keep_running =
             self.command.name == "pause" && matches!(struck[..], [(Harm::Command | Harm::Hastmon, _)]);
         for (harm, at) in &struck {
