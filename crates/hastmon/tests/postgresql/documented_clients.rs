@@ -92,9 +92,9 @@ fn every_example_follows_a_switchover_and_a_power_loss() {
     add_redis(&db);
     db.start_haproxy(|example| example);
     let db = db.boot();
-    // The settings must work without hastmon's tickles, which have the sequence number 0.
+    // The settings must work without hastmon's tickles, which have the sequence number 0 or 2^31.
     let rules = "add table ip tickles; add chain ip tickles in { type filter hook input priority 0; }; \
-                 add rule ip tickles in tcp sequence 0 tcp flags == ack drop";
+                 add rule ip tickles in tcp sequence { 0, 2147483648 } tcp flags == ack drop";
     assert_eq!(run(db.hosts.command("x", "nft").arg(rules)).code, 0);
     move_to(&db, "a");
     start_clients(&db);

@@ -39,10 +39,14 @@ fn silent_connections_are_reset_after_a_power_loss() {
     let _listeners = hosts.inside(primary, || ["0.0.0.0:80", "[::]:81"].map(|at| TcpListener::bind(at).unwrap()));
     // IPv4, IPv4 on an IPv6 socket, a forwarded port, and IPv6.
     let servers = ["192.0.2.10:80", "192.0.2.10:81", "192.0.2.10:82", "[2001:db8::10]:81"];
-    let clients = hosts.inside("w", || servers.map(|server| TcpStream::connect(server).unwrap()));
+    // The answers to a client behind NAT must pass its gateway's check of the sequence numbers.
+    shell(&cluster, "w", "iptables -w -t nat -A OUTPUT -p tcp --dport 83 -j DNAT --to :80");
+    let servers = [&servers[..], &["192.0.2.10:83"; 12]].concat();
+    let connect = || servers.iter().map(|server| TcpStream::connect(server).unwrap()).collect::<Vec<_>>();
+    let clients = hosts.inside("w", connect);
     wait_for("the standby knows the connections", || {
         let log = lab.log_text(cluster.other(primary));
-        log.contains("3 connections of 192.0.2.10") && log.contains("1 connections of 2001:db8::10")
+        log.contains("15 connections of 192.0.2.10") && log.contains("1 connections of 2001:db8::10")
     });
     hosts.unplug(primary);
     lab.power_off(primary);

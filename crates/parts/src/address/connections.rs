@@ -55,7 +55,7 @@ fn push(list: &mut ConnectionList, port: u16, client: SocketAddr) {
     }
 }
 
-fn entries(address: IpAddr, list: &[u8]) -> impl Iterator<Item = (u16, SocketAddr)> {
+fn entries(address: IpAddr, list: &[u8]) -> impl Iterator<Item = (u16, SocketAddr)> + Clone {
     list.chunks_exact(entry_len(address)).filter_map(|entry| {
         let (&[a, b, c, d], ip) = entry.split_first_chunk()?;
         Some((u16::from_be_bytes([a, b]), SocketAddr::new(super::ip_from(ip)?, u16::from_be_bytes([c, d]))))

@@ -14,14 +14,19 @@ use crate::program::sleep;
 const BURST: usize = 100;
 const BURST_PAUSE: Duration = Duration::from_millis(2);
 
-/// Sends one packet from `address` for each pair of a local port and a client.
+/// The sequence and acknowledgement numbers. A NAT gateway forwards only a packet whose numbers are not ahead of the
+/// connection's, and one of two numbers that are 2^31 apart is always behind.
+const NUMBERS: [[u32; 2]; 4] = [[0, 0], [0, 1 << 31], [1 << 31, 0], [1 << 31, 1 << 31]];
+
+/// Sends packets from `address` for each pair of a local port and a client.
 pub(in crate::address) fn send(
     address: IpAddr,
-    connections: impl Iterator<Item = (u16, SocketAddr)>,
+    connections: impl Iterator<Item = (u16, SocketAddr)> + Clone,
 ) -> io::Result<()> {
     let mut socket = open(address)?;
-    for (count, (port, client)) in (1..).zip(connections) {
-        let (packet, to) = (segment(SocketAddr::new(address, port), client), SocketAddr::new(client.ip(), 0));
+    let all = NUMBERS.into_iter().flat_map(|numbers| connections.clone().map(move |connection| (numbers, connection)));
+    for (count, (numbers, (port, client))) in (1..).zip(all) {
+        let (packet, to) = (segment(SocketAddr::new(address, port), client, numbers), SocketAddr::new(client.ip(), 0));
         // Packets for a host that is down fill the socket's buffer. Any other error concerns only this client.
         if let Err(Errno::AGAIN | Errno::NOBUFS) = sendto(&socket, &packet, SendFlags::DONTWAIT, &to) {
             socket = open(address)?;
@@ -49,13 +54,14 @@ fn open(address: IpAddr) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// A TCP header with only the ACK flag, and both sequence numbers zero.
-fn segment(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
+/// A TCP header with only the ACK flag.
+fn segment(from: SocketAddr, to: SocketAddr, numbers: [u32; 2]) -> Vec<u8> {
     const OFFSET_AND_ACK: u16 = 0x5010;
     const WINDOW: u16 = 1024;
     /// The protocol number and the length, which complete the pseudo-header of both IP versions.
     const PSEUDO_HEADER: [u16; 2] = [6, 20];
-    let header = |checksum| [from.port(), to.port(), 0, 0, 0, 0, OFFSET_AND_ACK, WINDOW, checksum, 0];
+    let [sequence, acknowledged] = numbers.map(|number| u16::try_from(number >> 16).unwrap_or_default());
+    let header = |checksum| [from.port(), to.port(), sequence, 0, acknowledged, 0, OFFSET_AND_ACK, WINDOW, checksum, 0];
     let addresses = [from.ip(), to.ip()].into_iter().flat_map(|ip| match ip {
         IpAddr::V4(ip) => ip.to_ipv6_compatible().segments(),
         IpAddr::V6(ip) => ip.segments(),
