@@ -190,6 +190,27 @@ fn duplicate_on_another_host_is_reported() {
 }
 
 #[test]
+fn gateway_that_answers_for_the_address_hides_no_duplicate() {
+    let Some(lan) = Lan::new(&["a", "b", "gateway"]) else { return };
+    for (ip, prefix, start) in FAMILIES {
+        let part = address(&format!("{ip}/{prefix}"));
+        lan.inside("gateway", || part.start()).unwrap();
+        lan.ip("a", &format!("route add default via {start}3 dev eth0"));
+        lan.inside("a", || part.start()).unwrap();
+        // A busy host's reply may come too late for one check.
+        let finds = |is_wanted: &dyn Fn(PartState) -> bool| {
+            let begin = now();
+            while !is_wanted(lan.inside("a", || part.status())) {
+                assert!(now() - begin < MAX_WAIT, "{ip}");
+            }
+        };
+        finds(&|state| state == PartState::Running);
+        lan.inside("b", || part.start()).unwrap();
+        finds(&|state| matches!(state, PartState::Degraded(why) if why.contains(&lan.mac("b"))));
+    }
+}
+
+#[test]
 fn address_marked_duplicate_by_the_kernel_is_added_again() {
     let Some(lan) = Lan::new(&["a", "b", "client"]) else { return };
     let part = address("2001:db8::100/64");

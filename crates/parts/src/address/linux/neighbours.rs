@@ -1,6 +1,7 @@
 //! Announces an address to the neighbours on an Ethernet link, and probes for duplicates: with ARP for IPv4, and
 //! neighbour discovery for IPv6.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
@@ -69,15 +70,44 @@ fn announce_with(shared: &mut Option<OwnedFd>, link: &Link, ip: IpAddr) -> io::R
     Ok(())
 }
 
-/// The hardware address of another host that answers for the address.
+/// The hardware address of another host that answers for the address. A gateway that does so only routes it.
 pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) -> io::Result<Option<String>> {
+    // A host answers for an address on all its interfaces.
+    let mut ignored: Vec<Mac> = links.iter().filter_map(|link| link.hardware?.addr()).collect();
+    let mut found = ask(link, ip, &ignored)?;
+    for gateway in gateways(&link.name, ip).into_iter().filter(|gateway| *gateway != ip) {
+        if found.is_some() && ask(link, gateway, &ignored)? == found {
+            ignored.extend(found);
+            found = ask(link, ip, &ignored)?;
+        }
+    }
+    Ok(found.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")))
+}
+
+/// The next hops of an interface's routes in the family of `ip`.
+fn gateways(interface: &str, ip: IpAddr) -> BTreeSet<IpAddr> {
+    let table = fs::read_to_string(format!("/proc/thread-self/net/{}route", if ip.is_ipv4() { "" } else { "ipv6_" }));
+    let next_hop = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, _, hop, ..] if ip.is_ipv4() && name == interface => {
+            Some(IpAddr::from(u32::from_str_radix(hop, 16).ok()?.to_ne_bytes()))
+        }
+        [_, _, _, _, hop, .., name] if ip.is_ipv6() && name == interface => {
+            Some(IpAddr::from(u128::from_str_radix(hop, 16).ok()?.to_be_bytes()))
+        }
+        _ => None,
+    };
+    table.unwrap_or_default().lines().filter_map(next_hop).filter(|hop| !hop.is_unspecified()).collect()
+}
+
+/// Asks the link who has an address, and returns the first answer that is not `ignored`.
+fn ask(link: &Link, ip: IpAddr, ignored: &[Mac]) -> io::Result<Option<Mac>> {
     let Some(mac) = mac_of(link).filter(|_| link.uses_arp) else { return Ok(None) };
-    let found = match ip {
+    match ip {
         IpAddr::V4(ip) => {
             let socket = arp_socket(Some(eth::ARP))?;
             // The sender address is unspecified, so the probe does not change the neighbours' caches (RFC 5227).
             send_frame(&socket, link, &arp(REQUEST, mac, Ipv4Addr::UNSPECIFIED, [0; 6], ip))?;
-            wait_for_reply(&socket, links, |frame| arp_sender(frame, mac, ip))?
+            wait_for_reply(&socket, ignored, |frame| arp_sender(frame, mac, ip))
         }
         IpAddr::V6(ip) => {
             // Send from a link-local address, so that replies can only come from this link.
@@ -89,15 +119,12 @@ pub(in super::super) fn other_holder(links: &[Link], link: &Link, ip: IpAddr) ->
             let socket = discovery_socket(link, local)?;
             let packet = discovery(SOLICITATION, 0, ip, mac);
             sendto(&socket, &packet, SendFlags::empty(), &SocketAddrV6::new(solicited(ip), 0, 0, link.index))?;
-            wait_for_reply(&socket, links, |packet| advertiser(packet, ip))?
+            wait_for_reply(&socket, ignored, |packet| advertiser(packet, ip))
         }
-    };
-    Ok(found.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")))
+    }
 }
 
-/// Waits for the first reply from another host, until the timeout. Replies from our own interfaces are ignored, because
-/// a host answers for an address on all of them.
-fn wait_for_reply(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Option<Mac>) -> io::Result<Option<Mac>> {
+fn wait_for_reply(socket: &OwnedFd, ignored: &[Mac], sender: impl Fn(&[u8]) -> Option<Mac>) -> io::Result<Option<Mac>> {
     let now = || {
         let time = clock_gettime(ClockId::Monotonic);
         time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec)
@@ -112,9 +139,7 @@ fn wait_for_reply(socket: &OwnedFd, links: &[Link], sender: impl Fn(&[u8]) -> Op
         }
         let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
         let found = buffer.get(..length).and_then(&sender);
-        if let Some(mac) =
-            found.filter(|mac| !links.iter().any(|link| link.hardware.and_then(|own| own.addr()) == Some(*mac)))
-        {
+        if let Some(mac) = found.filter(|mac| !ignored.contains(mac)) {
             return Ok(Some(mac));
         }
     }
