@@ -113,6 +113,15 @@ pub(crate) fn offline_peer(supervisor: &Supervisor) -> Option<&str> {
     supervisor.assumed_peer().filter(|_| is_pair(supervisor.settings().nodes.len()))
 }
 
+/// For a witness, the voters that call it, and itself. It votes in their connections, so it need not reach them.
+pub(crate) fn callers(now: Instant, supervisor: &Supervisor) -> u32 {
+    let settings = supervisor.settings();
+    let statuses = supervisor.inbound().peer_statuses(now, settings);
+    let calls = |node: &&String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
+    let count = u32::try_from(settings.nodes.iter().filter(calls).count() + 1).unwrap_or(u32::MAX);
+    if supervisor.role() == Role::Witness { count } else { 0 }
+}
+
 /// Computes the redundancy. Returns `None` if the resource has no role that monitors the other nodes.
 pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redundancy> {
     let quorum = supervisor.quorum()?;
@@ -125,6 +134,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let missing: Vec<_> = quorum.unreachable(settings).collect();
     for (node, why) in &missing {
         match unreached(node) {
+            ProblemKind::NoReply if why.kind == NoContact::Other && supervisor.role() == Role::Witness => {}
             // The peer's worker is alive, so its daemon usually is too.
             ProblemKind::NoReply if why.kind == NoContact::NotListening => {
                 add_problem(node, ProblemKind::NoReply, LISTENS_ELSEWHERE.into())
@@ -138,7 +148,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     if quorum.reachable_voters() < quorum.voters() {
         let is_known = |node: &String| {
             let of = |(known, _): &(String, _)| known == node;
-            node == peers.me() || quorum.is_connected(node) || missing.iter().any(of)
+            let calls_witness = supervisor.role() == Role::Witness && is_heard(node);
+            node == peers.me() || quorum.is_connected(node) || calls_witness || missing.iter().any(of)
         };
         // If an unreachable node has no known name, it could be any of the nodes.
         let are_named = missing.iter().all(|(node, _)| settings.nodes.contains(node));
@@ -183,7 +194,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     idle.into_iter()
         .filter(|_| successors == 0)
         .for_each(|node| add_problem(node, ProblemKind::RoleInit, next.clone()));
-    let spare_votes = count_spare_votes(supervisor, quorum.reachable_after_restart(), &problems);
+    let spare_votes =
+        count_spare_votes(supervisor, quorum.reachable_after_restart().max(callers(now, supervisor)), &problems);
     let may_fail = spare_votes.unwrap_or(0).min(successors);
     let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());
     let may_fail = if is_running_unpaused(now, supervisor) { may_fail } else { 0 };

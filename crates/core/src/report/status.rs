@@ -196,7 +196,7 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     detail.restrictions = pause.restrictions;
     detail.restrictions.retain_nodes(&settings.nodes);
     detail.pause = pause.paused.map(|paused| (pause.node, paused));
-    detail.reachable = quorum.map(|quorum| quorum.reachable_voters());
+    detail.reachable = quorum.map(|quorum| quorum.reachable_voters().max(redundancy::callers(now, supervisor)));
     detail.voters = quorum.map_or(count(voters.len()), |quorum| quorum.voters());
     detail.needed = count(voters.quorum());
     let bound = supervisor.inbound().bound(now);

@@ -1,10 +1,12 @@
 //! Tests with two networks between the nodes: losing one causes no disruption while the other works. Also tests a
-//! network that carries only small packets.
+//! network that carries only small packets, and one that lets a witness make no calls.
 
 use serde_json::Value;
 
+use crate::support::command::run;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
+use crate::support::replicated::Replicated;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
@@ -193,4 +195,18 @@ fn failover_works_on_a_network_that_drops_large_packets() {
     lab.hosts().isolate("a");
     lab.wait_runs("b");
     assert_stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
+}
+
+#[test]
+fn witness_that_cannot_call_the_nodes_counts_their_calls() {
+    let Some(cluster) = Replicated::new(&["a", "b", "w"]) else { return };
+    let (lab, hosts) = (&cluster.lab, cluster.lab.hosts());
+    assert_eq!(run(hosts.command("w", "iptables").args("-w -I OUTPUT -p tcp --syn -j DROP".split(' '))).code, 0);
+    cluster.configure("address 192.0.2.10/24 eth0");
+    lab.start_all();
+    let probe = |node| lab.ctl(node, &["status", "--probe"]);
+    wait_for("all nodes say OK", || lab.nodes().all(|node| probe(node).code == 0));
+    wait_for("the cluster is OK", || lab.ctl("a", &["cluster"]).stdout.starts_with("OK"));
+    hosts.isolate("w");
+    wait_for("a witness without calls says so", || probe("w").stdout.contains("no quorum"));
 }
