@@ -118,7 +118,10 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     let audit = &copy.audit;
     let disk = copy.disk.filter(|fault| fault.is_failure()).map(|fault| public!("{fault}"));
     let stream = (has_primary && copy.state != CopyState::Streaming && audit.replay.is_none()).then(|| {
-        let why = copy.detail.clone().map_or_else(|| "if this lasts, see the server's log".into(), Message::from);
+        let why = copy
+            .detail
+            .clone()
+            .map_or_else(|| "if this lasts, see the server's log, and check the network's MTU".into(), Message::from);
         public!("its copy does not replicate ({}): ", copy.state) + why
     });
     let untested = audit.findings.iter().find(|finding| finding.check == Check::Unknown).map(|finding| &finding.text);

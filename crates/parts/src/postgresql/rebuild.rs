@@ -43,6 +43,9 @@ use crate::unchanged::Unchanged;
 /// A rebuild without progress for this long is begun again, with twice the time. The primary's checkpoint, crash recovery
 /// and the final sync print nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1800);
+/// A rebuild without progress for this long gets the hint below. Heartbeats are small, so they pass where data does not.
+const QUIET_TIME: Duration = Duration::from_secs(30);
+const MTU_HINT: &str = "no progress; unless a disk is busy, check the MTU: large packets may be getting lost";
 /// The longest delay after failed rebuilds. It doubles from one second, because each attempt burdens the primary.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 
@@ -76,7 +79,9 @@ impl Rebuilder {
         if mark.as_ref().is_some_and(Mark::is_from_backup) {
             return Ok(Some(format!("cloning from the backup: {line}")));
         }
-        if self.output.age(line.clone()) > STALL_TIMEOUT + self.extra_time {
+        let silence = self.output.age(line.clone());
+        let line = if silence > QUIET_TIME { format!("{line} ({MTU_HINT})") } else { line };
+        if silence > STALL_TIMEOUT + self.extra_time {
             kill_tools(instance)?;
             (self.extra_time, self.output) = (self.extra_time * 2 + STALL_TIMEOUT, Unchanged::default());
         }
