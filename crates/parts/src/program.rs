@@ -44,7 +44,7 @@ impl RunOutput {
     pub(crate) fn reason(&self) -> String {
         let tail = last_lines(&self.errors);
         let tail = if tail.is_empty() { last_lines(&self.output) } else { tail };
-        let silent = || self.status.map_or_else(|| "no output".to_owned(), |status| status.to_string());
+        let silent = || self.status.map_or_else(|| "it has not ended in time".to_owned(), |status| status.to_string());
         if tail.is_empty() { silent() } else { tail }
     }
 }

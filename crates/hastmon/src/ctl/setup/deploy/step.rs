@@ -191,7 +191,7 @@ fn copies(control: &Path) -> Vec<CopyDetail> {
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
     let control = PathBuf::from(source.read().map_err(describe)?.0.control);
     let (began, mut progress) = (clock::now(), PROGRESS_INTERVAL);
-    let mut ready_since = None;
+    let (mut ready_since, mut stuck_since) = (None, None);
     let view = loop {
         let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
         let copies = copies(&control);
@@ -199,10 +199,11 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         ready_since = (has_passed && view.as_ref().is_ok_and(is_ready)).then(|| ready_since.unwrap_or(waited));
         // Waiting longer is useless for a failed check, and for a copy that needs a command, as a new DRBD device does.
         let needs_operator = copies.iter().any(|copy| copy.needs_operator || !copy.findings.is_empty());
+        stuck_since = needs_operator.then(|| stuck_since.unwrap_or(waited));
         let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
         if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
             || waited >= limit
-            || (waited >= SETTLE_TIME && needs_operator)
+            || stuck_since.is_some_and(|since| waited >= since + SETTLE_TIME)
         {
             break view.map_err(|error| error.to_string())?;
         }
