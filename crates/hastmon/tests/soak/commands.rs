@@ -49,6 +49,11 @@ pub(crate) const COMMANDS: &[Command] = &[
         let (resource, old, new) = scene.random.pick(&[web, db]);
         apply(order, scene, resource, |text| text.replacen(old, &new, 1));
     }),
+    // The server accepts this setting at a reload, and then ends every login.
+    command("apply-no-logins", 3, 7000, |order, scene| {
+        let line = format!("pg_setting session_preload_libraries {MISTAKE}\npg_setting");
+        apply(order, scene, "db", |text| text.replacen("pg_setting", &line, 1));
+    }),
     command("rollback", 2, 5000, |order, scene| {
         harmless_apply(order, scene);
         // An apply that an earlier round has interrupted may refuse this one, which leaves the edit to the operator.
@@ -111,7 +116,8 @@ fn lasting(order: &mut Order, command: &str, undo: &str, subject: &str) {
 
 fn drain(order: &mut Order, scene: &mut Scene) {
     let (primary, standby) = (scene.primary(order.resource), scene.standby(order.resource));
-    lasting(order, "drain", "undrain", scene.random.pick(&[primary, primary, standby]));
+    let command = scene.random.pick(&["drain", "drain --for-shutdown"]);
+    lasting(order, command, "undrain", scene.random.pick(&[primary, primary, standby]));
 }
 
 fn stop(order: &mut Order, scene: &mut Scene) {
