@@ -47,6 +47,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Returns when the cluster is healthy and serves its clients; `None` if tests that need root are skipped.
     pub(crate) fn start(settings: &Settings) -> Option<Self> {
+        Self::start_prepared(settings, |_| {})
+    }
+
+    /// Like `start`, but `prepare` can change each node's files first. Only the first node has a database by then.
+    pub(crate) fn start_prepared(settings: &Settings, prepare: fn(&Machine)) -> Option<Self> {
         let site = Arc::new(Site::create(&[settings.members, &[CLIENT_HOST]].concat())?);
         for member in site.members() {
             boot(member, settings);
@@ -54,6 +59,7 @@ impl Cluster {
         }
         site.nodes().for_each(configure_servers);
         create_database(site.machine("a"));
+        site.nodes().for_each(prepare);
         configure(&site, settings);
         if settings.uses_pgbouncer {
             start_pgbouncer(site.machine(CLIENT_HOST));
@@ -70,7 +76,8 @@ impl Cluster {
         let since = now();
         let is_healthy = within(Limits::PATIENT.recovery, || {
             pause(ASK_INTERVAL);
-            self.clients.unserved(since).is_empty() && self.view("a")["level"] == "ok"
+            let unserved = self.clients.unserved(since);
+            !unserved.iter().any(|name| self.settings.resources.contains(name)) && self.view("a")["level"] == "ok"
         });
         assert!(is_healthy, "no answer from {:?}: {}", self.clients.unserved(since), self.summary());
     }
@@ -228,7 +235,9 @@ fn configuration(settings: &Settings) -> String {
     }
     let cache = "redis /var/lib/redis/redis.conf";
     let web = "process /usr/sbin/nginx -e stderr -c /var/lib/web/nginx.conf\ncheck http://127.0.0.1:8080/";
-    for (resource, lines) in RESOURCES.into_iter().zip([&db, cache, web]) {
+    for (resource, lines) in
+        RESOURCES.into_iter().zip([&db, cache, web]).filter(|it| settings.resources.contains(&it.0))
+    {
         text += &format!("resource {resource} {{\naddress {}/24\n{lines}\n}}\n", address(resource));
     }
     text

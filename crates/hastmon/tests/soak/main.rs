@@ -61,6 +61,7 @@ mod round;
 mod sabotage;
 mod settings;
 mod site;
+mod sweep;
 mod waiting;
 mod watch;
 

@@ -106,6 +106,16 @@ impl Redis {
             _ => Err(io::Error::other(reply)),
         }
     }
+
+    /// One field of `INFO server`. The session is of no use afterwards.
+    pub(crate) fn info(mut self, field: &str) -> io::Result<String> {
+        self.0.get_mut().write_all(b"INFO server\r\nQUIT\r\n")?;
+        loop {
+            if let Some((_, value)) = read_line(&mut self.0)?.split_once(':').filter(|(name, _)| *name == field) {
+                return Ok(value.to_owned());
+            }
+        }
+    }
 }
 
 /// Requests a page, and succeeds if its status is 200.

@@ -4,6 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::random::Random;
+use crate::site::RESOURCES;
 
 /// How long each check waits before the round is bad.
 #[derive(Clone, Copy)]
@@ -30,6 +31,8 @@ impl Limits {
 pub(crate) struct Settings {
     pub(crate) seed: u32,
     pub(crate) members: &'static [&'static str],
+    /// The resources in the configuration. The rounds need all of them.
+    pub(crate) resources: &'static [&'static str],
     pub(crate) uses_pgbouncer: bool,
     pub(crate) has_groups: bool,
     /// A further line for the resource db.
@@ -48,6 +51,7 @@ impl Settings {
         Self {
             seed: variable("HASTMON_TEST_SEED").unwrap_or(1),
             members: if variable("HASTMON_TEST_COPIES") == Some(3) { &["a", "b", "c"] } else { &["a", "b", "w"] },
+            resources: &RESOURCES,
             uses_pgbouncer: variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
