@@ -55,7 +55,9 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
     let scheme = format!("1 {} {}", series("redis_version"), series("valkey_version"));
     let mut findings = Vec::new();
     let is_pending = clients::test((instance, setup), (client, &info), &mut memory.rota, &mut findings)?;
-    findings.extend(next_start::test(instance, &mut memory.next_start));
+    findings.extend(next_start::test(instance, setup, &mut memory.next_start));
+    let writes_no_log = settings.get("appendonly").is_some_and(|value| value.as_deref() == Some("no"));
+    findings.extend(writes_no_log.then(|| next_start::outdated_log(instance)).flatten());
     Ok(Sample { scheme, settings, space, findings, is_pending, memory, replay: None })
 }
 

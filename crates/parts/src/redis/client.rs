@@ -41,6 +41,11 @@ impl Error {
         matches!(self, Self::Refused(reply) if reply.starts_with("MASTERDOWN"))
     }
 
+    /// Whether the server's protected mode admits only clients on the loopback address.
+    pub(super) fn is_protected(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("DENIED"))
+    }
+
     /// Whether the command is renamed, or forbidden by an ACL.
     pub(super) fn is_disabled(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("ERR unknown command") || reply.starts_with("NOPERM"))

@@ -1,25 +1,26 @@
 //! Tests whether the server would start with its present configuration. A second server starts on other ports and
-//! without the data files, and is killed as soon as it accepts a connection.
+//! without the data files, and is killed once it has shown whether other hosts could use it.
 
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use hastmon_replica::Finding;
+use hastmon_replica::{Check, Finding};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use crate::account::Account;
-use crate::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
+use crate::audit::{Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening};
 use crate::files;
 use crate::program::{now, sleep};
 use crate::redis::client::{Client, Error};
 use crate::redis::instance::{Instance, configuration_error, last_errors};
 use crate::redis::settings::{Settings, WITHOUT_FILES, quote};
+use crate::replica::ReplicaSetup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) fn test(instance: &Instance, last: &mut NextStart) -> Option<Finding> {
+pub(super) fn test(instance: &Instance, setup: &ReplicaSetup, last: &mut NextStart) -> Option<Finding> {
     // On other systems, acting as the server's user would affect all threads.
     if !cfg!(target_os = "linux") || !last.is_due() {
         return None;
@@ -30,12 +31,23 @@ pub(super) fn test(instance: &Instance, last: &mut NextStart) -> Option<Finding>
         Err(why) => return last.test(Inputs::default(), || Ok(Some(why))),
     };
     let paths = settings.named_files().chain(settings.files.clone()).chain([program.clone().into()]).collect();
-    let test = || account.act(|| start(&instance.line.config, &settings, (&program, &account)));
+    let test = || account.act(|| start((&instance.line.config, &settings), (&program, &account), setup));
     last.test(Inputs { paths, listed: Vec::new() }, test)
 }
 
-/// Returns the error of a server that exits.
-fn start(config: &str, settings: &Settings, (program, account): (&str, &Account)) -> Result<Option<String>, String> {
+/// Whether the next server would load append-only files, although the running one writes none.
+pub(super) fn outdated_log(instance: &Instance) -> Option<Finding> {
+    let text =
+        "it would load old data or none, because only its file has appendonly yes: run CONFIG SET appendonly yes";
+    instance.configured_storage().ok()?.has_log.then(|| Finding::new(Check::Start, "appendonly", text))
+}
+
+/// Returns the error of a server that exits, or that other hosts cannot use.
+fn start(
+    (config, settings): (&str, &Settings),
+    (program, account): (&str, &Account),
+    setup: &ReplicaSetup,
+) -> Result<Option<String>, String> {
     if let Some(log) = settings.path("logfile").filter(|log| !can_write(log)) {
         return Ok(Some(format!("it cannot write to its logfile {}", log.display())));
     }
@@ -45,11 +57,10 @@ fn start(config: &str, settings: &Settings, (program, account): (&str, &Account)
     let mut text = settings.launch_text(config, &format!("{:032x}", u128::from_le_bytes(random)), None) + WITHOUT_FILES;
     text +=
         &format!("unixsocket {}\npidfile \"\"\nlogfile \"\"\nsyslog-enabled no\n", quote(&socket.to_string_lossy()));
-    for (name, default) in [("port", "6379"), ("tls-port", "0")] {
-        if settings.get(name).unwrap_or(default) != "0" {
-            text += &format!("{name} {}\n", free_port()?);
-        }
-    }
+    let other_port = |name, default| (settings.get(name).unwrap_or(default) != "0").then(free_port).transpose();
+    let (port, tls_port) = (other_port("port", "6379")?, other_port("tls-port", "0")?);
+    text.extend(port.map(|port| format!("port {port}\n")));
+    text.extend(tls_port.map(|port| format!("tls-port {port}\n")));
     let mut command = account.command(Path::new(program));
     let spawned = command.arg("-").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut server = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
@@ -64,13 +75,27 @@ fn start(config: &str, settings: &Settings, (program, account): (&str, &Account)
             Ok(Some(_)) | Err(_) => break Ok(false),
         }
     };
+    let obstacle = if outcome == Ok(true) { why_unusable(setup, port, tls_port) } else { None };
     // The server may have exited.
     let _ = server.kill();
     let output = server.wait_with_output().map_err(|error| error.to_string())?;
     files::remove(&socket).map_err(|error| format!("cannot remove {}: {error}", socket.display()))?;
     let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let reason = || configuration_error(&output).or_else(|| last_errors(&output)).unwrap_or("it exits".to_owned());
-    Ok((!outcome?).then(reason))
+    Ok(if outcome? { obstacle } else { Some(reason()) })
+}
+
+/// Why the server on these ports would not serve other hosts.
+fn why_unusable(setup: &ReplicaSetup, port: Option<u16>, tls_port: Option<u16>) -> Option<String> {
+    if let Some(address) = not_listening(&setup.addresses, port.or(tls_port)?).next() {
+        return Some(format!("nothing would listen on {address}: remove bind from the configuration"));
+    }
+    // A name is not looked up, because that can take long.
+    let mut addresses = setup.own_hosts.iter().filter_map(|host| host.parse().ok()).chain(setup.addresses.clone());
+    let stream = addresses.find_map(|address| connect_through(address, port?).ok()?)?;
+    let reply = Client::new(stream, now() + TRY_TIMEOUT).ok()?.call(&["PING"]);
+    let text = "its protected mode would refuse all other hosts: set requirepass, or protected-mode no";
+    reply.is_err_and(|error| error.is_protected()).then(|| text.to_owned())
 }
 
 /// The server listens before it loads its modules and users, and replies only afterwards.
