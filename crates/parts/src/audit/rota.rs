@@ -13,6 +13,8 @@ pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUND_TIME: Duration = Duration::from_secs(2);
 /// The number of unchanged subjects that a round tries again. With 20 databases, each has its turn every 15 s.
 const REPEATED: usize = 7;
+/// The same for subjects that have passed since the server's last change. A login is most of the cost of a round.
+const REPEATED_WHEN_IDLE: usize = 2;
 /// A subject that could not be tested rests for this many rounds, because each refused login is logged.
 const REST_ROUNDS: u64 = 12;
 
@@ -35,9 +37,18 @@ struct Record {
 pub(crate) struct Rota {
     records: BTreeMap<(Check, String), Record>,
     round: u64,
+    /// The state of the whole server, and the first round that has seen it.
+    state: (String, u64),
 }
 
 impl Rota {
+    /// Notes a value that changes with anything that is likely to affect a result.
+    pub(crate) fn note_state(&mut self, state: String) {
+        if self.state.0 != state {
+            self.state = (state, self.round);
+        }
+    }
+
     /// Tries the new and changed subjects of a check, those that fail, and those that have waited longest. `subjects` has
     /// a stamp for each, which changes with its settings. Returns whether any subject still lacks a result.
     pub(crate) fn run(
@@ -60,8 +71,10 @@ impl Rota {
         }
         failing.sort_unstable();
         others.sort_unstable();
+        let outdated = others.iter().take_while(|(round, _)| *round < self.state.1).count();
+        others.truncate(outdated.clamp(REPEATED_WHEN_IDLE, REPEATED));
         let (until, mut missing) = (now() + ROUND_TIME, new.len());
-        let chosen = failing.into_iter().take(Audit::MAX_FINDINGS).chain(new).chain(others.into_iter().take(REPEATED));
+        let chosen = failing.into_iter().take(Audit::MAX_FINDINGS).chain(new).chain(others);
         for (_, name) in chosen.take_while(|_| now() < until) {
             let Tried::Done(findings) = attempt(name) else { continue };
             let record = Record { stamp: subjects.get(name).cloned().unwrap_or_default(), round: self.round, findings };
@@ -87,8 +100,10 @@ mod tests {
     fn round_tries_a_bounded_number_but_every_subject_gets_its_turn() {
         let mut subjects: BTreeMap<_, _> = (0..1000).map(|number| (number.to_string(), String::new())).collect();
         let mut rota = Rota::default();
+        let is_busy = std::cell::Cell::new(true);
         let mut round = |subjects: &BTreeMap<String, String>, broken: &str| {
             let mut tried = BTreeSet::new();
+            rota.note_state(if is_busy.get() { rota.round.to_string() } else { String::new() });
             rota.run(Check::Database, subjects, |name| {
                 tried.insert(name.to_owned());
                 Tried::Done(Vec::from_iter((name == broken).then(|| Finding::new(Check::Database, name, ""))))
@@ -101,5 +116,8 @@ mod tests {
         assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 1000);
         subjects.insert("500".into(), "changed".into());
         assert_eq!([round(&subjects, "500").1, round(&subjects, "500").1, round(&subjects, "").1], [1, 1, 0]);
+        is_busy.set(false);
+        let counts: Vec<_> = (0..200).map(|_| round(&subjects, "").0.len()).collect();
+        assert_eq!([counts[0], counts[1000 / REPEATED - 1], counts[199]], [REPEATED, REPEATED, REPEATED_WHEN_IDLE]);
     }
 }

@@ -24,12 +24,17 @@ const DATABASES: &str = "WITH own AS (SELECT setdatabase, string_agg(setconfig::
 const WRITE: &str = "DELETE FROM pg_description WHERE false";
 /// The libraries that functions of extensions are in.
 const LIBRARIES: &str = "SELECT DISTINCT probin FROM pg_proc WHERE oid >= 16384 AND probin IS NOT NULL";
+/// The server loads this library like any other, whenever it connects to a primary.
+const WAL_RECEIVER: &str = "libpqwalreceiver";
 /// The role of the server, the places of libraries, and the obstacles that only a write of rows would meet. PostgreSQL
-/// keeps the last three million transaction IDs for the repair.
+/// keeps the last three million transaction IDs for the repair. The last value changes with the data and the settings.
 const STATE: &str = "SELECT pg_is_in_recovery(), (SELECT setting FROM pg_config() WHERE name = 'PKGLIBDIR'),
     current_setting('dynamic_library_path'),
     EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10 s'),
-    EXISTS (SELECT FROM pg_database WHERE age(datfrozenxid) >= 2147483647 - 3000000)";
+    EXISTS (SELECT FROM pg_database WHERE age(datfrozenxid) >= 2147483647 - 3000000),
+    concat(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time())";
+/// The directory of the system's locales, and the file that has most of them.
+const LOCALES: [&str; 2] = ["/usr/lib/locale", "/usr/lib/locale/locale-archive"];
 
 /// The SQLSTATEs, or their classes, that say nothing about the database: it was just dropped, the server is starting or
 /// stopping, or the session has met a lock or a conflict with replay.
@@ -50,7 +55,9 @@ pub(super) fn test(
     rota: &mut Rota,
     findings: &mut Vec<Finding>,
 ) -> Result<bool, String> {
-    let [is_standby, library_directory, library_path, commits_wait, lacks_ids] = connection.row(STATE)?;
+    let [is_standby, library_directory, library_path, commits_wait, lacks_ids, state] = connection.row(STATE)?;
+    let changed = |path: &str| Path::new(path).metadata().and_then(|found| found.modified()).ok();
+    rota.note_state(format!("{state} {:?} {:?}", changed(&library_directory), LOCALES.map(changed)));
     let (is_primary, port) = (is_standby == "f", postmaster.port.unwrap_or_default());
     let (mut databases, mut read_only) = (BTreeMap::new(), Vec::new());
     for [name, stamp, is_read_only] in connection.query(DATABASES)?.into_iter().flat_map(<[String; 3]>::try_from) {
@@ -58,6 +65,10 @@ pub(super) fn test(
         databases.insert(name, stamp);
     }
     let libraries = Libraries { directory: &library_directory, path: &library_path, data: &instance.data };
+    if !libraries.has(WAL_RECEIVER) {
+        let text = format!("a standby needs the library {WAL_RECEIVER}: add $libdir to dynamic_library_path");
+        findings.push(Finding::new(Check::Start, WAL_RECEIVER, text));
+    }
     let mut is_pending = rota.run(Check::Database, &databases, |name| {
         let writes = is_primary && !read_only.iter().any(|other| other == name);
         try_database((instance, postmaster), name, writes, &libraries)
@@ -126,13 +137,17 @@ struct Libraries<'a> {
 }
 
 impl Libraries<'_> {
-    fn missing(&self, library: &str, database: &str) -> Option<Finding> {
+    fn has(&self, library: &str) -> bool {
         // PostgreSQL 18 also searches the path for a name with this prefix.
+        let (name, own) = library.strip_prefix("$libdir/").map_or((library, None), |name| (name, Some("$libdir")));
+        let searched = self.path.split(':').chain(own).map(|place| place.replace("$libdir", self.directory));
+        let mut places = searched.map(PathBuf::from).chain([self.data.to_owned()]);
+        places.any(|place| ["", ".so", ".dylib"].iter().any(|suffix| place.join(format!("{name}{suffix}")).is_file()))
+    }
+
+    fn missing(&self, library: &str, database: &str) -> Option<Finding> {
         let name = library.strip_prefix("$libdir/").unwrap_or(library);
-        let searched = self.path.split(':').chain(["$libdir"]).map(|place| place.replace("$libdir", self.directory));
-        let places = searched.map(PathBuf::from).chain([self.data.to_owned()]);
-        let mut files = places.flat_map(|place| [place.join(name), place.join(format!("{name}.so"))]);
-        (!files.any(|file| file.is_file())).then(|| {
+        (!self.has(library)).then(|| {
             let text = format!("database {database} needs the library {name}: install its extension on this node");
             Finding::new(Check::Library, name, text)
         })

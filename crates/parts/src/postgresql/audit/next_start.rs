@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
 use crate::postgresql::connection::Connection;
-use crate::postgresql::instance::Instance;
+use crate::postgresql::instance::{Instance, output};
 use crate::postgresql::side::Entry;
 use crate::postgresql::{check, files, launch, processes, rebuild};
 use crate::program::{now, sleep};
@@ -30,6 +30,11 @@ const SETTINGS: &str = "SELECT lower(name), setting, error IS NOT NULL, sourcefi
 /// The directories in which a package installs libraries, programs and locales.
 const PACKAGES: &str =
     "SELECT setting FROM pg_config() WHERE name IN ('PKGLIBDIR', 'BINDIR') UNION SELECT '/usr/lib/locale'";
+
+/// The commands that only a recovery runs. The server exits if the shell cannot run one.
+const RECOVERY_COMMANDS: [&str; 1] = ["recovery_end_command"];
+const IS_RUNNABLE: &str =
+    r#"if case $0 in */*) test -x "$0" ;; *) command -v -- "$0" >/dev/null ;; esac; then echo yes; fi"#;
 
 /// The last value of each setting in the files, and whether it differs from that of the running server.
 type Values = BTreeMap<String, (String, bool)>;
@@ -50,7 +55,8 @@ pub(super) fn test(
     for [name, value, is_changed, file] in connection.query(SETTINGS)?.into_iter().flat_map(<[String; 4]>::try_from) {
         // hastmon's own files change at each failover, and contain no mistakes.
         if !Path::new(&file).starts_with(&instance.side) || Path::new(&file) == instance.path(Entry::ClusterConfig) {
-            let named = value.split(',').map(|path| instance.data.join(path.trim())).filter(|path| path.exists());
+            let words = value.split(',').chain(program(&value));
+            let named = words.map(|path| instance.data.join(path.trim())).filter(|path| path.exists());
             paths.extend(named.chain([PathBuf::from(file)]));
             values.insert(name, (value, is_changed == "t"));
         }
@@ -61,10 +67,32 @@ pub(super) fn test(
         if let Some(why) = values.iter().find_map(|(name, (value, _))| check::usable(name, value).err()) {
             return Ok(Some(why));
         }
+        if let Some(why) = missing_program(instance, &values)? {
+            return Ok(Some(why));
+        }
         let directory = instance.path(Entry::StartTest);
         let result = create_directory(instance, &directory).and_then(|()| start(instance, &directory, &values));
         rebuild::remove_unused(&directory).and(result)
     }))
+}
+
+/// The program at the beginning of a command, unless only a shell can tell.
+fn program(command: &str) -> Option<&str> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    command.split_whitespace().next().filter(|word| word.chars().all(is_plain))
+}
+
+/// The commands are not run, because they have effects.
+fn missing_program(instance: &Instance, values: &Values) -> Result<Option<String>, String> {
+    for name in RECOVERY_COMMANDS {
+        let Some(program) = values.get(name).and_then(|(command, _)| program(command)) else { continue };
+        let mut shell = instance.account.command(Path::new("/bin/sh"));
+        shell.args(["-c", IS_RUNNABLE, program]).current_dir(&instance.data);
+        if output(&mut shell)? != "yes" {
+            return Ok(Some(format!("its recovery would fail, because it cannot run {program}: correct {name}")));
+        }
+    }
+    Ok(None)
 }
 
 fn create_directory(instance: &Instance, directory: &Path) -> Result<(), String> {
