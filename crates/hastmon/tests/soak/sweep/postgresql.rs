@@ -35,6 +35,10 @@ fn line(case: &Case) -> String {
     format!("pg_setting {} \"{}\"\n", case.name, case.value)
 }
 
+fn remove_line(node: &Machine, case: &Case) {
+    node.save(CONFIG, &node.read(CONFIG).replacen(&line(case), "", 1));
+}
+
 fn ask(cluster: &Cluster, sql: &str) -> Result<Vec<String>, String> {
     let primary = cluster.site.holder("db").ok_or(io::Error::other("no host has the address"));
     let rows = primary.and_then(|primary| Session::on(primary, CLIENT_TIMEOUT)?.query(sql));
@@ -79,9 +83,14 @@ impl Server for Postgresql {
         let job = cluster.begin(node.name, "apply --yes");
         let code = cluster.finish(&job, cluster.settings.limits.command * 3);
         let output = job.output();
-        let reason = output.lines().skip_while(|line| !line.starts_with("hastmonctl:")).take(2);
-        let reason = reason.collect::<Vec<_>>().join(" ");
+        // The reason is the last line that has no advice and quotes no file.
+        let is_reason = |line: &&str| line.contains(": ") && !line.contains(" | ") && !line.starts_with("The change");
+        let reason = output.lines().rfind(is_reason).unwrap_or_default().to_owned();
         let is_installed = cluster.site.members().skip(1).any(|member| member.read(CONFIG).contains(&line(case)));
+        if code == Some(REFUSED) {
+            // The daemon would not start with a file that it has refused, and reports that.
+            remove_line(node, case);
+        }
         match (code, is_installed) {
             (Some(0), true) => Ok(()),
             (Some(REFUSED), false) => Err((Outcome::Refused, reason)),
@@ -92,7 +101,7 @@ impl Server for Postgresql {
 
     fn revert(cluster: &Cluster, case: &Case) -> bool {
         let node = cluster.site.machine("a");
-        node.save(CONFIG, &node.read(CONFIG).replacen(&line(case), "", 1));
+        remove_line(node, case);
         cluster.order(node.name, "apply --yes") == Some(0)
     }
 

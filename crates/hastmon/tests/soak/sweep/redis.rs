@@ -1,6 +1,4 @@
 //! The cases of Redis: the other value for each setting that is `yes` or `no`.
-//!
-//! The servers keep the setting of the last case until this one restarts them.
 
 use std::io;
 
@@ -21,6 +19,18 @@ fn line(case: &Case) -> String {
     format!("{} {}\n", case.name, case.value)
 }
 
+fn opposite(value: &str) -> &'static str {
+    if value == "yes" { "no" } else { "yes" }
+}
+
+/// A setting that cannot be changed in this way stays until the next case restarts the servers.
+fn set_while_running(cluster: &Cluster, name: &str, value: &str) {
+    for node in cluster.site.nodes() {
+        let reply = Session::on(node, CLIENT_TIMEOUT).unwrap().call(&format!("CONFIG SET {name} {value}"));
+        cluster.site.log(&format!("{}: CONFIG SET {name} {value}: {reply:?}", node.name));
+    }
+}
+
 /// Runs a command in a new session.
 fn call(cluster: &Cluster, command: &str) -> Result<Vec<String>, String> {
     let open = || Session::open(&tcp(address("cache"), 6379), CLIENT_TIMEOUT);
@@ -36,20 +46,25 @@ impl Server for Redis {
     fn cases(cluster: &Cluster) -> Vec<Case> {
         let mut cases = Vec::new();
         for pair in call(cluster, "CONFIG GET *").unwrap().chunks(2) {
-            let flipped = [("yes", "no"), ("no", "yes")].into_iter().find(|(old, _)| *old == pair[1]);
-            cases.extend(flipped.map(|(_, new)| Case { name: pair[0].clone(), value: new.to_owned() }));
+            let is_switch = ["yes", "no"].contains(&pair[1].as_str());
+            cases.extend(is_switch.then(|| Case { name: pair[0].clone(), value: opposite(&pair[1]).to_owned() }));
         }
+        // The cluster's file has this value already, but Redis's default is the other one.
+        cases.push(Case { name: "appendonly".to_owned(), value: "yes".to_owned() });
         cases.sort_by(|one, other| one.name.cmp(&other.name));
         cases
     }
 
     fn change(cluster: &Cluster, case: &Case) -> Result<(), End> {
+        set_while_running(cluster, &case.name, opposite(&case.value));
         cluster.site.nodes().for_each(|node| node.save(FILE, &(node.read(FILE) + &line(case))));
         Ok(())
     }
 
     fn revert(cluster: &Cluster, case: &Case) -> bool {
         cluster.site.nodes().for_each(|node| node.save(FILE, node.read(FILE).strip_suffix(&line(case)).unwrap()));
+        let is_in_file = cluster.site.machine("a").read(FILE).contains(&line(case));
+        set_while_running(cluster, &case.name, if is_in_file { &case.value } else { opposite(&case.value) });
         true
     }
 
