@@ -43,6 +43,10 @@ const REWIND_FUNCTIONS: [&str; 4] = [
 const TRY_ARCHIVE: &str = "SELECT pg_logical_emit_message(false, 'hastmon', ''), pg_switch_wal()
     WHERE current_setting('archive_mode') <> 'off'";
 
+/// The settings that wait for a restart. The server keeps its flag after a line that never took effect is removed.
+const PENDING: &str = "SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'
+    AND (source = 'configuration file' OR lower(name) IN (SELECT lower(name) FROM pg_file_settings))";
+
 /// The state of the server's configuration after a round.
 enum Finding {
     InEffect,
@@ -138,8 +142,7 @@ fn pending_restart(
     connection: &mut Connection,
     is_promoted: bool,
 ) -> Result<Option<String>, String> {
-    let mut names =
-        connection.query("SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'")?.concat();
+    let mut names = connection.query(PENDING)?.concat();
     if restore::refresh(instance, connection)? && !is_promoted {
         names.push("restore_command".to_owned());
     }
