@@ -7,13 +7,15 @@
 #   - Dates, times, durations (2026-12-18, 18:02:33.485, 3.4 s, 480ms), versions and epochs may differ. Addresses may not.
 #   - A `lateness:` line may appear, because a busy machine causes one for a minute.
 #   - A read-only command is repeated until its output matches, for as long as a reader would wait.
-# The lines `(pull the plug of a)` and `(switch a on again)` power the host off and on.
+# A command that must fail has the line `(exit code 1)` after its output.
+#
+# These lines act on hosts. Each can name several, such as `a, b and w`:
+#     (pull the plug of a)    (shut a down)    (switch a on again)    (install a afresh)
 export HASTMON_HOSTS=${HASTMON_HOSTS:-/tmp/hastmon-hosts}
 hosts=tests/hosts
 nodes='a b w'
-backups=/var/lib/pgbackrest
 declare -A address=([a]=192.0.2.1 [b]=192.0.2.2 [w]=192.0.2.3 [c]=192.0.2.4)
-looks='^(curl|pg_lsclusters|journalctl|hastmonctl (cluster|status|explain|check|history)) '
+looks='^(curl|pg_isready|pg_lsclusters|journalctl|hastmonctl (cluster|status|explain|check|history)) '
 reading_time=1.2 # seconds: longer than a heartbeat, so that all nodes know of the last change
 
 say() { printf '\n-- %s\n' "$*"; }
@@ -36,6 +38,27 @@ pull_the_plug() { # NODE
     ip -n "$tag-$1" addr flush dev eth0
 }
 
+shut_down() { # NODE
+    $hosts halt "$1" && ip -n "$tag-$1" addr flush dev eth0
+}
+switch_on() { # NODE
+    plug_in "$1" && $hosts boot "$1"
+}
+install_afresh() { # NODE
+    ip -n "$tag-$1" addr flush dev eth0
+    $hosts renew "$1" || return 1
+    prepare "$1" >"$HASTMON_HOSTS/$1/log" 2>&1 || { tail "$HASTMON_HOSTS/$1/log" && return 1; }
+}
+# Runs one of the functions above for several hosts at the same time.
+for_hosts() { # FUNCTION 'a, b and w'
+    local node job jobs=() names=${2/ and / }
+    for node in ${names//,/}; do
+        "$1" "$node" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job" || return 1; done
+}
+
 # Downloads the Debian packages that the pages assume, with their missing dependencies, from the hosts' mirror. They are cached like the base image.
 download() {
     local base=${HASTMON_HOSTS_BASE:-$HASTMON_HOSTS/base}
@@ -55,15 +78,16 @@ prepare() { # NODE
     plug_in "$1"
     mkdir "$root/root/debs"
     cp "$debs"/*.deb "$root/root/debs/"
-    [ "$1" != w ] || rm -f "$root"/root/debs/{nginx,postgresql,pgbackrest,podman}*
+    [ "$1" != w ] || rm -f "$root"/root/debs/{nginx,postgresql,pgbackrest,podman,redis}*
     # dpkg does not order pre-dependencies, and those of Python are two deep.
     on "$1" sh -c 'for _ in 1 2 3; do DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -E -i /root/debs/*.deb && exit; done' || return 1
     cp target/packages/hastmon_*_"$(dpkg --print-architecture)".deb "$root/root/"
 }
+# Gives all hosts the same empty /var/lib/pgbackrest, which outlasts them. Call it before they boot.
 share_backups() {
-    $hosts off b
-    mount --bind "$HASTMON_HOSTS"/{a,b}/root$backups
-    $hosts boot b
+    rm -rf "$HASTMON_HOSTS/backups"
+    mkdir -p "$HASTMON_HOSTS/backups"
+    export HASTMON_HOSTS_OPTIONS="${HASTMON_HOSTS_OPTIONS:-} --bind=$HASTMON_HOSTS/backups:/var/lib/pgbackrest"
 }
 # Gives root on one host SSH access to root on all of them.
 let_in() { # NODE
@@ -94,13 +118,13 @@ fits() { # EXPECTED ACTUAL
     [[ $(words <<<"$2") == $pattern ]]
 }
 
-try() { # LINE NODE COMMAND SHOWN
+try() { # LINE NODE COMMAND SHOWN [CODE]
     local came code end=$((SECONDS + patience))
     echo "$2# $3"
     while :; do
         code=0
         came=$(types "$2" "$3") || code=$?
-        if [ $code = 0 ] && { [ -z "$4" ] || fits "$4" "$came"; }; then break; fi
+        if [ $code = "${5:-0}" ] && { [ -z "$4" ] || fits "$4" "$came"; }; then break; fi
         if ! [[ "$3 " =~ $looks ]] || [ $SECONDS -ge $end ]; then
             fail "$page:$1: $2# $3"$'\n'"-- the page shows"$'\n'"$4-- actual output, with exit code $code"$'\n'"$came"
         fi
@@ -110,11 +134,29 @@ try() { # LINE NODE COMMAND SHOWN
     if [[ "$3 " =~ $looks ]]; then sleep $reading_time; fi
 }
 
+act() { # LINE
+    local names='([abw](, [abw])*( and [abw])?)'
+    if [[ $1 =~ ^'(pull the plug of '$names')'$ ]]; then
+        for_hosts pull_the_plug "${BASH_REMATCH[1]}"
+    elif [[ $1 =~ ^'(shut '$names' down)'$ ]]; then
+        for_hosts shut_down "${BASH_REMATCH[1]}"
+    elif [[ $1 =~ ^'(switch '$names' on again)'$ ]]; then
+        for_hosts switch_on "${BASH_REMATCH[1]}"
+    elif [[ $1 =~ ^'(install '$names' afresh)'$ ]]; then
+        for_hosts install_afresh "${BASH_REMATCH[1]}" && let_in a && let_in b
+    else
+        false
+    fi
+}
+
+# Is called with each heading of a page. A script replaces it to add steps that the page does not show.
+before_section() { :; }
+
 # Runs all steps of the page in order.
 follow() { # PAGE
     local page=$1
-    local lines inside='' at=0 steps=0 line shown
-    local is_typed='^([abw])# (.+)$' is_pulled='^\(pull the plug of ([abw])\)$' is_switched_on='^\(switch ([abw]) on again\)$'
+    local lines inside='' at=0 steps=0 line shown exit_code
+    local is_typed='^([abw])# (.+)$' is_action='^\((pull the plug of|shut|switch|install) .*\)$' is_code='^\(exit code ([0-9]+)\)$'
     mapfile -t lines <$page
     while [ $at -lt ${#lines[@]} ]; do
         line=${lines[at]}
@@ -122,24 +164,21 @@ follow() { # PAGE
         case $line in
         '```console') inside=yes && continue ;;
         '```') inside= && continue ;;
+        '#'*) [ -n "$inside" ] || before_section "${line#* }" ;;
         esac
         [ -n "$inside" ] || continue
         steps=$((steps + 1))
-        if [[ $line =~ $is_pulled ]]; then
+        if [[ $line =~ $is_action ]]; then
             echo "$line"
-            pull_the_plug "${BASH_REMATCH[1]}"
-        elif [[ $line =~ $is_switched_on ]]; then
-            echo "$line"
-            plug_in "${BASH_REMATCH[1]}"
-            $hosts boot "${BASH_REMATCH[1]}" || fail "$page:$at: $line"
+            act "$line" || fail "$page:$at: $line"
         elif [[ $line =~ $is_typed ]]; then
             local typed_at=$at node=${BASH_REMATCH[1]} command=${BASH_REMATCH[2]}
-            shown=
-            until [[ ${lines[at]-'```'} =~ $is_typed|$is_pulled|$is_switched_on|^'```' ]]; do
-                shown+=${lines[at]}$'\n'
+            shown='' exit_code=0
+            until [[ ${lines[at]-'```'} =~ $is_typed|$is_action|^'```' ]]; do
+                if [[ ${lines[at]} =~ $is_code ]]; then exit_code=${BASH_REMATCH[1]}; else shown+=${lines[at]}$'\n'; fi
                 at=$((at + 1))
             done
-            try $typed_at "$node" "$command" "$shown"
+            try $typed_at "$node" "$command" "$shown" "$exit_code"
         else
             fail "$page:$at: neither a command nor a known action: $line"
         fi
@@ -155,7 +194,7 @@ set_up_hosts() {
     say "hosts and packages"
     tag=${HASTMON_HOSTS##*/}
     debs=$HASTMON_HOSTS/debs-$service
-    trap '{ umount "$HASTMON_HOSTS"/b/root$backups || :; $hosts down; } >/dev/null 2>&1' EXIT
+    trap '$hosts down >/dev/null 2>&1' EXIT
     mkdir -p "$HASTMON_HOSTS"
     $hosts up >"$HASTMON_HOSTS/log" 2>&1 &
     if [ -n "$build" ]; then rm -rf target/packages && packaging/build --profile dev; fi
