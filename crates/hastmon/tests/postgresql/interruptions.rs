@@ -153,7 +153,7 @@ impl Trial {
             TWO_COPIES.iter().for_each(|node| assert_eq!(db.ctl(node, &["reload"]).code, 0));
         }
         let primary = db.settle();
-        if sql(db, primary, "SELECT FROM pg_class WHERE relname = 'newer'").is_empty() {
+        if sql(db, primary, "SELECT 1 FROM pg_class WHERE relname = 'newer'").is_empty() {
             assert_eq!(self.task, "restore");
             kept_from = ended;
         } else {

@@ -25,7 +25,8 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss or Patroni. The long tier runs their commands.
-const TUTORIAL_PAGES: [&str; 7] = [
+const TUTORIAL_PAGES: [&str; 8] = [
+    "docs/recovery.md",
     "docs/drbd.md",
     "docs/tutorial.md",
     "docs/migrating.md",
