@@ -31,8 +31,9 @@ const SETTINGS: &str = "SELECT lower(name), setting, error IS NOT NULL, sourcefi
 const PACKAGES: &str =
     "SELECT setting FROM pg_config() WHERE name IN ('PKGLIBDIR', 'BINDIR') UNION SELECT '/usr/lib/locale'";
 
-/// The commands that only a recovery runs. The server exits if the shell cannot run one.
-const RECOVERY_COMMANDS: [&str; 1] = ["recovery_end_command"];
+/// The first major version that rejects a command with an unknown placeholder, when it comes to run it.
+const STRICT_PLACEHOLDERS: u32 = 16;
+/// Looks for a program as the shell would.
 const IS_RUNNABLE: &str =
     r#"if case $0 in */*) test -x "$0" ;; *) command -v -- "$0" >/dev/null ;; esac; then echo yes; fi"#;
 
@@ -67,7 +68,7 @@ pub(super) fn test(
         if let Some(why) = values.iter().find_map(|(name, (value, _))| check::usable(name, value).err()) {
             return Ok(Some(why));
         }
-        if let Some(why) = missing_program(instance, &values)? {
+        if let Some(why) = why_promotion_fails(instance, &values)? {
             return Ok(Some(why));
         }
         let directory = instance.path(Entry::StartTest);
@@ -82,17 +83,19 @@ fn program(command: &str) -> Option<&str> {
     command.split_whitespace().next().filter(|word| word.chars().all(is_plain))
 }
 
-/// The commands are not run, because they have effects.
-fn missing_program(instance: &Instance, values: &Values) -> Result<Option<String>, String> {
-    for name in RECOVERY_COMMANDS {
-        let Some(program) = values.get(name).and_then(|(command, _)| program(command)) else { continue };
-        let mut shell = instance.account.command(Path::new("/bin/sh"));
-        shell.args(["-c", IS_RUNNABLE, program]).current_dir(&instance.data);
-        if output(&mut shell)? != "yes" {
-            return Ok(Some(format!("its recovery would fail, because it cannot run {program}: correct {name}")));
-        }
+/// Why `recovery_end_command` would end each promotion. The server exits if it cannot run that command, which is not
+/// tried here because it has effects.
+fn why_promotion_fails(instance: &Instance, values: &Values) -> Result<Option<String>, String> {
+    let Some((command, _)) = values.get("recovery_end_command") else { return Ok(None) };
+    let advice =
+        |why: &str| Some(format!("a promotion would end it, because recovery_end_command {why}: correct that"));
+    if instance.major() >= Some(STRICT_PLACEHOLDERS) && command.replace("%%", " ").replace("%r", "").contains('%') {
+        return Ok(advice("has a placeholder other than %r"));
     }
-    Ok(None)
+    let Some(program) = program(command) else { return Ok(None) };
+    let mut shell = instance.account.command(Path::new("/bin/sh"));
+    shell.args(["-c", IS_RUNNABLE, program]).current_dir(&instance.data);
+    Ok(if output(&mut shell)? == "yes" { None } else { advice(&format!("cannot run {program}")) })
 }
 
 fn create_directory(instance: &Instance, directory: &Path) -> Result<(), String> {
