@@ -8,6 +8,7 @@
 //! | `HASTMON_TEST_FAULTS` | the names of the faults for these two, separated by commas (all) |
 //! | `HASTMON_TEST_BUSY_MINUTES`, `HASTMON_TEST_RATE` | how long `busy_disk` runs (30), and its transactions per second (no limit) |
 //! | `HASTMON_TEST_COPIES` | 3 for three data nodes, instead of two and a witness |
+//! | `HASTMON_TEST_DATABASES` | how many databases `cost_of_the_checks` creates |
 //! | `HASTMON_TEST_SEED` | the seed of all random choices |
 //! | `HASTMON_TEST_PG_BIN`, `HASTMON_TEST_PROGRAMS` | the directories of PostgreSQL's and hastmon's programs |
 //! | `HASTMON_TEST_KEEP` | keeps the logs of a test that passes |

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::clients::TABLE;
 use crate::database::{Database, bin};
 use crate::support::command::Output;
 use crate::support::time::{now_ns, pause, wait_some, wait_some_within};
@@ -118,6 +119,26 @@ fn plain_archive_works_after_a_restore_and_after_an_upgrade() {
     assert_eq!([upgrade(&db, "a", "").code, upgrade(&db, "b", "").code], [0, 0]);
     db.settle();
     recover_to_a_point_in_time(&db, "upgraded");
+}
+
+#[test]
+fn backup_of_another_database_replaces_only_an_unused_one() {
+    let Some(db) = Database::create(&TWO_COPIES, "", "").map(prepare_for_upgrade) else { return };
+    db.shell(
+        "backups",
+        &format!(
+            "runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust other
+             echo '{TABLE}' | runuser -u postgres -- postgres --single -D other postgres"
+        ),
+    );
+    let restore = ["restore", "db", &format!("cp -a {}/. $PGDATA", db.path("backups", "other").display())];
+    assert!(task(&db, "a", &restore).stderr.contains("the backup is of another database"));
+    sql(&db, "a", "DROP TABLE written");
+    assert_eq!(task(&db, "a", &restore).code, 0);
+    let since = db.clients.count();
+    db.settle();
+    db.power_off("a");
+    assert_safe(&db, since);
 }
 
 #[test]

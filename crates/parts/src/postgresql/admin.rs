@@ -8,7 +8,7 @@ mod upgrade;
 
 use super::hold::Hold;
 use super::side::Entry;
-use super::{Postgresql, files, processes};
+use super::{Postgresql, debian, files, processes};
 
 /// A task that ends the present history of the database.
 #[derive(Clone, Debug)]
@@ -81,6 +81,9 @@ impl Postgresql {
     /// If a mark cannot be removed.
     pub fn release(&self) -> Result<(), String> {
         self.act(|instance| {
+            // The package's removal would otherwise advise starting the outdated data.
+            let replaced = instance.debian_directory().filter(|_| instance.path(Entry::UpgradeTarget).exists());
+            replaced.map(|config| files::replace(&config.join("start.conf"), debian::UPGRADED_START)).transpose()?;
             [Entry::UpgradeTarget, Entry::Hold].iter().try_for_each(|mark| files::remove(&instance.path(*mark)))?;
             let _ = crate::files::sync_directory(&instance.side);
             Ok(())

@@ -14,6 +14,7 @@ use crate::names::file_name;
 
 /// The content of start.conf.
 pub(super) const MANUAL_START: &str = "# hastmon starts this server. The other values are auto and disabled.\nmanual\n";
+pub(super) const UPGRADED_START: &str = "# An upgrade has replaced this server. Do not start it.\nmanual\n";
 const UNITS: &str = "/run/systemd/system";
 
 pub(super) fn has_systemd() -> bool {

@@ -69,6 +69,12 @@ impl Daemon {
             }) if self.may_change(from, &resource) => {
                 return self.on_replica_command(step, conn, from, &resource, command);
             }
+            // A restore needs this. The primary decides what a standby's data is in any case.
+            Ok(Request::Replica { resource, command: ReplicaCommand::Rebuild })
+                if self.may_change(from, &resource) && self.runs_on(step.now, &resource, &from.node) =>
+            {
+                return self.on_replica_command(step, conn, from, &resource, ReplicaCommand::Rebuild);
+            }
             Ok(Request::Reload) if self.may_change(from, &from.resource) => {
                 step.log_command(None, "reload", from);
                 return self.on_reload_requested(step, Some(conn));
@@ -87,6 +93,11 @@ impl Daemon {
             settings.key.as_ref().filter(|_| settings.nodes.contains(&from.node)).map(|key| &key.secret)
         };
         from.has_secret && key_of(resource).is_some_and(|key| key_of(&from.resource) == Some(key))
+    }
+
+    fn runs_on(&self, now: Instant, resource: &str, node: &str) -> bool {
+        let detail = self.resource(resource).and_then(|supervisor| self.status_of(now, supervisor).detail);
+        detail.is_some_and(|detail| detail.runs_on.as_deref() == Some(node))
     }
 
     /// The name under which the other nodes know this one.

@@ -58,12 +58,15 @@ pub(super) fn upgrade_this(db: &Database, wanted: &PostgresqlArgs) -> Result<u8,
 /// Has the standbys replace their copies of another database, which they would keep otherwise.
 pub(super) fn rebuild_all(db: &Database) -> Result<(), ControlError> {
     let (detail, name) = (db.detail()?, &db.settings.name);
-    for node in copies(&detail).map(|copy| &copy.node).filter(|node| **node != detail.node) {
-        if let Err(error) = once_noticed(|| db.command_copy(Some(node), ReplicaCommand::Rebuild)) {
-            log::warn!("{node} keeps its old database ({error}). Run there: hastmonctl replica rebuild {name}");
+    let mut left: Vec<&str> = copies(&detail).map(|copy| &*copy.node).filter(|node| *node != detail.node).collect();
+    left.retain(|node| once_noticed(|| db.command_copy(Some(node), ReplicaCommand::Rebuild)).is_err());
+    let advice = format!("Run there: hastmonctl replica rebuild {name}");
+    match left.join(" and ") {
+        none if none.is_empty() => Ok(()),
+        nodes => {
+            Err(Refused(format!("the backup is restored and runs, but the old database stays on {nodes}. {advice}")))
         }
     }
-    Ok(())
 }
 
 /// The standbys of an upgrade with `--all-nodes`.
