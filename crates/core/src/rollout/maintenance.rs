@@ -141,7 +141,7 @@ enum Step {
     AwaitServerDown,
     /// Forces the promotion, again after a restart of the daemon, until the quorum has recorded it.
     Promote,
-    /// Lets the old data start here first, because no other node may have all of it.
+    /// Lets the old data start here first. The operator may repeat the task here, and after a detach no other node has it all.
     RunHere,
     /// Lifts the restrictions that are left.
     End,
@@ -221,7 +221,12 @@ impl Task {
     fn undo(&mut self) {
         let asks = [Ask::Store(Some(Stage::Undoing)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
         (self.steps, self.is_undone) = (asks.map(Step::Do).into(), true);
-        self.steps.extend((self.kind == Maintenance::Detach).then_some(Step::RunHere));
+        let has_old_data = match self.kind {
+            Maintenance::Detach => true,
+            Maintenance::Upgrade => matches!(self.stage, Some(Stage::Stopping | Stage::Working)),
+            Maintenance::Restore => self.stage == Some(Stage::Stopping),
+        };
+        self.steps.extend(has_old_data.then_some(Step::RunHere));
         self.steps.extend([Step::End, Step::Do(Ask::Store(None))]);
     }
 

@@ -53,6 +53,9 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
         }
         (Some(record), Some(task)) => match resume(&db, &record, wanted)? {
             false if !wanted.all_nodes => Ok(sysexits::OK),
+            true if Facts::new(&db.detail()?, false).place == Place::Elsewhere => {
+                Err(Refused(format!("{} now runs on another node: repeat the command there", wanted.resource)))
+            }
             _ => begin(args, &db, task, wanted),
         },
         (None, Some(task)) => begin(args, &db, task, wanted),

@@ -47,8 +47,16 @@ pub(super) fn upgrade_this(db: &Database, wanted: &PostgresqlArgs) -> Result<u8,
     }
     once_noticed(|| {
         let detail = db.detail()?;
-        let is_in_sync = copies(&detail).any(|copy| copy.node == detail.node && copy.is_in_sync);
-        if detail.runs_on.is_none() || is_in_sync { Err(refusal()) } else { Ok(()) }
+        // A copy that is merely catching up shows that the primary has not been upgraded.
+        let may_follow = |copy: &CopyDetail| {
+            copy.is_in_sync
+                || matches!(copy.state, Some(CopyState::Preparing | CopyState::Standby | CopyState::Streaming))
+        };
+        if detail.runs_on.is_none() || copies(&detail).any(|copy| copy.node == detail.node && may_follow(copy)) {
+            Err(refusal())
+        } else {
+            Ok(())
+        }
     })?;
     server.prepare_upgraded_standby(&new, false).and_then(|()| server.release()).map_err(Refused)?;
     db.install(&edited)?;
