@@ -224,7 +224,8 @@ impl Task {
         let has_old_data = match self.kind {
             Maintenance::Detach => true,
             Maintenance::Upgrade => matches!(self.stage, Some(Stage::Stopping | Stage::Working)),
-            Maintenance::Restore => self.stage == Some(Stage::Stopping),
+            // A restore may begin on any node.
+            Maintenance::Restore => false,
         };
         self.steps.extend(has_old_data.then_some(Step::RunHere));
         self.steps.extend([Step::End, Step::Do(Ask::Store(None))]);

@@ -101,7 +101,11 @@ impl World {
             {
                 return Err(Failure::Refused("it has moved".into()));
             }
-            Ask::Operate(Operation::BeginMaintenance(_)) => (self.is_stopped, self.is_other_drained) = (true, true),
+            // The operator has agreed that a restore replaces all writes up to its stop, on whichever node.
+            Ask::Operate(Operation::BeginMaintenance(_)) => {
+                (self.is_stopped, self.is_other_drained, self.has_other_written, self.place) =
+                    (true, true, false, Place::Nowhere);
+            }
             Ask::Operate(Operation::LiftMaintenanceStop) => self.is_stopped = false,
             Ask::Operate(_) => (self.is_stopped, self.is_other_drained) = (false, false),
             Ask::CarryOut => {
