@@ -170,14 +170,18 @@ impl Rebuilder {
     }
 }
 
-/// Sets the data aside and moves `restored` into its place, on an operator's order. Blocks.
+/// Sets the data aside and links or copies `restored` into its place, on an operator's order. Blocks. `restored` stays
+/// whole, so that this can be repeated after an interruption.
 pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -> Result<(), String> {
     let is_empty = Contents::read(instance)?.is_empty();
     // The caller has stopped the resource, and will replace the in-sync set. Both moves stay beside the data.
     let facts = Facts { is_empty, is_ordered: true, has_left_set: true, has_room: true, ..Facts::default() };
     let order = Order {
         approval: authorize(Act::Clone, &facts, &Evidence::default()).map_err(|refusal| format!("{refusal:?}"))?,
-        command: Some(format!("mv {}/* \"$PGDATA\"", quote(&restored.data.to_string_lossy()))),
+        command: Some(format!(
+            "cp -al {0}/. \"$PGDATA\" 2>/dev/null || cp -a --remove-destination {0}/. \"$PGDATA\"",
+            quote(&restored.data.to_string_lossy())
+        )),
         bytes: 0,
         bin: restored.bin(restored.major())?,
         conninfo: String::new(),
@@ -195,27 +199,25 @@ pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -
         fork: Position::default(),
         control_file: control::file_identity(instance).unwrap_or_default(),
     };
-    run_for_operator(instance, mark, Some(&order))?;
-    if restored.major().is_none() { finish_replacing(instance) } else { Err(failure(instance)) }
-}
-
-/// Completes a [`replace`] that was interrupted after it had moved the backup. Fails unless the data is that backup.
-pub(super) fn finish_replacing(instance: &Instance) -> Result<(), String> {
-    if let Some(mark) = Mark::unfinished(instance, &instance.marks())? {
-        run_for_operator(instance, mark, None)?;
-    }
-    let marks = instance.marks();
-    let is_done = marks.rebuilding.is_absent() && Mark::unproven(&marks).is_some_and(|mark| mark.is_from_backup());
-    if is_done { Ok(()) } else { Err(failure(instance)) }
-}
-
-fn run_for_operator(instance: &Instance, mark: Mark, order: Option<&Order>) -> Result<(), String> {
+    let _ = fs::rename(instance.path(Entry::RebuildLog), instance.path(Entry::EarlierRebuildLog));
     let (lock, log) =
         (files::open(&instance.path(Entry::RebuildLock))?, files::open(&instance.path(Entry::RebuildLog))?);
     flock(&lock, FlockOperation::LockExclusive).map_err(|error| format!("cannot lock the data: {error}"))?;
     let input = files::open(&instance.path(Entry::RestoreInput))?;
-    Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(order);
-    Ok(())
+    Job { instance: instance.clone(), mark, lock: input, log, cancel: Arc::default() }.run(Some(&order));
+    if is_replaced(instance, restored) { Ok(()) } else { Err(failure(instance)) }
+}
+
+/// Whether a [`replace`] with this backup has finished.
+pub(super) fn is_replaced(instance: &Instance, restored: &Instance) -> bool {
+    let [own, theirs] = [instance, restored].map(|of| files::read(&of.data.join("global/pg_control")).ok().flatten());
+    is_from_backup(instance) && own.is_some() && own == theirs
+}
+
+/// Whether the data is complete, and has come from a backup.
+pub(super) fn is_from_backup(instance: &Instance) -> bool {
+    let marks = instance.marks();
+    marks.rebuilding.is_absent() && Mark::unproven(&marks).is_some_and(|mark| mark.is_from_backup())
 }
 
 /// Removes files that the running command has created itself, and that no client has written to.

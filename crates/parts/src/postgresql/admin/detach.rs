@@ -33,7 +33,7 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
     if !instance.configured("synchronous_standby_names")?.is_empty() {
         lines += "synchronous_standby_names = ''\n";
     }
-    files::replace_unsynced(&instance.path(Entry::DetachConfig), &lines)?;
+    files::replace(&instance.path(Entry::DetachConfig), &lines)?;
     Ok("The server on this node will be restarted WITHOUT replication and failover. The resource's other parts, such as \
         its address, stay stopped."
         .to_owned())

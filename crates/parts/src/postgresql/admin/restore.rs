@@ -114,15 +114,18 @@ pub(super) fn abandon(instance: &Instance) -> Result<(), String> {
 pub(super) fn install(instance: &Instance) -> Result<(), String> {
     let copy = restored(instance);
     private::end_leftovers(instance, &[&copy])?;
-    // This file is the first to be moved.
-    if copy.major().is_none() {
-        return rebuild::finish_replacing(instance);
+    if copy.major().is_some() && !rebuild::is_replaced(instance, &copy) {
+        let found = Control::load(&copy)?.ok_or("the restored backup is gone")?;
+        match Control::read(instance) {
+            Some(old) if old.database == found.database => backlog::record(instance, old, true)?,
+            Some(_) => backlog::abandon(instance)?,
+            None => {}
+        }
+        rebuild::replace(instance, &copy, found.database)?;
     }
-    let found = Control::load(&copy)?.ok_or("the restored backup is gone")?;
-    match Control::read(instance) {
-        Some(old) if old.database == found.database => backlog::record(instance, old, true)?,
-        Some(_) => backlog::abandon(instance)?,
-        None => {}
-    }
-    rebuild::replace(instance, &copy, found.database)
+    // From here on, a repeat finds no backup, and takes the data for it.
+    rebuild::remove_unused(&copy.data.join("PG_VERSION"))?;
+    let _ = crate::files::sync_directory(&copy.data);
+    abandon(instance)?;
+    if rebuild::is_from_backup(instance) { Ok(()) } else { Err("the restored backup is gone".to_owned()) }
 }
