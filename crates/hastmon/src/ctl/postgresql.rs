@@ -87,7 +87,10 @@ fn resume(db: &Database, record: &Record, wanted: &PostgresqlArgs) -> Result<boo
     let (name, wants_undo) = (&wanted.resource, wanted.task == PostgresqlTask::Undo);
     if db.run(Task::resume(record.task, name, db.patience(), record.stage, wants_undo), record, wanted)? {
         await_service(db, None)?;
-        print(&format!("The {} was undone, and {name} runs again.\n", record.task))?;
+        let is_surprise = wanted.task == PostgresqlTask::Continue;
+        let more =
+            if is_surprise { " It could not be continued from that step, but you can begin it again." } else { "" };
+        print(&format!("The {} was undone, and {name} runs again.{more}\n", record.task))?;
         return Ok(true);
     }
     report(db, record, &Before::default(), wanted.all_nodes).map(|()| false)
@@ -104,8 +107,9 @@ fn end_for_other_node(db: &Database, wanted: &PostgresqlArgs) -> Result<u8, Cont
         return done(&format!("{name} is {}\n", detail.restrictions.describe_maintenance(name).unwrap_or_default()));
     }
     if !is_undo || detail.nodes.iter().any(|known| known.node == *node && known.role.is_some()) {
-        let way_out = format!("Only if {node} is lost for good, run here: hastmonctl postgresql undo {name}");
-        return Err(Refused(format!("the {task} was begun on {node}: run the command there. {way_out}")));
+        let way_out = format!(". Only if {node} is lost for good, run here: hastmonctl postgresql undo {name}");
+        let way_out = if is_undo { "" } else { &way_out };
+        return Err(Refused(format!("the {task} was begun on {node}: run the command there{way_out}")));
     }
     let warning = format!(
         "{node} does not answer. This lets another node run {name} with the data from before the {task}. Writes that {node} \
@@ -148,6 +152,12 @@ fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlAr
     if is_upgraded && wanted.all_nodes && !wanted.dry_run {
         return Standbys::check(db, wanted)?.upgrade(args, wanted);
     } else if is_upgraded {
+        // The first run on a standby may have lacked an option, such as bin=.
+        let edited = db.upgraded(&files, &wanted.words)?.0;
+        if edited != files && !wanted.dry_run && detail.runs_on.as_ref() != Some(&detail.node) {
+            db.install(&edited)?;
+            return done(&format!("This node uses {directory} already, and now has the new options.\n"));
+        }
         return done(&format!("This node uses {directory} already. Nothing was changed.\n"));
     } else if task == Maintenance::Upgrade && !wanted.all_nodes && detail.runs_on.as_ref() != Some(&detail.node) {
         return standbys::upgrade_this(db, wanted);

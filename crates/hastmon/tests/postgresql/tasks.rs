@@ -185,6 +185,10 @@ fn linked_upgrade_keeps_tablespaces() {
     assert!(upgraded.code == 0 && upgraded.stdout.contains("/run/space"));
     db.await_write(|_| true);
     println!("{:.1} s without writes", db.clients.longest_gap(began));
+    await_status(&db, "b", "hastmonctl postgresql upgrade db");
+    // The operator forgets bin= at first.
+    assert_eq!(task(&db, "b", &["upgrade", "db", db.path("b", "disk/new").to_str().unwrap()]).code, 0);
+    await_status(&db, "b", "install that version, or set bin=");
     assert_eq!(upgrade(&db, "b", "").code, 0);
     db.settle();
     assert_ne!(sql(&db, "b", "SHOW server_version_num"), old);

@@ -87,12 +87,7 @@ fn refused_writes_and_a_failing_next_start_are_reported_until_they_are_repaired(
     for text in ["a write fails: the server replies: NOREPLICAS", "but a failover leaves 0", "would not start again: "]
     {
         wait_for(text, || {
-            cluster
-                .ctl("w", &["explain", cluster.name()])
-                .split_whitespace()
-                .collect::<Vec<_>>()
-                .join(" ")
-                .contains(text)
+            cluster.ctl("w", &["explain"]).split_whitespace().collect::<Vec<_>>().join(" ").contains(text)
         });
     }
     fs::write(&path, config).unwrap();

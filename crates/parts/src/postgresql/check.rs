@@ -9,7 +9,7 @@ use rustix::fs::OFlags;
 use super::cluster::ROLE;
 use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
-use super::instance::{Instance, OLDEST_MAJOR, output};
+use super::instance::{Instance, OLDEST_MAJOR};
 use super::processes::{Phase, Postmaster};
 use super::side::Marks;
 use super::subscriptions::Subscription;
@@ -232,11 +232,9 @@ fn has_data(instance: &Instance) -> bool {
     Control::read(instance).is_some() && instance.marks().rebuilding.is_absent()
 }
 
-/// The major and minor version of the programs, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.
+/// The major and minor version of the programs.
 pub(super) fn version(instance: &Instance) -> Option<(u32, u32)> {
-    let line = output(instance.tool("postgres").ok()?.arg("--version")).ok()?;
-    let (major, minor) = line.split_whitespace().nth(2)?.split_once('.')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
+    instance.version_in(&instance.bin(instance.major()).ok()?)
 }
 
 fn unsafe_overrides(instance: &Instance) -> Result<Vec<String>, String> {

@@ -196,6 +196,11 @@ impl Driver {
         }
         let is_failed = report.state == CopyState::Failed;
         let obstacle = match refused {
+            Some(refusal @ Refusal::Unrelated) => {
+                let (resource, node) = (&self.cluster.resource, &self.cluster.node);
+                let upgrade = format!("hastmonctl postgresql upgrade {resource} DIRECTORY");
+                Some(format!("{}; but if the primary was upgraded: {upgrade}", refusal.explain(resource, node)))
+            }
             Some(refusal) if refusal.needs_operator() || report.detail.is_none() => {
                 Some(refusal.explain(&self.cluster.resource, &self.cluster.node))
             }

@@ -161,6 +161,13 @@ impl Instance {
         })
     }
 
+    /// The major and minor version of the programs in `bin`, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.
+    pub(super) fn version_in(&self, bin: &Path) -> Option<(u32, u32)> {
+        let line = output(self.account.command(&bin.join("postgres")).arg("--version")).ok()?;
+        let (major, minor) = line.split_whitespace().nth(2)?.split_once('.')?;
+        Some((major.parse().ok()?, minor.parse().ok()?))
+    }
+
     /// A command for one of PostgreSQL's programs.
     pub(super) fn tool(&self, name: &str) -> Result<Command, String> {
         Ok(self.account.command(&self.bin(self.major())?.join(name)))

@@ -176,7 +176,9 @@ fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
     }
     let ours = system_identifier(Path::new(from))?;
     let why = match system_identifier(Path::new(to)) {
-        None if !Path::new(to).is_dir() => "does not exist. Correct the path",
+        None if !Path::new(to).is_dir() => {
+            "does not exist. Correct the path, or if the primary was upgraded, run hastmonctl postgresql upgrade there"
+        }
         Some(theirs) if theirs != ours => "holds another database. Correct the path",
         // After a failover, an undo would return the new primary to a directory without the latest writes.
         _ => "is not a change that apply can undo. Move the data of one standby at a time, with hastmonctl reload",

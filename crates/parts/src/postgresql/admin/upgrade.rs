@@ -90,8 +90,9 @@ pub(super) fn prepare(old: &Instance, new: &Instance, link: bool) -> Result<Stri
     let notes = checked.and_then(|()| consequences(old)).inspect_err(|_| _ = abandon(old, new))?;
     let [from, to] = [old, new].map(|of| of.major().unwrap_or_default());
     let rest = if link { "The standbys keep the old data" } else { "All nodes keep the old data" };
+    let same = if from == to { "\nThat is the SAME version: install a newer one, or add bin=DIRECTORY." } else { "" };
     Ok(format!(
-        "The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. Unlogged tables are emptied. {rest}.{notes}"
+        "The database will be DOWN while it is upgraded from PostgreSQL {from} to {to}. Unlogged tables are emptied. {rest}.{same}{notes}"
     ))
 }
 

@@ -31,7 +31,13 @@ impl Plan {
         fork: Position,
         earlier: Option<Self>,
     ) -> Result<Self, String> {
-        instance.bin(Some(comparison.major))?;
+        let (bin, wanted) = (instance.bin(Some(comparison.major))?, comparison.major);
+        if let Some((major, _)) = instance.version_in(&bin).filter(|(major, _)| *major != wanted) {
+            return Err(format!(
+                "the primary has PostgreSQL {wanted}, but {} has {major}: install that version, or set bin=",
+                bin.display()
+            ));
+        }
         let old = Contents::read(instance)?;
         // A clone leaves the node's own files where they are.
         let method = if old.can_save_own(instance) { method } else { Method::Clone };
