@@ -126,7 +126,7 @@ pub(crate) fn callers(now: Instant, supervisor: &Supervisor) -> u32 {
 pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redundancy> {
     let quorum = supervisor.quorum()?;
     let (peers, settings) = (supervisor.inbound(), supervisor.settings());
-    let mut problems = Vec::new();
+    let (is_witness, mut problems) = (supervisor.role() == Role::Witness, Vec::new());
     let mut add_problem = |node: &str, what, why| problems.push(NodeProblem { node: node.into(), what, why });
     let statuses = peers.peer_statuses(now, settings);
     let is_heard = |node: &String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
@@ -134,7 +134,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let missing: Vec<_> = quorum.unreachable(settings).collect();
     for (node, why) in &missing {
         match unreached(node) {
-            ProblemKind::NoReply if why.kind == NoContact::Other && supervisor.role() == Role::Witness => {}
+            ProblemKind::NoReply if why.kind == NoContact::Other && is_witness => {}
             // The peer's worker is alive, so its daemon usually is too.
             ProblemKind::NoReply if why.kind == NoContact::NotListening => {
                 add_problem(node, ProblemKind::NoReply, LISTENS_ELSEWHERE.into())
@@ -146,11 +146,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         }
     }
     if quorum.reachable_voters() < quorum.voters() {
-        let is_known = |node: &String| {
-            let of = |(known, _): &(String, _)| known == node;
-            let calls_witness = supervisor.role() == Role::Witness && is_heard(node);
-            node == peers.me() || quorum.is_connected(node) || calls_witness || missing.iter().any(of)
-        };
+        let is_listed = |node: &String| missing.iter().any(|(of, _)| of == node) || (is_witness && is_heard(node));
+        let is_known = |node: &String| node == peers.me() || quorum.is_connected(node) || is_listed(node);
         // If an unreachable node has no known name, it could be any of the nodes.
         let are_named = missing.iter().all(|(node, _)| settings.nodes.contains(node));
         let unheard = settings.nodes.iter().filter(|node| are_named && !is_known(node));
