@@ -8,7 +8,7 @@ use crate::config::Resource;
 use crate::pause::PauseRecord;
 use crate::resource::Supervisor;
 use crate::resource::recovery::RecoveredResource;
-use crate::restriction::{Restrictions, Scope};
+use crate::restriction::{Restriction, Restrictions, Scope};
 
 /// The restrictions of the resources that this node had before a reload or a restart.
 pub(super) struct KnownRestrictions(BTreeMap<String, Restrictions>);
@@ -27,10 +27,33 @@ impl KnownRestrictions {
         if to.waiting.is_some() || to.pause.as_ref().is_some_and(is_settled) {
             return;
         }
-        let latest = self.0.values().filter_map(|of| of.get(&here)).max_by_key(|of| (of.since_unix_s, of.is_lifted));
-        if let Some(drain) = latest.filter(|drain| !drain.is_lifted) {
+        if let Some(drain) = self.drain(&here) {
             let record = to.pause.get_or_insert_with(|| PauseRecord::none(settings.name.clone()));
             record.pause.restrictions.insert(here, drain.clone());
+        }
+    }
+
+    /// The operator's drain of a node. That of a restore or upgrade concerns only its own resource.
+    fn drain(&self, node: &Scope) -> Option<&Restriction> {
+        let all = self.0.values().filter_map(|of| of.get(node)).filter(|of| of.maintenance.is_none());
+        all.max_by_key(|of| (of.since_unix_s, of.is_lifted)).filter(|drain| !drain.is_lifted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restriction::Maintenance;
+
+    #[test]
+    fn drain_of_a_task_is_not_passed_on() {
+        let here = Scope::Node("b".into());
+        for maintenance in [None, Some(Maintenance::Restore)] {
+            let (node, by, mut of_db) = ("a".into(), "root".into(), Restrictions::NONE);
+            let drain = Restriction { version: 1, is_lifted: false, since_unix_s: 1, node, by, maintenance };
+            of_db.insert(here.clone(), drain);
+            let known = KnownRestrictions([("db".into(), of_db)].into());
+            assert_eq!(known.drain(&here).is_some(), maintenance.is_none());
         }
     }
 }
