@@ -10,7 +10,7 @@
 # A command that must fail has the line `(exit code 1)` after its output.
 #
 # These lines act on hosts. Each can name several, such as `a, b and w`:
-#     (pull the plug of a)    (shut a down)    (switch a on again)    (install a afresh)
+#     (pull the plug of a)    (shut a down)    (switch a on again)    (reinstall a)
 export HASTMON_HOSTS=${HASTMON_HOSTS:-/tmp/hastmon-hosts}
 hosts=tests/hosts
 nodes='a b w'
@@ -142,7 +142,7 @@ act() { # LINE
         for_hosts shut_down "${BASH_REMATCH[1]}"
     elif [[ $1 =~ ^'(switch '$names' on again)'$ ]]; then
         for_hosts switch_on "${BASH_REMATCH[1]}"
-    elif [[ $1 =~ ^'(install '$names' afresh)'$ ]]; then
+    elif [[ $1 =~ ^'(reinstall '$names')'$ ]]; then
         for_hosts install_afresh "${BASH_REMATCH[1]}" && let_in a && let_in b
     else
         false

@@ -320,7 +320,7 @@ impl<'a> Reports<'a> {
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
         let verb = match (&view.paused, view.health) {
-            (Some(_), Health::Healthy | Health::Stopped) => "resume",
+            (Some(_), Health::Healthy | Health::Stopped | Health::Down) => "resume",
             // Only the operator knows whether a detached server is to be taken back.
             _ if view.maintenance == Some(Maintenance::Detach) && !is_held => "explain",
             _ if view.maintenance.is_some() || is_held => "postgresql continue",
