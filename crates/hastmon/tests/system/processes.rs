@@ -170,7 +170,8 @@ fn daemon_shuts_down_cleanly_even_if_an_old_worker_does_not_exit() {
 
 #[test]
 fn worker_frozen_when_its_daemon_dies_stops_its_resource_before_exiting() {
-    let lab = alone().loopback();
+    // With this heartbeat, the default limit would end `stop` on a busy machine before it has recorded its work.
+    let lab = alone().set("stop_timeout", "10").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
