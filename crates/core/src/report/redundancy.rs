@@ -115,11 +115,13 @@ pub(crate) fn offline_peer(supervisor: &Supervisor) -> Option<&str> {
 
 /// For a witness, the voters that call it, and itself. It votes in their connections, so it need not reach them.
 pub(crate) fn callers(now: Instant, supervisor: &Supervisor) -> u32 {
+    if supervisor.role() != Role::Witness {
+        return 0;
+    }
     let settings = supervisor.settings();
     let statuses = supervisor.inbound().peer_statuses(now, settings);
     let calls = |node: &&String| statuses.get(node.as_str()).is_some_and(|status| status.silent_for.is_none());
-    let count = u32::try_from(settings.nodes.iter().filter(calls).count() + 1).unwrap_or(u32::MAX);
-    if supervisor.role() == Role::Witness { count } else { 0 }
+    u32::try_from(settings.nodes.iter().filter(calls).count() + 1).unwrap_or(u32::MAX)
 }
 
 /// Computes the redundancy. Returns `None` if the resource has no role that monitors the other nodes.
