@@ -79,9 +79,9 @@ pub enum Place {
     /// No node is known to run it.
     #[default]
     Nowhere,
-    /// It runs here, and a quorum has yet to record that this copy is the cluster's.
+    /// This node runs the database, but a quorum has not yet recorded its copy as in sync.
     HereUnrecorded,
-    /// It runs here.
+    /// This node runs the database.
     Here,
     /// Another node runs it.
     Elsewhere,

@@ -148,7 +148,7 @@ pub(crate) enum Health {
     Healthy,
     /// It runs, but a check fails or it has another severe problem.
     Failing,
-    /// It runs on an operator's order without a quorum, and passes its checks.
+    /// An operator has forced the resource to run without a quorum, and it passes its checks.
     Forced,
     Starting,
     Stopping,

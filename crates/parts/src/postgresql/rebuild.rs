@@ -174,7 +174,7 @@ impl Rebuilder {
 /// whole, so that this can be repeated after an interruption.
 pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -> Result<(), String> {
     let is_empty = Contents::read(instance)?.is_empty();
-    // The caller has stopped the resource, and will replace the in-sync set. Both moves stay beside the data.
+    // The caller has stopped the resource, and will replace the in-sync set. It has checked the room.
     let facts = Facts { is_empty, is_ordered: true, has_left_set: true, has_room: true, ..Facts::default() };
     let order = Order {
         approval: authorize(Act::Clone, &facts, &Evidence::default()).map_err(|refusal| format!("{refusal:?}"))?,
