@@ -131,6 +131,7 @@ fn vote_request(input: &mut FuzzInput<'_>, node: String) -> VoteRequest {
         voters: voters(input).digest(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         has_quorum: None,
     }
 }

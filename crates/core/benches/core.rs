@@ -53,6 +53,7 @@ mod figures {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             has_quorum: None,
         };
         PeerMessage::Heartbeat {

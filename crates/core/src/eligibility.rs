@@ -58,6 +58,19 @@ pub(crate) struct CopyFacts {
     pub(crate) wait: Option<String>,
     /// A switchover must wait for a checkpoint of the writable copy.
     pub(crate) needs_checkpoint: bool,
+    pub(crate) members: Members,
+}
+
+/// The members of the newest in-sync set, as far as they decide whether this node's votes are pinned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Members {
+    /// There is no set, it is not committed, or the only copy needs a quorum.
+    #[default]
+    Undecided,
+    /// This primary has committed a set with only its own copy, and keeps serving without a quorum.
+    OnlyThisCopy,
+    /// Another node has a member.
+    OtherCopies,
 }
 
 /// The inputs of the test that come from the resource's script in the current role.

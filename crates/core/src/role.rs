@@ -179,6 +179,7 @@ impl RoleMachine {
             must_stop: role != Role::Witness && lease.as_ref().is_some_and(|lease_setup| lease_setup.must_stop),
             is_unstopped: state.is_some_and(|state| state != State::Stopped),
             is_restarting: false,
+            last_holder: shared::LastHolder::Unknown,
             is_handing_over: false,
             next_session: 1,
             complaints: Complaints::default(),

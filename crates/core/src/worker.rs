@@ -301,8 +301,8 @@ impl Worker {
         let is_fenced = is_fenced_pair(self.resource()) && !matches!(snapshot.assumed_vote, Some(AssumedVote::Off(_)));
         let fenced_in = is_fenced.then(|| timing::takeover_time(self.resource()).saturating_sub(unrenewed_for));
         self.event(match self.policy.pinned {
-            Some((kept, of)) => Event::LeftRunning { kept, of },
-            None => Event::AwaitsDaemon { span: until.min(permit.until).since(now), fenced_in },
+            Some((kept, of)) if snapshot.pinned_terms.is_none() => Event::LeftRunning { kept, of },
+            _ => Event::AwaitsDaemon { span: until.min(permit.until).since(now), fenced_in },
         });
     }
 

@@ -203,6 +203,7 @@ fn peer_messages() -> Vec<(&'static str, List)> {
         voters: voters.digest(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         has_quorum: None,
     };
     let reply = |refused| HeartbeatReply {

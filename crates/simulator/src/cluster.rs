@@ -60,6 +60,8 @@ pub(crate) struct Cluster {
     /// Set if the resource is a replicated database. It must then be the only one, and `resources` is the number of
     /// names that it can have.
     pub(crate) replication: Option<ReplicationMode>,
+    /// The database has `only_copy_needs_quorum off`.
+    pub(crate) pins_only_copy: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -103,6 +105,7 @@ impl Cluster {
             uses_node_lines: false,
             resources: 1,
             replication: None,
+            pins_only_copy: false,
         }
     }
 
@@ -131,9 +134,10 @@ impl Cluster {
     }
 
     fn program_lines(&self) -> String {
+        let pins = if self.pins_only_copy { "\n only_copy_needs_quorum off" } else { "" };
         match self.replication {
-            Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}"),
-            Some(mode) => format!("postgresql /data\n replication {}", mode.as_str()),
+            Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}{pins}"),
+            Some(mode) => format!("postgresql /data\n replication {}{pins}", mode.as_str()),
             None => format!("exec /bin/{RESOURCE}"),
         }
     }

@@ -14,6 +14,7 @@
 //! - `lease_runs`: many random runs with the lease. `legacy_runs`: the same with protocol 0, in tests.
 //!   `rule_scenarios`: scripted scenarios for single rules. `probe_runs`: the guarantees of health probes.
 //! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
+//!   `only_copy_scenarios`: the rules by which its only in-sync copy serves without a quorum.
 //!   `operator`, `gate_scenarios`: the actions that could destroy its data.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
 //! - `operations`: random stops, drains and applies, and their guarantees. [`ctl`] runs the real machines of these commands.
@@ -40,6 +41,8 @@ mod legacy_fault_plans;
 #[cfg(test)]
 mod legacy_runs;
 mod maintenance;
+#[cfg(any(test, feature = "mutations"))]
+mod only_copy_scenarios;
 mod operations;
 mod operator;
 mod probe_faults;
@@ -61,6 +64,8 @@ mod worker_startup;
 mod world;
 
 #[cfg(test)]
+mod blackout_tests;
+#[cfg(test)]
 mod failed_stop_tests;
 #[cfg(test)]
 mod failover_tests;
@@ -76,6 +81,8 @@ mod legacy_tests;
 mod maintenance_tests;
 #[cfg(test)]
 mod node_line_tests;
+#[cfg(test)]
+mod only_copy_tests;
 #[cfg(test)]
 mod probe_tests;
 #[cfg(test)]

@@ -37,6 +37,7 @@ pub(crate) fn configure(seed: u64, generator: &mut FaultGenerator) {
     use ReplicationMode::{Async, Strict, Sync};
     let cluster = &mut generator.cluster;
     cluster.replication = Some(Rng::new(seed ^ 0x2e91_1ca5).pick(&[Sync, Sync, Sync, Strict, Async]));
+    cluster.pins_only_copy = Rng::new(seed ^ 0x0171_c0b1).percent(50);
     // A database always supports `kill`.
     cluster.kill_timeout.get_or_insert(cluster.stop_timeout);
     (cluster.resources, cluster.probes, generator.probes) = (1, String::new(), None);

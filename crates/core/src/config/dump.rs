@@ -152,6 +152,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             let nodes = resource.replication.as_ref()?.replica_only.iter();
             nodes.map(|node| quote(node).into_owned()).reduce(|all, node| all + " " + &node)?
         }
+        Name::OnlyCopyNeedsQuorum => return resource.pins_only_copy().then(|| "off".to_owned()),
         Name::MaxLag => {
             format_size(resource.replication.as_ref().filter(|it| it.mode == ReplicationMode::Async)?.max_lag)
         }

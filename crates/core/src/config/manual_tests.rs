@@ -81,7 +81,11 @@ fn documented(clause: &str, heartbeat: Duration) -> String {
 fn mismatch(parameter: &Parameter, clause: &str, config: &Config) -> Option<String> {
     let resource = config.resource("r").unwrap();
     let value = dump::top_value(config, parameter.name).or_else(|| dump::value(resource, parameter.name));
-    let absent = if parameter.kind == ValueKind::Switch { "off" } else { "none" };
+    let absent = match parameter.kind {
+        ValueKind::Switch if parameter.name == Name::OnlyCopyNeedsQuorum => "on",
+        ValueKind::Switch => "off",
+        _ => "none",
+    };
     let actual = value.as_deref().unwrap_or(absent).trim_start_matches("uds://");
     (documented(clause, resource.heartbeat_interval) != actual)
         .then(|| format!("{}: the manual has `{clause}`, the code `{actual}`", parameter.keyword))

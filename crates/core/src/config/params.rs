@@ -220,6 +220,7 @@ parameters![
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),
+    (OnlyCopyNeedsQuorum, "only_copy_needs_quorum", ValueKind::Switch, &[Resource], "off", CONTEXTUAL),
     (Pgbouncer, "pgbouncer", ValueKind::ClientProxy, &[Resource], "app1 app2 database=app", CONTEXTUAL),
     (ClientHold, "client_hold", ValueKind::ClientProxy, &[Resource], "/usr/local/sbin/hold-clients", CONTEXTUAL),
     (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),

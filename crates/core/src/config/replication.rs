@@ -22,6 +22,9 @@ pub struct Replication {
     /// The data nodes that never join the in-sync set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replica_only: Vec<String>,
+    /// `only_copy_needs_quorum off`: a primary with the only in-sync copy has its votes pinned, and outlasts their loss.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub pins_only_copy: bool,
 }
 
 /// When the primary acknowledges a write.
@@ -52,6 +55,11 @@ impl super::Resource {
     pub(crate) fn is_synchronous(&self) -> bool {
         let mode = self.replication.as_ref().map(|replication| replication.mode);
         matches!(mode, Some(ReplicationMode::Sync | ReplicationMode::Strict))
+    }
+
+    /// Whether a primary with the only in-sync copy keeps serving without a quorum.
+    pub(crate) fn pins_only_copy(&self) -> bool {
+        self.replication.as_ref().is_some_and(|replication| replication.pins_only_copy)
     }
 
     /// Whether no write waits for the copy on `node`, and only an operator promotes it.

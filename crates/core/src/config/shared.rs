@@ -96,6 +96,8 @@ impl SharedSettings {
             pairs.push(("data nodes".to_owned(), shorten(data_nodes.join(" "))));
             data_nodes.retain(|node| resource.is_replica_only(node));
             pairs.extend((!data_nodes.is_empty()).then(|| ("replica_only".to_owned(), shorten(data_nodes.join(" ")))));
+            let needs_quorum = if replication.pins_only_copy { "off" } else { "on" };
+            pairs.push(("only_copy_needs_quorum".to_owned(), needs_quorum.to_owned()));
             pairs.extend(dump::value(resource, Name::MaxLag).map(|lag| ("max_lag".to_owned(), lag)));
         }
         Self::new(pairs)

@@ -556,8 +556,10 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
 /// Whether a parameter has no simple value, changes the parts, or is only valid with `node` lines.
 fn is_structural(parameter: &Parameter) -> bool {
     let is_of_lines =
-        matches!(parameter.name, Name::Node | Name::Witness | Name::Nodes | Name::Failback | Name::ReplicaOnly)
-            || matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance);
+        matches!(
+            parameter.name,
+            Name::Node | Name::Witness | Name::Nodes | Name::Failback | Name::ReplicaOnly | Name::OnlyCopyNeedsQuorum
+        ) || matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance);
     is_of_lines
         || matches!(
             parameter.kind,

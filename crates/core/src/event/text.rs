@@ -88,6 +88,10 @@ pub(super) fn without_daemon(span: Duration, fenced_in: Option<Duration>) -> Str
     if span.is_zero() {
         return "ending this worker".to_string();
     }
+    if span > crate::config::MAX_DURATION {
+        return "the resource keeps running as the only in-sync copy, unmonitored until hastmon is started again"
+            .into();
+    }
     let fence = fenced_in.map_or(String::new(), |left| {
         format!("; but after {} the other host will fence this one (power OFF)", HumanDuration(left))
     });

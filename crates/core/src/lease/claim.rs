@@ -42,19 +42,32 @@ pub struct Claim {
     /// For each voter, until when its vote supports the lease.
     votes: BTreeMap<String, Instant>,
     refusals: BTreeMap<String, (Refusal, Instant)>,
-    /// Whether requests ask the voters to pin their votes.
-    wants_pins: bool,
-    /// How long the votes are to be pinned. `None` means without a time limit.
-    pin_duration: Option<Duration>,
+    /// The pin that requests ask for.
+    wanted_pin: Option<Pin>,
     /// Until when a vote that is pinned by the latest request supports the lease.
     pinned_until: Option<Instant>,
     /// The first round whose replies count as pins. No request since then has shortened the pin.
     first_pin_round: u64,
     /// The voters that have pinned their votes to this node, in any epoch, and until when each pin supports the lease.
     pinned: BTreeMap<String, Instant>,
+    /// Some pins may be those of the only in-sync copy, which a voter ends when it learns of another member.
+    has_only_copy_pins: bool,
+    /// A quorum has given such pins to an earlier claim of this node. Its members are not known.
+    has_inherited_pins: bool,
     /// With two voters: the peer, if it is certainly off. It runs nothing and votes for no other node, so this node
     /// assumes its vote until it votes again.
     assumed_peer: Option<String>,
+}
+
+/// How long votes are to stay pinned, unless the holder asks for something else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Pin {
+    /// Without a limit.
+    Indefinite,
+    /// For this time.
+    Timed(Duration),
+    /// While this node has the only in-sync copy.
+    OnlyCopy,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -114,11 +127,12 @@ impl Claim {
             rounds: VecDeque::new(),
             votes: BTreeMap::new(),
             refusals: BTreeMap::new(),
-            wants_pins: false,
-            pin_duration: None,
+            wanted_pin: None,
             pinned_until: None,
             first_pin_round: 0,
             pinned: BTreeMap::new(),
+            has_only_copy_pins: false,
+            has_inherited_pins: false,
             assumed_peer: None,
         }
     }
@@ -166,14 +180,29 @@ impl Claim {
         matches!(self.phase, ClaimPhase::Holding { until: FOREVER, .. })
     }
 
-    /// Sets whether future requests ask for pinned votes. `span` is the remaining time of a timed pause.
-    pub const fn set_pinning(&mut self, wants_pins: bool, span: Option<Duration>) {
-        (self.wants_pins, self.pin_duration) = (wants_pins, span);
+    /// Sets the pin that future requests ask for. [`Pin::OnlyCopy`] needs a committed set with no other member.
+    pub const fn set_pinning(&mut self, pin: Option<Pin>) {
+        self.wanted_pin = pin;
+    }
+
+    /// Whether any pins may end when another copy joins the in-sync set.
+    pub const fn has_only_copy_pins(&self) -> bool {
+        self.has_only_copy_pins
+    }
+
+    /// Stops relying on the pins of the only in-sync copy. This must precede any version of the set with another member.
+    pub fn end_only_copy_pins(&mut self, now: Instant) {
+        if self.has_only_copy_pins && !is_disabled(Rule::UnpinFirst) {
+            // Late replies to earlier requests must not count as pins.
+            (self.wanted_pin, self.pinned_until) = (None, None);
+            self.first_pin_round = self.last_round + 1;
+            self.unpin(now, self.configured_terms);
+        }
     }
 
     /// The number of voters that have pinned their votes to this node.
     pub fn pinned(&self) -> usize {
-        self.pinned.len()
+        self.pinned.len().max(if self.has_inherited_pins { self.voters.quorum() } else { 0 })
     }
 
     /// Whether a quorum has pinned its votes to this node without a time limit, so that the resource may keep running
@@ -184,7 +213,7 @@ impl Claim {
 
     /// Until when a quorum of pinned votes supports the lease.
     pub fn pinned_quorum_until(&self) -> Option<Instant> {
-        nth_latest(self.pinned.values(), self.voters.quorum())
+        if self.has_inherited_pins { Some(FOREVER) } else { nth_latest(self.pinned.values(), self.voters.quorum()) }
     }
 
     /// Whether this node holds a lease that has not expired.
@@ -237,6 +266,7 @@ impl Claim {
 
     /// Applies a new configuration. The terms promised for the current lease stay in effect until a new epoch is won.
     pub fn reconfigure(&mut self, voters: Voters, terms: LeaseTerms) {
+        self.has_inherited_pins &= voters == self.voters;
         self.voters = voters;
         self.configured_terms = terms;
         if is_disabled(Rule::NewTerms) {
@@ -332,21 +362,28 @@ impl Claim {
         matches!(&self.phase, ClaimPhase::Campaigning { pending, .. } if pending.contains(node))
     }
 
-    /// Continues a lease that was already won for this node.
+    /// Continues a lease that was already won for this node. One without an end rests on pins of the only in-sync copy.
     pub fn resume(&mut self, grant: Grant) {
         self.clear_votes();
         self.observe_epoch(grant.epoch);
         self.requested_epoch = grant.epoch;
         self.terms = grant.terms;
-        self.phase =
-            ClaimPhase::Holding { epoch: grant.epoch, until: grant.until, next_epoch: self.epoch_for_new_terms() };
+        let is_pinned = grant.until == FOREVER;
+        (self.has_only_copy_pins, self.has_inherited_pins) = (is_pinned, is_pinned);
+        let until = if is_pinned { Instant::default() } else { grant.until };
+        self.phase = ClaimPhase::Holding { epoch: grant.epoch, until, next_epoch: self.epoch_for_new_terms() };
     }
 
     /// The lease in a form that can be handed over. `None` if no lease is held, or if it has state that a grant cannot
-    /// express: a pending higher epoch, or pins.
+    /// express: a pending higher epoch, or the pins of a pause.
     pub fn grant(&self) -> Option<Grant> {
-        let ClaimPhase::Holding { epoch, until, next_epoch: None } = self.phase else { return None };
-        (!self.wants_pins && self.pinned.is_empty()).then_some(Grant { epoch, until, terms: self.terms })
+        let ClaimPhase::Holding { epoch, next_epoch: None, .. } = self.phase else { return None };
+        let is_only_copy = self.has_only_copy_pins && self.pinned_quorum_until().is_none_or(|until| until == FOREVER);
+        (is_only_copy || !self.uses_pins()).then_some(Grant { epoch, until: self.until()?, terms: self.terms })
+    }
+
+    fn uses_pins(&self) -> bool {
+        self.wanted_pin.is_some() || self.pinned() > 0
     }
 
     /// Holds the lease without votes, on an operator's responsibility. No voter has agreed to its epoch, so a higher
@@ -387,8 +424,7 @@ impl Claim {
     /// not in a steady state.
     pub fn steady_renewal(&self, now: Instant) -> Option<VoteRequest> {
         let ClaimPhase::Holding { epoch, until, next_epoch: None } = self.phase else { return None };
-        let is_steady =
-            now < until && !self.wants_pins && self.pinned.is_empty() && self.votes(now) >= self.voters.quorum();
+        let is_steady = now < until && !self.uses_pins() && self.votes(now) >= self.voters.quorum();
         is_steady.then(|| VoteRequest {
             node: self.me.clone(),
             kind: VoteKind::Renew,
@@ -398,6 +434,7 @@ impl Claim {
             voters: self.voters.digest(),
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             has_quorum: Some(self.has_quorum()),
         })
     }
@@ -442,8 +479,9 @@ impl Claim {
             self.rounds.pop_front();
         }
         let granted = self.assumed_peer.iter().cloned().collect();
-        let pinned_for = self.pin_duration.filter(|_| self.wants_pins);
-        let pinned_until = self.wants_pins.then(|| match pinned_for {
+        let pinned_for = if let Some(Pin::Timed(span)) = self.wanted_pin { Some(span) } else { None };
+        let is_only_copy = self.wanted_pin == Some(Pin::OnlyCopy);
+        let pinned_until = self.wanted_pin.map(|_| match pinned_for {
             Some(span) if !is_disabled(Rule::PauseEnds) => now + span + self.support_time(terms),
             _ => FOREVER,
         });
@@ -455,9 +493,11 @@ impl Claim {
         let is_repeat = kind == VoteKind::Repeat;
         self.rounds.push_back(Round { number: round, started: now, epoch, terms, granted, is_repeat, pinned_until });
         match pinned_until {
+            Some(until) if until < FOREVER && self.has_inherited_pins => self.unpin(now, terms),
             Some(until) => self.pinned.values_mut().for_each(|known| *known = until.min(*known)),
             None => self.unpin(now, terms),
         }
+        self.has_only_copy_pins |= is_only_copy;
         let (voters, has_quorum) = (self.voters.digest(), (kind == VoteKind::Renew).then(|| self.has_quorum()));
         VoteRequest {
             node: self.me.clone(),
@@ -466,8 +506,9 @@ impl Claim {
             hold: terms.hold(),
             round,
             voters,
-            pinned: self.wants_pins,
+            pinned: self.wanted_pin.is_some(),
             pinned_for,
+            is_only_copy,
             has_quorum,
         }
     }
@@ -488,12 +529,14 @@ impl Claim {
     /// request stays bound for a full hold from then on, and one that does not stays pinned. Either way, its vote
     /// supports the lease as if it had granted this round.
     fn unpin(&mut self, now: Instant, requested: LeaseTerms) {
-        let pinned = core::mem::take(&mut self.pinned);
+        let (pinned, was_inherited) = (core::mem::take(&mut self.pinned), self.has_inherited_pins);
+        (self.has_only_copy_pins, self.has_inherited_pins) = (false, false);
         let ClaimPhase::Holding { epoch, until, next_epoch } = self.phase else { return };
-        if pinned.is_empty() {
+        if pinned.is_empty() && !was_inherited {
             return;
         }
         let supported_until = now + self.support_time(requested);
+        let until = if was_inherited { until.max(supported_until) } else { until };
         for (node, until) in pinned {
             let known = self.votes.entry(node).or_insert(now);
             *known = until.min(supported_until).max(*known);
@@ -523,7 +566,7 @@ impl Claim {
                 round.granted.insert(from.into());
                 if let Some(until) = round.pinned_until
                     && reply.pinned
-                    && self.wants_pins
+                    && self.wanted_pin.is_some()
                     && round.number >= self.first_pin_round
                 {
                     self.pinned.insert(from.into(), until);
@@ -674,6 +717,7 @@ impl Claim {
         self.rounds.clear();
         self.refusals.clear();
         self.pinned.clear();
+        (self.has_only_copy_pins, self.has_inherited_pins) = (false, false);
     }
 }
 

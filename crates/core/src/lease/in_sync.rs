@@ -45,6 +45,11 @@ impl InSyncSet {
         self.members.iter().find(|member| member.node == node)
     }
 
+    /// Whether a copy on any node other than this one is a member.
+    pub fn has_member_besides(&self, node: &str) -> bool {
+        self.members.iter().any(|member| member.node != node)
+    }
+
     /// Checks whether a node's copy, with its log offset, may be promoted according to this version.
     ///
     /// # Errors

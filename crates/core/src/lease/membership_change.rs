@@ -23,14 +23,14 @@ impl<'a> MembershipChange<'a> {
         self.active.iter().find(|node| is_halved && !self.new.contains(node))
     }
 
-    /// The reason to refuse the change if it removes the node to which a pause has pinned votes. `pinned` is that node
+    /// The reason to refuse the change if it removes the node to which votes are pinned. `pinned` is that node
     /// and the number of its pinned votes.
     pub fn why_not_while_pinned(self, pinned: Option<(&str, u32)>) -> Option<String> {
         let (holder, _) = pinned.filter(|(holder, votes)| *votes > 0 && !self.new.contains(holder))?;
         Some(format!(
-            "the resource is paused on {holder}, which is not in the new configuration, so the votes would be kept \
-             for {holder} forever. Next: hastmonctl resume, then move it away (hastmonctl switchover), and try \
-             again"
+            "the resource is paused on {holder}, or has its only in-sync copy there. {holder} is not in the new \
+             configuration, so the votes would be kept for {holder} forever. Next: hastmonctl resume if it is paused, then \
+             move it away (hastmonctl switchover), and try again"
         ))
     }
 

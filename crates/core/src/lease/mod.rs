@@ -181,6 +181,10 @@ pub struct VoteRequest {
     /// Timed pause only: the vote stays pinned for this long, then bound for `hold` (both by the requester's clock).
     #[serde(rename = "kept_for")]
     pub pinned_for: Option<Duration>,
+    /// The requester has the only in-sync copy, and the pin also ends when the voter learns of another member. Earlier
+    /// releases ignore this, and keep the pin for longer.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_only_copy: bool,
     /// Whether a quorum of this voter set supports the requester's whole remaining lease. This is false just after a
     /// membership change, when the lease may still rest on a quorum of the previous set, and while the requester
     /// assumes the vote of a node that is off. `None` if the requester holds no lease or does not know.

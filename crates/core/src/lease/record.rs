@@ -23,6 +23,8 @@ const TITLE: &str = "hastmon vote ";
 const VERSION: &str = "1";
 /// The line that marks a vote as pinned without a time limit.
 const PINNED_LINE: &str = "kept yes\n";
+/// The line that follows [`PINNED_LINE`] if the pin ends when another copy joins the in-sync set.
+const ONLY_COPY_LINE: &str = "only_copy yes\n";
 /// The prefix of the line that marks a vote as pinned for a timed pause. A number of milliseconds follows.
 const PINNED_FOR_PREFIX: &str = "kept_ms ";
 /// How many bytes of the SHA256 are stored. The checksum protects only against accidental damage.
@@ -47,6 +49,8 @@ pub struct VoteRecord {
     pub pinned: bool,
     /// Timed pause only: the vote stays pinned for this long, then bound for `hold`.
     pub pinned_for: Option<Duration>,
+    /// The pin ends when the in-sync set has a member other than the holder.
+    pub is_only_copy: bool,
     /// The in-sync set of a replicated resource. Earlier releases read a record that has one as damaged.
     pub in_sync: Option<InSyncSet>,
 }
@@ -81,6 +85,7 @@ impl VoteRecord {
         let ms = |span: Duration| span.as_nanos().div_ceil(1_000_000).min(u64::MAX.into());
         let kept = match (self.pinned, self.pinned_for) {
             (false, _) => String::new(),
+            (true, None) if self.is_only_copy => format!("{PINNED_LINE}{ONLY_COPY_LINE}"),
             (true, None) => PINNED_LINE.to_string(),
             (true, Some(span)) => format!("{PINNED_FOR_PREFIX}{}\n", ms(span)),
         };
@@ -117,6 +122,10 @@ impl VoteRecord {
         let (hold_ms, fields) = fields.strip_prefix("hold_ms ")?.split_once('\n')?;
         // This line is optional: an unpinned or older record does not have it.
         let (pinned, fields) = fields.strip_prefix(PINNED_LINE).map_or((false, fields), |fields| (true, fields));
+        let (is_only_copy, fields) = match fields.strip_prefix(ONLY_COPY_LINE) {
+            Some(rest) if pinned => (true, rest),
+            _ => (false, fields),
+        };
         let (pinned_for, fields) = match fields.strip_prefix(PINNED_FOR_PREFIX).filter(|_| !pinned) {
             None => (None, fields),
             Some(fields) => {
@@ -138,6 +147,7 @@ impl VoteRecord {
             voters: Voters::new(voters?),
             pinned: pinned || pinned_for.is_some(),
             pinned_for,
+            is_only_copy,
             in_sync,
         })
         .filter(|record| !record.holder.is_empty() || record.hold.is_zero())
@@ -211,6 +221,7 @@ mod tests {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             in_sync: None,
         }
     }
@@ -327,7 +338,7 @@ mod tests {
         ) {
             let hold = Duration::from_millis(if holder.is_empty() { 0 } else { hold_ms.into() });
             let pinned_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
-            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, in_sync: None };
+            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, is_only_copy: kept == Some(None) && epoch % 2 == 0, in_sync: None };
             prop_assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record));
         }
 
@@ -340,7 +351,7 @@ mod tests {
         fn no_record_exceeds_the_size_limit(holder in "[a-z]{255}", epoch: u64, hold_ms: u64) {
             let names = (0..MAX_NODES).map(|number| format!("{number:x>MAX_NAME_LEN$}"));
             let (hold, voters) = (Duration::from_millis(hold_ms), Voters::new(names));
-            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold), in_sync: None };
+            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold), is_only_copy: false, in_sync: None };
             prop_assert!(record.to_text().len() <= MAX_TEXT_LEN);
         }
     }

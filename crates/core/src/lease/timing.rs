@@ -21,6 +21,22 @@ const START_SLOT_EXTRA_BEATS: u32 = 4;
 /// The minimum silence before a takeover, in heartbeats, because a single heartbeat may be late.
 const MIN_SILENT_BEATS: u32 = 2;
 
+/// A node that cannot wait for TCP's retransmissions opens a new connection after the heartbeat interval divided by
+/// this number.
+pub(crate) const HURRY_DIVISOR: u32 = 8;
+
+/// A lease that was last renewed this long ago is overdue: the next renewal has had half a heartbeat to be answered.
+pub(crate) fn renewal_overdue_after(resource: &Resource) -> Duration {
+    resource.heartbeat_interval * 3 / 2
+}
+
+/// The longest loss of the network that stops nothing. It may begin just before a renewal, and must end in time for one
+/// more connection attempt and its handshake.
+pub fn tolerated_blackout(resource: &Resource) -> Duration {
+    let heartbeat = resource.heartbeat_interval;
+    resource.lease.saturating_sub(heartbeat + heartbeat / HURRY_DIVISOR * 3 / 2)
+}
+
 /// The lease time and the stop budget of this resource.
 pub fn terms(resource: &Resource) -> LeaseTerms {
     LeaseTerms {

@@ -6,6 +6,7 @@
 
 use alloc::string::String;
 
+use super::in_sync::InSyncSet;
 use super::record::VoteRecord;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters, with_drift};
@@ -86,6 +87,8 @@ struct VotePin {
     recorded: Option<Duration>,
     /// The recorded duration covers any pin that ends by this time.
     covered_until: Instant,
+    /// The pin ends when the in-sync set has a member other than the holder.
+    is_only_copy: bool,
 }
 
 impl VotePin {
@@ -93,7 +96,23 @@ impl VotePin {
         let until = |span: Option<Duration>| span.map_or(FOREVER, |span| now + with_drift(span + request.hold));
         // Record one hold more than needed, so that renewals a few milliseconds later need no record of their own.
         let recorded = request.pinned_for.map(|span| span + request.hold);
-        request.pinned.then(|| Self { until: until(request.pinned_for), recorded, covered_until: until(recorded) })
+        request.pinned.then(|| Self {
+            until: until(request.pinned_for),
+            recorded,
+            covered_until: until(recorded),
+            is_only_copy: request.is_only_copy && request.pinned_for.is_none(),
+        })
+    }
+
+    /// Whether the record of this pin also binds the vote for as long as `next` does.
+    fn covers(&self, next: &Self) -> bool {
+        (self.recorded.is_some(), self.is_only_copy) == (next.recorded.is_some(), next.is_only_copy)
+            && next.until <= self.covered_until
+    }
+
+    /// Whether this pin may end before `next` would.
+    fn is_weaker_than(&self, next: &Self) -> bool {
+        self.until < next.until || (self.is_only_copy && !next.is_only_copy)
     }
 }
 
@@ -118,8 +137,13 @@ impl Vote {
             voters: voters.clone(),
             pinned: pin,
             pinned_for,
+            is_only_copy: self.is_only_copy(),
             in_sync: None,
         }
+    }
+
+    fn is_only_copy(&self) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.is_only_copy)
     }
 
     /// When the vote expires, including its pin, unless it is renewed.
@@ -136,15 +160,14 @@ impl Vote {
     /// Returns whether a recorded pin was replaced, so that the record may bind for longer than necessary.
     fn set_pin(&mut self, next: Option<VotePin>) -> bool {
         let before = self.pin.take();
-        let has_end = |pin: &VotePin| pin.recorded.is_some();
         match (before, next) {
-            (Some(before), Some(next)) if has_end(&before) == has_end(&next) && next.until <= before.covered_until => {
+            (Some(before), Some(next)) if before.covers(&next) => {
                 self.pin = Some(VotePin { until: next.until, ..before });
                 false
             }
             (before, next) => {
                 let is_longer =
-                    next.as_ref().is_some_and(|next| before.as_ref().is_none_or(|old| old.until < next.until));
+                    next.as_ref().is_some_and(|next| before.as_ref().is_none_or(|old| old.is_weaker_than(next)));
                 self.is_recorded &= !is_longer;
                 self.pin = next;
                 before.is_some()
@@ -164,6 +187,8 @@ pub struct BoundVote<'a> {
     pub left: Duration,
     /// The vote is pinned without a time limit, so it stays bound beyond `left`.
     pub pinned: bool,
+    /// The pin lasts only while the holder has the only in-sync copy.
+    pub is_only_copy: bool,
     /// The vote is pinned for a timed pause, and therefore stays bound for longer than its hold.
     pub is_timed: bool,
     /// The node has renewed the vote, so it is the holder and not just a candidate.
@@ -201,13 +226,18 @@ impl Voter {
             doubt: None,
             paused: None,
         };
-        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for, .. }) =
+        if let Some(VoteRecord { holder, epoch, hold, voters, pinned: pin, pinned_for, is_only_copy, .. }) =
             found.filter(|_| !is_disabled(Rule::RecordBinds))
         {
             (voter.highest_epoch, voter.recorded) = (epoch, voters.digest());
             let until = now + with_drift(hold);
             let pinned_until = pinned_for.map_or(FOREVER, |span| now + with_drift(span + hold));
-            let pin = pin.then_some(VotePin { until: pinned_until, recorded: pinned_for, covered_until: pinned_until });
+            let pin = pin.then_some(VotePin {
+                until: pinned_until,
+                recorded: pinned_for,
+                covered_until: pinned_until,
+                is_only_copy,
+            });
             let vote = Vote { holder, epoch, hold, until, pin, is_renewed: false, is_recorded: true };
             voter.vote = (!hold.is_zero()).then_some(vote);
             // After a restart it is unknown which voter set the lease rests on.
@@ -239,6 +269,7 @@ impl Voter {
                     voters,
                     pinned: false,
                     pinned_for: None,
+                    is_only_copy: false,
                     in_sync: None,
                 }
             }
@@ -344,7 +375,15 @@ impl Voter {
         let pinned = vote.pin.as_ref().is_some_and(|pinned| pinned.until == FOREVER);
         let (ends, is_renewed) = (if pinned { vote.until } else { vote.expiry() }, vote.is_renewed);
         let is_timed = !pinned && vote.pin.is_some() && ends > now + with_drift(vote.hold);
-        Some(BoundVote { holder: &vote.holder, epoch: vote.epoch, left: ends.since(now), pinned, is_timed, is_renewed })
+        Some(BoundVote {
+            holder: &vote.holder,
+            epoch: vote.epoch,
+            left: ends.since(now),
+            pinned,
+            is_only_copy: vote.is_only_copy(),
+            is_timed,
+            is_renewed,
+        })
     }
 
     /// The successor for which the vote is currently reserved.
@@ -387,6 +426,20 @@ impl Voter {
         }
     }
 
+    /// Ends the pin of the only in-sync copy if `newest`, the newest version of the set here, has another member. Either
+    /// the holder has stopped relying on the pin, or an operator has forced another copy. The next record drops the pin.
+    pub fn observe_set(&mut self, now: Instant, newest: &InSyncSet) {
+        if let Some(vote) = &mut self.vote
+            && vote.is_only_copy()
+            && newest.has_member_besides(&vote.holder)
+        {
+            vote.pin = None;
+            if !is_disabled(Rule::UnpinnedHold) {
+                vote.until = vote.until.max(now + with_drift(vote.hold));
+            }
+        }
+    }
+
     /// Applies a new configuration. Its voter set becomes active when the vote is free, or when the holder uses it.
     pub fn reconfigure(&mut self, now: Instant, voters: Voters) {
         self.is_unproven &= self.pending.as_ref() == Some(&voters);
@@ -407,6 +460,7 @@ impl Voter {
             && vote.holder == record.holder
             && vote.epoch <= record.epoch
             && vote.pin.as_ref().map(|pin| pin.recorded) == record.pinned.then_some(record.pinned_for)
+            && vote.is_only_copy() == record.is_only_copy
         {
             vote.is_recorded = true;
         }
@@ -636,6 +690,7 @@ impl Voter {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             in_sync: None,
         })
     }

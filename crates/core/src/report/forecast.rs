@@ -23,6 +23,8 @@ pub struct Forecast {
     /// Approximate time from the last message of a primary that loses power until another node begins to start the
     /// resource.
     pub takeover: Duration,
+    /// The longest loss of the network that stops nothing.
+    pub tolerated_blackout: Duration,
     /// Maximum time from the death of a daemon that is not restarted until another node begins to start the resource.
     pub after_killed_daemon: Duration,
     /// Time from the last message of a primary that loses power until the resource runs elsewhere, if `start` takes its
@@ -111,6 +113,7 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
     Forecast {
         detection: timing::silence_limit(resource),
         takeover,
+        tolerated_blackout: timing::tolerated_blackout(resource),
         after_killed_daemon: takeover,
         longest_interruption: takeover.saturating_add(resource.start_timeout),
         standby_fenced: timing::fenced_after(resource, Role::Secondary),

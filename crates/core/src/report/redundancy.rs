@@ -205,7 +205,11 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
 /// A vote that is pinned on purpose is not a problem.
 fn expected_pin(now: Instant, supervisor: &Supervisor) -> Option<Reason<crate::readiness::NoVote>> {
     let is_expected = supervisor.is_paused() || pins_votes(supervisor.settings());
-    supervisor.inbound().bound(now).filter(|_| is_expected).map(|bound| Reason::kept_for(bound.holder))
+    supervisor
+        .inbound()
+        .bound(now)
+        .filter(|bound| is_expected || bound.is_only_copy)
+        .map(|bound| Reason::kept_for(bound.holder))
 }
 
 /// How many of the `reachable` voters may fail. `None` if too few of them can vote.

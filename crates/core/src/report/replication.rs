@@ -74,7 +74,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
         }
     };
     let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
-    let force_warning = force_warning(supervisor, &copies);
+    let force_warning = force_warning(now, supervisor, &copies);
     Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, force_warning })
 }
 
@@ -92,7 +92,7 @@ fn in_sync_nodes(copies: &[CopyDetail]) -> Vec<&str> {
     copies.iter().filter(|copy| copy.is_in_sync).map(|copy| copy.node.as_str()).collect()
 }
 
-fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
+fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
     let (me, set) = (supervisor.inbound().me(), valid_set(supervisor));
     let own = copies.iter().find(|copy| copy.node == me);
     let loss = match (own, set) {
@@ -118,8 +118,22 @@ fn force_warning(supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
     let task = supervisor.restrictions().maintenance().filter(|(_, of)| of.node != me);
     let task =
         task.map(|(task, of)| format!(" This ends the {task} on {}, whose server MAY BE TAKING WRITES.", of.node));
+    // This node may have been off when the votes were pinned, so its own vote does not tell.
+    let only = match set.map(|set| set.members.as_slice()) {
+        Some([only]) if only.node != me && supervisor.settings().pins_only_copy() => Some(only.node.as_str()),
+        _ => None,
+    };
+    let serving = match only {
+        Some(node) if supervisor.shown_status(now, node).is_none() => format!(
+            " {node} is unreachable and MAY STILL BE SERVING, because the only in-sync copy needs no quorum. Switch it off first."
+        ),
+        None if supervisor.settings().pins_only_copy() && !crate::report::serving::is_in_quorum(now, supervisor) => {
+            " An unreachable primary MAY STILL BE SERVING, because the only in-sync copy needs no quorum. Switch it off first.".into()
+        }
+        _ => String::new(),
+    };
     format!(
-        "{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.{}",
+        "{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.{}{serving}",
         task.unwrap_or_default()
     )
 }

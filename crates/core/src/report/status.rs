@@ -202,6 +202,7 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     let bound = supervisor.inbound().bound(now);
     detail.bound = bound.map(|bound| (bound.holder.to_string(), bound.left));
     detail.is_vote_pinned = bound.is_some_and(|bound| bound.pinned);
+    detail.is_pinned_to_only_copy = bound.is_some_and(|bound| bound.is_only_copy);
     detail.is_vote_recovered = bound.is_some_and(|bound| supervisor.inbound().is_from_startup(&bound));
     detail.renames_first = supervisor.node_to_rename_first(now).map(ToString::to_string);
     detail.why_no_votes = supervisor.inbound().storage_error().map(ToString::to_string);
@@ -438,6 +439,9 @@ fn location_problems(
         Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
         Location::NotRunning(node, state) => add(true, public!("primary {node}, state {state}")),
         Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
+        Location::MayRun(node) if supervisor.pinned_only_copy(now) == Some(node) => {
+            add(true, public!("may still be serving on {node}, which is unreachable and has the only in-sync copy"))
+        }
         Location::MayRun(node) => add(true, public!("may run on {node}, which last held the lease and is now silent")),
         Location::Unknown => add(true, "may be running elsewhere".into()),
         Location::Nowhere if is_primary => {}
@@ -464,7 +468,8 @@ fn redundancy_problems(
         detail.takeover_outlook.iter().for_each(|standby| add(true, standby.clone()));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
-        add(reachable < votes_needed(supervisor), describe_votes(now, supervisor, detail, reachable));
+        let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
+        add(is_severe, describe_votes(now, supervisor, detail, reachable));
     }
     let is_new = |kind: Option<NoTakeover>| match kind {
         Some(NoTakeover::StartsFailed) => !has_failed_starts,
@@ -511,6 +516,9 @@ fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, 
     let advice = if is_isolated { "; check this host's network first" } else { "" };
     let follows = match redundancy.may_fail {
         _ if is_unknown => ": no quorum; the resource may be running elsewhere",
+        _ if reachable < votes_needed(supervisor) && supervisor.is_pinned_as_only_copy() => {
+            ": no quorum, but the only in-sync copy needs none"
+        }
         _ if is_isolated || reachable < votes_needed(supervisor) => ": no quorum",
         0 if detail.runs_on.is_some() && detail.pause.is_none() => ": no other node may fail now",
         _ => "",
@@ -605,6 +613,9 @@ fn lease_line(detail: &StatusDetail) -> String {
         _ if detail.is_lease_pinned => format!("held here, {pinned} of {} votes are kept", detail.voters),
         (Some(left), _) => {
             format!("held here until +{:.1} s, {votes} of {} votes", left.as_secs_f64(), detail.voters)
+        }
+        (None, Some((holder, _))) if detail.is_pinned_to_only_copy => {
+            format!("held by node {holder} (this node's vote is pinned while {holder} has the only in-sync copy)")
         }
         (None, Some((holder, _))) if detail.is_vote_pinned => {
             format!("held by node {holder} (this node's vote is pinned until {holder} releases it or is fenced)")

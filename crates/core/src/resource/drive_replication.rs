@@ -9,7 +9,8 @@ use super::{Context, Supervisor};
 use crate::eligibility::CopyFacts;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::io::ids::ConnId;
-use crate::lease::in_sync::Veto;
+use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::{AssumedVote, Refusal, VoteKind, VoteRequest};
 use crate::replication::{ReplicaCommand, ReplicaStatus, Report};
 use crate::role::{RoleMachine, SessionId};
@@ -78,12 +79,12 @@ impl Supervisor {
     /// Each step sees the effects of the steps before it, such as a new role or a new set.
     fn drive_replicas(&mut self, cx: &mut Context<'_>) -> Option<()> {
         match self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))? {
-            Some(LeadStep::Learn(set)) => self.inbound.learn_set(&set, true),
+            Some(LeadStep::Learn(set)) => self.learn_own_set(cx, &set),
             Some(LeadStep::CopyFailed(report)) => self.on_copy_failed(cx, &report),
             None => {}
         }
         if let Some(set) = self.step_replicas(cx.now, |replicas, facts| replicas.check_command(cx, facts))? {
-            self.inbound.learn_set(&set, true);
+            self.learn_own_set(cx, &set);
         }
         self.step_replicas(cx.now, |replicas, facts| replicas.update_goal(cx, facts));
         if self.step_replicas(cx.now, Replicas::take_announcement)? {
@@ -97,6 +98,27 @@ impl Supervisor {
             self.retry_free_lease(cx);
         }
         Some(())
+    }
+
+    /// Adopts a version of this holder. If it ends the pins of the only copy, the worker gets its shorter permit before
+    /// the version is written.
+    fn learn_own_set(&mut self, cx: &mut Context<'_>, set: &InSyncSet) {
+        self.inbound.learn_set(cx.now, set, true);
+        if set.has_member_besides(self.inbound.me()) && self.lease().claim.has_only_copy_pins() {
+            self.update_role(cx, |_| {});
+            self.drive_role(cx);
+        }
+    }
+
+    /// Whether this node runs the resource as the only in-sync copy, and needs no further votes for that.
+    pub(crate) fn is_pinned_as_only_copy(&self) -> bool {
+        self.is_lease_pinned() && self.lease().claim.has_only_copy_pins()
+    }
+
+    /// The other node to which this node's vote is pinned, because that node has the only in-sync copy.
+    pub(crate) fn pinned_only_copy(&self, now: Instant) -> Option<&str> {
+        let bound = self.inbound.bound(now)?;
+        (bound.is_only_copy && bound.holder != self.inbound.me()).then_some(bound.holder)
     }
 
     /// Reacts to a writable server that has died or hangs. A ready replica is quicker than a crash recovery.
@@ -130,7 +152,7 @@ impl Supervisor {
             && self.step_replicas(now, |replicas, facts| replicas.on_status(facts, node, status)).is_some()
             && let Some(set) = &status.set
         {
-            self.inbound.learn_set(set, status.is_holder && !self.leaving);
+            self.inbound.learn_set(now, set, status.is_holder && !self.leaving);
         }
     }
 
@@ -163,7 +185,10 @@ impl Supervisor {
     pub(super) fn veto(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<Veto> {
         self.settings.replication.as_ref().filter(|_| request.kind != VoteKind::Renew)?;
         let Some(status) = status else { return Some(Veto::Unsupported) };
-        self.inbound.in_sync().judge(&status.as_candidate(&request.node), self.settings.is_synchronous()).err()
+        // A lost record may have held a pin.
+        let needs_set =
+            self.settings.is_synchronous() || (self.settings.pins_only_copy() && !is_disabled(Rule::LostPin));
+        self.inbound.in_sync().judge(&status.as_candidate(&request.node), needs_set).err()
     }
 
     /// The latest report about this node's copy.

@@ -116,10 +116,11 @@ impl Supervisor {
         self.check_network(cx);
         let (host, awaits_checks) = (self.host_facts(cx.now), self.start_awaits_checks());
         let is_restarting = self.role == Role::Primary && !self.leaving && !self.is_settled();
-        let check_history = self.check_history();
+        let (check_history, last_holder) = (self.check_history(), self.last_holder(cx.now));
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         (machine.base.check_history, machine.base.is_restarting) = (check_history, is_restarting);
+        machine.base.last_holder = last_holder;
         machine.base.lacks_pin_record = !self.pause_state.has_pin_record;
         let actions = machine.finish_step();
         self.after_role_step(cx);
@@ -170,6 +171,7 @@ impl Supervisor {
                 }
                 cx.common.links.send((id, session), &message);
             }
+            role::Action::Hurry(session) => cx.common.links.hurry((id, session)),
             role::Action::Disconnect(session) => cx.common.links.close((id, session)),
             role::Action::RequestVote(request) => self.on_own_vote_request(cx, id, &request),
             role::Action::Release(release) => self.on_own_release(cx, &release),

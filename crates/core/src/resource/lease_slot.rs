@@ -34,14 +34,15 @@ impl Supervisor {
     }
 
     /// Whether the next role machine renews this lease, as it does after a restart of the daemon. A database that is being
-    /// restarted could not win a new one: voters refuse a copy that is down.
+    /// restarted could not win a new one: voters refuse a copy that is down. The only in-sync copy may have no quorum left.
     fn renews_through_restart(&self) -> bool {
-        let is_restarting = self.replicas.as_ref().is_some_and(|replicas| replicas.is_restarting());
+        let is_restarting =
+            self.replicas.as_ref().is_some_and(|replicas| replicas.is_restarting()) || self.is_pinned_as_only_copy();
         if !is_restarting || self.role != Role::Primary || self.leaving || self.current.state() != Some(State::Stopped)
         {
             return false;
         }
-        // Changed voters or times need new votes. Pinned votes have no grant, and stay with this node anyway.
+        // Changed voters or times need new votes. The pins of a pause have no grant, and stay with this node anyway.
         let (claim, next) = (&self.lease().claim, self.settings_for_worker());
         self.current.acts_as_primary
             && !claim.is_forced()

@@ -276,6 +276,7 @@ fn extreme_messages() -> [PeerMessage; 9] {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             has_quorum: None,
         };
         let (seq, state, vote_request) = (u64::MAX, State::Run, Some(vote_request));

@@ -86,9 +86,17 @@ impl Supervisor {
     }
 
     /// The number of nodes that must record a change. One of two nodes is enough while the other is known to be off,
-    /// because that one cannot get the lease before it has had contact.
+    /// because that one cannot get the lease before it has had contact. So is the only in-sync copy, if it serves without
+    /// a quorum: no other node can run the resource before that copy has run again.
     fn recorders_needed(&self) -> usize {
-        if self.assumed_peer().is_some() { 1 } else { self.settings.nodes.len() / 2 + 1 }
+        let set = self.inbound.in_sync().newest().filter(|_| self.settings.pins_only_copy());
+        let is_only_copy = set.is_some_and(|set| !set.has_member_besides(self.inbound.me()));
+        let lacks_quorum = self.peer_replies().count() < self.settings.nodes.len() / 2;
+        if self.assumed_peer().is_some() || (is_only_copy && lacks_quorum) {
+            1
+        } else {
+            self.settings.nodes.len() / 2 + 1
+        }
     }
 
     /// Whether peers may be missing only because the role is changing. Each role opens its own sessions.
@@ -299,7 +307,7 @@ impl Supervisor {
         }
         let running = states.iter().find(|of| (of.role, of.state) == (Role::Primary, State::Run));
         match (scope, lifts, running) {
-            (_, false, _) => self.restriction_progress(scope, &states),
+            (_, false, _) => self.restriction_progress(now, scope, &states),
             (Scope::Node(node), true, _) => Progress::Done(format!("may run on {node} again")),
             (Scope::Everywhere, true, Some(on)) => Progress::Done(format!("runs on {}", on.name)),
             (Scope::Everywhere, true, None) => Progress::Waiting(format!(
@@ -318,7 +326,7 @@ impl Supervisor {
         })
     }
 
-    fn restriction_progress(&self, scope: &Scope, states: &[NodeState<'_>]) -> Progress {
+    fn restriction_progress(&self, now: Instant, scope: &Scope, states: &[NodeState<'_>]) -> Progress {
         let is_barred = |name: &str| !matches!(scope, Scope::Node(node) if node != name);
         if let Some(NodeState { name, state, .. }) = states.iter().find(|of| is_barred(of.name) && !of.runs_nothing()) {
             return match state {
@@ -332,6 +340,13 @@ impl Supervisor {
         if let Some(holder) = holders.iter().flatten().next()
             && holders.iter().filter(|holder| holder.is_none()).count() < self.recorders_needed()
         {
+            // Waiting is of no use: these votes do not expire.
+            if self.pinned_only_copy(now) == Some(holder) && states.iter().all(|of| of.name != *holder) {
+                return Progress::Done(format!(
+                    "recorded, but {holder} is unreachable and MAY STILL BE SERVING, because it has the only in-sync copy. \
+                     It stops at its next contact; to be sure, switch it off"
+                ));
+            }
             return Progress::Waiting(format!(
                 "the change is recorded, but it MAY STILL RUN on {holder}, which has votes and has not confirmed"
             ));

@@ -166,6 +166,9 @@ impl Supervisor {
         if !self.inbound.is_proven(conn) {
             // This peer may be considered unreachable here, so connect back to it.
             self.on_peer_changed(cx, false);
+            if self.role == Role::Primary && self.current.steady.is_none() {
+                self.update_active_role(cx, RoleMachine::on_peer_returned);
+            }
         }
         let veto = self.screen_heartbeat(cx.now, conn, &message);
         let readiness = outlook::readiness(cx.now, self);

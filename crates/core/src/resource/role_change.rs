@@ -22,7 +22,7 @@ use crate::resource::recovery::RecoveredResource;
 use crate::role::RoleMachine;
 use crate::worker::protocol::{Permit, WaitingWorker};
 
-use crate::lease::timing::terms;
+use crate::lease::timing::{silence_limit, terms};
 use crate::types::{Role, State};
 
 /// The reason that hooks get for a restart with a new script or new parts.
@@ -110,7 +110,8 @@ impl Supervisor {
         // Changed voters or times need new votes, and a candidate gets those sooner than a holder.
         let settings = self.settings_for_worker();
         let terms = terms(&settings);
-        let is_same = snapshot.terms == Some(terms) && Voters::new(snapshot.voters) == Voters::of(&settings);
+        let renewable = if until == FOREVER { snapshot.pinned_terms } else { snapshot.terms };
+        let is_same = renewable == Some(terms) && Voters::new(snapshot.voters) == Voters::of(&settings);
         let grant = epoch.filter(|_| is_same).map(|epoch| Grant { epoch, until, terms });
         // This overrides the lease end from the pause record, which may be outdated.
         let lease = self.lease_mut();
@@ -154,6 +155,9 @@ impl Supervisor {
         self.previous = core::mem::replace(&mut self.role, role);
         self.since = Some((cx.now, reason.clone()));
         self.on_role_changed(cx.now);
+        if matches!(reason, RoleReason::GaveUp(GiveUpReason::LeaseLost { .. })) {
+            self.detector.on_lease_lost(cx.now, silence_limit(&self.settings));
+        }
         self.carryover.has_held = reason.is_takeover() || reason == RoleReason::RunsOn;
         self.record_pause(cx);
         if role == Role::Secondary {

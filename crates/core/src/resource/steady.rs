@@ -207,6 +207,7 @@ impl Supervisor {
             self.inbound.renew_own_vote(now, &self.settings, &held.request)
         };
         if now >= late_at
+            || machine.quorum().is_some_and(|quorum| quorum.is_renewal_overdue(now, &machine.base))
             || steady.is_status_stuck(cx, heartbeat, &mut machine.base.lateness)
             || !steady.plan.lease.as_ref().is_none_or(has_own_vote)
         {

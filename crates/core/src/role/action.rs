@@ -22,6 +22,8 @@ pub enum Action {
     Connect(SessionId, Address),
     /// Protocol 1: send a message on an established session.
     Send(SessionId, PeerMessage),
+    /// Try another connection for a session, if its own is silent or still opening.
+    Hurry(SessionId),
     /// Request this node's own vote.
     RequestVote(VoteRequest),
     /// Release this node's own vote.

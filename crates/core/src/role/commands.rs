@@ -21,6 +21,13 @@ use crate::worker::protocol::WorkerCommand;
 const MIN_CAMPAIGN_BEATS: u32 = 4;
 
 impl RoleMachine {
+    /// Handles a new session from a peer while this holder has no voter to spare, and so is not steady.
+    pub(crate) fn on_peer_returned(&mut self) {
+        if let Some(quorum) = self.quorum.as_mut().filter(|quorum| quorum.has_bare_quorum(&self.base)) {
+            quorum.hurry_missing(&mut self.base);
+        }
+    }
+
     fn with_quorum(&mut self, act: impl FnOnce(&mut Quorum, Instant, &mut RoleShared)) {
         if let Some(quorum) = &mut self.quorum {
             act(quorum, self.now, &mut self.base);

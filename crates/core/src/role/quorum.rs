@@ -12,6 +12,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::{Address, Resource};
+use crate::eligibility::Members;
 use crate::hooks::Hook;
 use crate::lease::claim::Claim;
 use crate::lease::holder::LeaseHolder;
@@ -19,7 +20,7 @@ use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::timing::terms;
 use crate::lease::two_node::{is_pair, outgrows_pair};
-use crate::lease::{AssumedVote, Refusal, Release, ReleasedLease, VoteRequest, Voters};
+use crate::lease::{AssumedVote, Refusal, Release, ReleasedLease, Voters};
 use crate::role::action::Action;
 use crate::role::setup::LeaseSetup;
 use crate::role::shared::RoleShared;
@@ -27,11 +28,12 @@ use crate::role::steady_plan::REST_BEATS;
 use crate::time::{Instant, next_beat};
 use crate::types::{Role, State};
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
-use crate::worker::protocol::MIN_RESTART_TIME;
 
 mod election;
 mod lease_view;
+mod outage;
 mod peer;
+mod pinning;
 mod prevote;
 mod receive;
 mod release;
@@ -51,9 +53,6 @@ const STAGGER_DIVISOR: u32 = 16;
 /// After requesting a handover, this node does not skip heartbeats for this many intervals, because the replies bring
 /// the result.
 const AWAKE_BEATS: u32 = 8;
-
-/// A holder that has lost contact with its quorum reconnects after the heartbeat interval divided by this number.
-const RECONNECT_DIVISOR: u32 = 8;
 
 /// An event that the role must react to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +88,9 @@ pub struct Quorum {
     withheld: Option<Release>,
     peers: Vec<QuorumPeer>,
     next_beat: Instant,
+    /// When the last heartbeat was sent to all peers.
+    sent_at: Instant,
+    outage: outage::Outage,
     /// The number of intervals that have passed since the last heartbeat was sent.
     idle_beats: u32,
     /// The number of remaining intervals in which no heartbeat may be skipped.
@@ -181,6 +183,8 @@ impl Quorum {
             withheld: None,
             peers,
             next_beat: now,
+            sent_at: now,
+            outage: outage::Outage::default(),
             idle_beats: 0,
             awake_beats: 0,
             candidacy: None,
@@ -246,7 +250,11 @@ impl Quorum {
         } else {
             self.next_beat
         };
-        [Some(next_beat), silence, candidacy].into_iter().flatten().min().unwrap_or(next_beat)
+        [Some(next_beat), silence, candidacy, self.outage_deadline(base)]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(next_beat)
     }
 
     /// Whether this node campaigns for the lease, or would if enough peers were reachable.
@@ -301,6 +309,9 @@ impl Quorum {
         self.drop_silent(now, base);
 
         self.assume_pinned_vote();
+        if base.host.copy.members == Members::OtherCopies {
+            self.lease.claim.end_only_copy_pins(now);
+        }
         if self.role == Role::Secondary && matches!(base.state, State::Run | State::Stopping | State::Failed) {
             // Votes may be protecting a resource that a secondary finds running, even if this node has lost all record
             // of them. They must stay bound until it is stopped.
@@ -328,28 +339,20 @@ impl Quorum {
             }
             self.connect_missing(base);
         }
-        self.is_inherited &=
-            self.lease.claim.grant().is_some() && self.lease.claim.votes(now) < self.lease.claim.voters().quorum();
+        self.is_inherited &= self.lease.claim.grant().is_some()
+            && self.lease.claim.votes(now) < self.lease.claim.voters().quorum()
+            && !self.is_pinned();
         if self.is_inherited
             && self.peers.iter().any(|peer| matches!(peer.session, PeerSession::Down) || !base.backoff.sheds_load())
         {
             // Retry soon: peers that restart at the same time as this node will be back in a moment.
             self.next_beat = self.next_beat.min(now + base.heartbeat() / election::URGENT_RETRY_DIVISOR);
         }
-        if self.is_cut_off(now, base) {
-            self.next_beat = self.next_beat.min(now + base.heartbeat() / RECONNECT_DIVISOR);
-        }
+        self.check_outage(now, base);
         if self.waits_for_peer_stop(now, base) {
             self.beat_soon(now, base);
         }
         self.check_campaign(now, base);
-    }
-
-    /// Whether the lease expires soon and too few peers are connected to renew it, so that reconnecting faster is
-    /// useful. Not with many resources, where the attempts would overload the daemon.
-    fn is_cut_off(&self, now: Instant, base: &RoleShared) -> bool {
-        let ends_soon = self.lease_end().is_some_and(|ends| now < ends && ends <= now + base.resource.lease);
-        ends_soon && !self.can_win() && base.shutdown.is_none() && !base.backoff.sheds_load()
     }
 
     /// Skips no heartbeat for the next few intervals, because the peers' status is about to change and an operator is
@@ -401,45 +404,10 @@ impl Quorum {
         (voters, self.pinned_votes())
     }
 
-    /// Requests votes that are pinned without a time limit, from now on.
-    pub(crate) fn pin_indefinitely(&mut self, now: Instant, base: &mut RoleShared) {
-        self.leaves_running = true;
-        self.beat_all(now, base);
-    }
-
-    /// Renews the lease so that it covers the time without a daemon.
-    pub(crate) fn extend_for_restart(&mut self, now: Instant, base: &mut RoleShared) {
-        self.restart_pin_until = (self.lease.claim.terms().lease < MIN_RESTART_TIME).then(|| now + MIN_RESTART_TIME);
-        self.beat_all(now, base);
-    }
-
-    /// Decides whether the next request asks for pins. It does while a resource that may be running is paused, or
-    /// during a restart of the daemon. After a pause it continues to while no quorum is reachable: unpinning would end
-    /// the lease without a way to renew it, and no other node can start the resource while a quorum is pinned.
-    fn update_pinning(&mut self, now: Instant, base: &RoleShared) {
-        let is_alone = self.is_pinned() && self.reachable() < self.lease.claim.voters().quorum();
-        let may_run = self.lease.claim.epoch().is_some() || self.lease.may_continue_until().is_some();
-        let restart_until = self.restart_pin_until.filter(|_| !base.is_paused() && !is_alone);
-        let span = restart_until.or(base.pause.ends().filter(|_| !self.leaves_running)).map(|ends| ends.since(now));
-        self.lease.claim.set_pinning(
-            self.role == Role::Primary && may_run && (base.is_paused() || is_alone || restart_until.is_some()),
-            span,
-        );
-    }
-
-    /// Limits how long a resource left by an earlier role machine may run, according to this request. A voter that
-    /// receives the request stays pinned no longer than it says, whatever was promised before.
-    fn limit_earlier_lease(&mut self, now: Instant, request: &VoteRequest) {
-        if !request.pinned || request.pinned_for.is_some() {
-            let end = now + request.pinned_for.unwrap_or_default() + self.lease.claim.configured_terms().lease;
-            self.lease.limit_earlier(end);
-        }
-    }
-
     /// Sends a heartbeat with this node's state to all connected peers. A holder renews its lease with it.
     pub(crate) fn beat_all(&mut self, now: Instant, base: &mut RoleShared) {
         (self.sent_state, self.sent_voters) = (base.state, self.lease.claim.voters().digest());
-        self.idle_beats = 0;
+        (self.idle_beats, self.sent_at) = (0, now);
         self.update_pinning(now, base);
         self.check_new_terms(now, base);
         let request = self.lease.claim.renew(now);

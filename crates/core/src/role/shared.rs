@@ -76,6 +76,8 @@ pub(crate) struct RoleShared {
     pub(crate) is_unstopped: bool,
     /// The next role machine is a primary too, and takes over the lease. Set by the supervisor at each step.
     pub(crate) is_restarting: bool,
+    /// Set by the supervisor at each step.
+    pub(crate) last_holder: LastHolder,
     /// A handover is being prepared. The resource is not started in the meantime.
     pub(crate) is_handing_over: bool,
     pub(super) next_session: u64,
@@ -168,6 +170,18 @@ impl RoleShared {
             self.worker.deferred_until = None;
         }
     }
+}
+
+/// The last holder of the lease, as far as it matters for the election after an outage of the network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LastHolder {
+    /// This node has seen no holder in its present role.
+    #[default]
+    Unknown,
+    /// It is another node, and the resource returns to it at the least cost.
+    GoesFirst,
+    /// It is this node, or it has no advantage.
+    NotAwaited,
 }
 
 /// How a role machine shuts down, in order of increasing urgency.

@@ -130,6 +130,7 @@ impl DaemonBench {
                 voters: Voters::of(settings),
                 pinned,
                 pinned_for: None,
+                is_only_copy: false,
                 in_sync: None,
             };
             self.inbox.push_back(Input::VoteRecordLoaded { resource: settings.name.clone(), found: Ok(Some(record)) });

@@ -215,6 +215,7 @@ impl Net {
                     voters,
                     pinned: false,
                     pinned_for: None,
+                    is_only_copy: false,
                     in_sync: None,
                 };
                 let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));

@@ -170,7 +170,7 @@ impl RoleAndWorker {
                 role::Action::RequestVote(ask) => self.out.push(Action::RequestVote(ask)),
                 role::Action::Release(release) => self.out.push(Action::Release(release)),
                 role::Action::RefuseHandover(why) => self.out.push(Action::NoHandOver(why)),
-                role::Action::CountStatus(_) => {}
+                role::Action::CountStatus(_) | role::Action::Hurry(_) => {}
                 role::Action::Event(event) => self.out.push(Action::Event(event)),
             }
         }

@@ -4,7 +4,8 @@
 //!
 //! A connection is not closed when its address is removed or a firewall drops its state. A second link is therefore
 //! opened alongside a silent one, and the one that answers first is kept. A peer that is merely busy answers in order,
-//! so the old link answers first.
+//! so the old link answers first. TCP repeats a lost packet after ever longer waits, so a session that cannot wait
+//! [hurries](OutboundLinks::hurry) its link, which then opens further ones.
 
 mod link;
 
@@ -96,6 +97,15 @@ impl OutboundLinks {
         self.touch(id).into_iter().for_each(|link| link.remove(number));
     }
 
+    /// Opens another link beside that of a session, if that one is silent or still opening.
+    pub(crate) fn hurry(&mut self, owner: SessionOwner) {
+        if let Some(&(id, _)) = self.slots.get(&owner)
+            && let Some(link) = self.touch(id)
+        {
+            link.is_hurried = true;
+        }
+    }
+
     /// Closes all sessions of a worker whose role has ended.
     pub(crate) fn close_all(&mut self, id: WorkerId) {
         while let Some((&owner, _)) = self.slots.range((id, SessionId(0))..=(id, SessionId(u64::MAX))).next() {
@@ -152,6 +162,7 @@ impl OutboundLinks {
         others.into_iter().for_each(|session| self.assign(session, template.new_like(), choice));
         let Some((old_id, old)) = old else { return };
         out.push(Action::CloseLink(old_id));
+        out.extend(old.attempts.into_iter().filter(|attempt| *attempt != id).map(Action::CloseLink));
         for session in old.sessions.into_values() {
             if session.is_up {
                 self.end_session(&session, SessionEvent::LinkReplaced)
@@ -163,7 +174,7 @@ impl OutboundLinks {
 
     /// Returns the silent link for which `id` is being opened as a second link.
     fn original_of(&self, id: LinkId) -> Option<LinkId> {
-        self.all.iter().find(|(_, link)| link.second == Some(id)).map(|(old, _)| *old)
+        self.all.iter().find(|(_, link)| link.attempts.contains(&id)).map(|(old, _)| *old)
     }
 
     /// Handles a reply from a peer. Returns the worker, the send time and the outcome of each repeated heartbeat that
@@ -243,7 +254,7 @@ impl OutboundLinks {
                 .original_of(id)
                 .and_then(|old| self.touch(old))
                 .into_iter()
-                .for_each(|old| old.on_second_failed(now, is_answer));
+                .for_each(|old| old.on_second_failed(now, id, is_answer));
         };
 
         let event = match error {
@@ -291,9 +302,9 @@ impl OutboundLinks {
                 self.drop_link(now, id, &why, out);
                 continue;
             }
-            if link.second_at().is_some_and(|at| now >= at) {
+            if link.needs_attempt(now) {
                 self.last_number += 1;
-                link.open_second(LinkId(self.last_number), out);
+                link.open_second(now, LinkId(self.last_number), out);
             }
             self.deadline = [self.deadline, link.lost_at(), link.second_at()].into_iter().flatten().min();
         }

@@ -184,6 +184,8 @@ pub struct StatusDetail {
     pub is_lease_pinned: bool,
     /// Whether this node's vote is pinned without a time limit.
     pub is_vote_pinned: bool,
+    /// Whether that pin lasts only while the holder has the only in-sync copy.
+    pub is_pinned_to_only_copy: bool,
     /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
     /// silent since then.
     pub is_vote_recovered: bool,
@@ -298,6 +300,7 @@ impl StatusDetail {
         for (field, flag) in [
             ("is_kept", self.is_lease_pinned),
             ("is_bound_kept", self.is_vote_pinned),
+            ("is_bound_only_copy", self.is_pinned_to_only_copy),
             ("is_bound_old", self.is_vote_recovered),
             ("is_unsure", self.is_location_uncertain),
         ] {
@@ -407,6 +410,7 @@ impl StatusDetail {
             pinned_votes: text("kept_for").zip(count("kept")),
             is_lease_pinned: fields.flag(&name("is_kept")),
             is_vote_pinned: fields.flag(&name("is_bound_kept")),
+            is_pinned_to_only_copy: fields.flag(&name("is_bound_only_copy")),
             is_vote_recovered: fields.flag(&name("is_bound_old")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
             hardware_watchdog: span("reset_us").map(Ok).or_else(|| text("no_reset").map(Err)),
@@ -558,6 +562,7 @@ mod tests {
                 pinned_votes: pause.1,
                 is_lease_pinned: pause.2,
                 is_vote_pinned: pause.3,
+                is_pinned_to_only_copy: pause.2 && pause.3,
                 is_location_uncertain: pause.3,
                 epoch: lease.0,
                 is_forced: lease.1,

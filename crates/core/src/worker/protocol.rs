@@ -105,6 +105,10 @@ pub struct OrphanPolicy {
 pub struct LeaseSnapshot {
     /// The terms on which the permit's epoch can be renewed. `None` if new votes are needed.
     pub terms: Option<LeaseTerms>,
+    /// In place of `terms`, if the permit has no end because this node has the only in-sync copy. Earlier releases
+    /// would take `terms` with such a permit for a forced lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pinned_terms: Option<LeaseTerms>,
     /// The resource runs because an operator forced it.
     pub is_forced: bool,
     /// The voter set that supports the lease, whatever the configuration says by now.

@@ -92,6 +92,7 @@ impl Flaw {
                     voters: voters(),
                     pinned: false,
                     pinned_for: None,
+                    is_only_copy: false,
                     in_sync: None,
                 }),
             )
@@ -113,6 +114,7 @@ impl Flaw {
                     voters: voters(),
                     pinned,
                     pinned_for: request.pinned_for,
+                    is_only_copy: false,
                     in_sync: None,
                 };
                 *voter = Voter::new(now, voters(), Some(record));
@@ -148,6 +150,7 @@ impl Flaw {
                 voters: voters(),
                 pinned: false,
                 pinned_for: None,
+                is_only_copy: false,
                 in_sync: None,
             };
             *voter = Voter::new(now, voters(), Some(record));

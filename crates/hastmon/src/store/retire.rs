@@ -42,9 +42,9 @@ mod tests {
     fn only_the_set_of_a_missing_resource_is_retired() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(&dir.path().join("state")).unwrap();
-        let (holder, epoch, hold, pinned, pinned_for) = Default::default();
+        let (holder, epoch, hold, pinned, pinned_for, is_only_copy) = Default::default();
         let (voters, in_sync) = (Voters::new(["a".into()]), Some(InSyncSet::default()));
-        let record = VoteRecord { holder, epoch, hold, voters, pinned, pinned_for, in_sync };
+        let record = VoteRecord { holder, epoch, hold, voters, pinned, pinned_for, is_only_copy, in_sync };
         ["old", "new"].iter().for_each(|name| store.write(name, &record).unwrap());
         store.retire_sets(["new"].into_iter()).unwrap();
         let is_retired = |name| store.read(name).unwrap().unwrap().in_sync.unwrap().is_retired;

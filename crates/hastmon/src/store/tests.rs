@@ -28,6 +28,7 @@ pub(super) fn record(epoch: u64) -> VoteRecord {
         voters,
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         in_sync: None,
     }
 }

@@ -134,6 +134,35 @@ fn two_copies_lose_no_row() {
 }
 
 #[test]
+fn only_copy_outlasts_its_quorum_and_its_worker_and_can_fail_over_later() {
+    let Some(db) = Database::start(&TWO_COPIES, "", "only_copy_needs_quorum off") else { return };
+    let primary = db.settle();
+    let standby = db.data_nodes().find(|node| *node != primary).unwrap();
+    let postmaster = db.pid(primary, "disk/data/postmaster.pid");
+    db.power_off(standby);
+    wait_for("the votes are pinned", || {
+        db.ctl(primary, &["status", "db"]).stdout.contains("only in-sync copy, 2 of 3")
+    });
+    db.power_off("w");
+    let keeps_serving = || {
+        assert_stays(Duration::from_secs(5), "the server runs", || support::process::alive(postmaster));
+        db.await_write(|server| server == primary);
+    };
+    keeps_serving();
+    let is_worker = |pid: &i32| support::process::title(*pid).is_some_and(|title| title.starts_with("hastmon: db ("));
+    let worker = db.hosts.pids(primary).into_iter().find(is_worker).unwrap();
+    support::process::signal(worker, rustix::process::Signal::KILL);
+    keeps_serving();
+
+    db.power_on("w");
+    db.power_on(standby);
+    assert_eq!(db.settle(), primary);
+    db.power_off(primary);
+    db.await_write(|server| server == standby);
+    assert_safe(&db, 0);
+}
+
+#[test]
 fn primary_that_cannot_start_programs_still_ends_its_server() {
     let Some(db) = Database::start(&TWO_COPIES, "", "") else { return };
     let old = db.settle();

@@ -47,12 +47,13 @@ impl World {
             Fault::Freeze(host, FreezeTarget::All) | Fault::Pause(host) => (*host, true, true),
             Fault::LoseRecords(host) | Fault::DiskDamaged(host) if self.has_last_set(*host) => return true,
             // If all records are lost at once, no node knows of a lease that may still run. A pinned vote is bound for
-            // longer than a voter without a record waits. The record also stores the last voter set: nodes that lose it
+            // longer than a voter without a record waits, which matters unless it abstains for lack of an in-sync set.
+            // The record also stores the last voter set: nodes that lose it
             // and get an old node list could form a quorum of that list.
             Fault::LoseRecords(host) => {
                 let Host { disk, config, .. } = self.kernel.host(*host);
                 let is_needed = |record: &VoteRecord| {
-                    record.pinned
+                    (record.pinned && !record.is_only_copy)
                         || record.voters != Voters::of(&config.resources[0])
                         || self.would_wait_too_briefly(host.0, record)
                 };

@@ -70,7 +70,9 @@ pub(super) fn replication(file: &Section, section: &Section) -> Option<Replicati
         (data_nodes(file, section), layers.get(Name::ReplicaOnly, Value::try_as_names).unwrap_or_default());
     let replica_only = data_nodes.iter().filter(|node| named.iter().any(|(name, _)| name == *node)).cloned().collect();
     let server_lines = section.server_lines.iter().map(|(line, _)| line.clone()).collect();
-    Some(Replication { server_lines, mode, max_lag: max_lag.unwrap_or(DEFAULT_MAX_LAG), data_nodes, replica_only })
+    let (max_lag, pins_only_copy) =
+        (max_lag.unwrap_or(DEFAULT_MAX_LAG), !layers.switch(Name::OnlyCopyNeedsQuorum, true));
+    Some(Replication { server_lines, mode, max_lag, data_nodes, replica_only, pins_only_copy })
 }
 
 /// The `on` section of a node. Either side may use the full name while the other uses the short one.
@@ -118,6 +120,10 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
     if let Some(lag) = section.setting(Name::MaxLag).filter(|_| mode != Some(ReplicationMode::Async)) {
         let why = "it applies only to `replication async`";
         problems.report(lag.span.clone(), &Problem::NoEffect { word: "max_lag", why });
+    }
+    if let Some(setting) = section.setting(Name::OnlyCopyNeedsQuorum).filter(|_| mode.is_none()) {
+        let why = "it applies only to a resource that replicates";
+        problems.report(setting.span.clone(), &Problem::NoEffect { word: "only_copy_needs_quorum", why });
     }
     if let Some((_, span)) = section.server_lines.first()
         && !databases(section).any(|line| matches!(line.part, Part::Postgresql { .. }))

@@ -53,7 +53,7 @@ struct ResolvedCluster {
 /// are written before them.
 const DEPENDENT: [&[Name]; 2] = [
     &[Name::RoleOnStart, Name::Priority, Name::Remote, Name::Friends, Name::Notify, Name::StopTimeout],
-    &[Name::Lease, Name::Timeout, Name::FenceShared, Name::MaxLag, Name::ReplicaOnly],
+    &[Name::Lease, Name::Timeout, Name::FenceShared, Name::MaxLag, Name::ReplicaOnly, Name::OnlyCopyNeedsQuorum],
 ];
 
 /// Settings that decide whether a resource has a script or parts. Other defaults depend on that, so these come first.

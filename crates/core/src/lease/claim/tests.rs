@@ -405,7 +405,7 @@ fn rounds_are_dropped_once_all_voters_have_granted_a_later_one() {
 /// A holder whose two votes have since been pinned.
 fn pinned_holder() -> Claim {
     let mut claim = holder();
-    claim.set_pinning(true, None);
+    claim.set_pinning(Some(Pin::Indefinite));
     let request = claim.renew(at(1000)).unwrap();
     assert!(request.pinned);
     claim.on_reply(at(1001), "a", &granted(&request));
@@ -425,7 +425,7 @@ fn lease_pinned_by_a_quorum_has_no_end_and_is_not_forced() {
 #[test]
 fn lease_expires_normally_without_a_quorum_of_pins() {
     let mut claim = holder();
-    claim.set_pinning(true, None);
+    claim.set_pinning(Some(Pin::Indefinite));
     let request = claim.renew(at(1000)).unwrap();
     claim.on_reply(at(1001), "a", &granted(&request));
     // A voter of an older version, which does not support pins.
@@ -436,7 +436,7 @@ fn lease_expires_normally_without_a_quorum_of_pins() {
 #[test]
 fn after_a_pause_the_lease_counts_from_the_first_request_without_the_pin() {
     let mut claim = pinned_holder();
-    claim.set_pinning(false, None);
+    claim.set_pinning(None);
     assert_eq!(claim.until(), Some(FOREVER), "no node has been notified yet");
     let request = claim.renew(at(100_000)).unwrap();
     assert!(!request.pinned);
@@ -449,7 +449,7 @@ fn after_a_pause_the_lease_counts_from_the_first_request_without_the_pin() {
 fn shorter_hold_requested_at_the_end_of_a_pause_shortens_the_lease() {
     let mut claim = pinned_holder();
     claim.reconfigure(nodes("a b c"), LeaseTerms::with_stop(s(1), ms(500)));
-    claim.set_pinning(false, None);
+    claim.set_pinning(None);
     let request = claim.renew(at(100_000)).unwrap();
     assert_eq!((request.kind, request.hold), (VoteKind::Vote, ms(1500)));
     // Under the terms in effect `stop` may take 1 s, but the votes stay bound for only 1.5 s.
@@ -459,11 +459,11 @@ fn shorter_hold_requested_at_the_end_of_a_pause_shortens_the_lease() {
 #[test]
 fn reply_to_a_request_from_before_an_unpin_does_not_count_as_pinned() {
     let mut claim = holder();
-    claim.set_pinning(true, None);
+    claim.set_pinning(Some(Pin::Indefinite));
     let early = claim.renew(at(1000)).unwrap();
-    claim.set_pinning(false, None);
+    claim.set_pinning(None);
     claim.renew(at(1100)).unwrap();
-    claim.set_pinning(true, None);
+    claim.set_pinning(Some(Pin::Indefinite));
     let later = claim.renew(at(1200)).unwrap();
     for node in ["a", "b", "c"] {
         claim.on_reply(at(1300), node, &granted(&early));

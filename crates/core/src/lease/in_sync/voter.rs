@@ -93,13 +93,14 @@ impl InSyncVoter {
         }
     }
 
-    /// Judges a request for a new lease. `is_synchronous` is this node's configuration.
+    /// Judges a request for a new lease. `needs_set` means that, by this node's configuration, writes may rest on the
+    /// set or votes may be pinned because of it.
     ///
     /// # Errors
     /// Returns why the candidate must not get the vote.
-    pub fn judge(&self, candidate: &Candidate<'_>, is_synchronous: bool) -> Result<(), Veto> {
+    pub fn judge(&self, candidate: &Candidate<'_>, needs_set: bool) -> Result<(), Veto> {
         let Some(known) = &self.newest else {
-            let promises_nothing = !is_synchronous && candidate.set.is_some_and(|set| !set.is_synchronous);
+            let promises_nothing = !needs_set && candidate.set.is_some_and(|set| !set.is_synchronous);
             return if candidate.is_first_start || promises_nothing { Ok(()) } else { Err(Veto::NoSet) };
         };
         if known.is_retired {

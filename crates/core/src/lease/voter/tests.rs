@@ -34,6 +34,7 @@ fn vote(node: &str, epoch: u64, hold: Duration) -> VoteRequest {
         voters: abc().digest(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         has_quorum: None,
     }
 }
@@ -47,7 +48,16 @@ fn release(node: &str, epoch: u64) -> Release {
 }
 
 fn record(holder: &str, epoch: u64, hold: Duration) -> VoteRecord {
-    VoteRecord { holder: holder.into(), epoch, hold, voters: abc(), pinned: false, pinned_for: None, in_sync: None }
+    VoteRecord {
+        holder: holder.into(),
+        epoch,
+        hold,
+        voters: abc(),
+        pinned: false,
+        pinned_for: None,
+        is_only_copy: false,
+        in_sync: None,
+    }
 }
 
 /// Sends a request to the voter, and confirms at once that its record is on disk.

@@ -124,11 +124,11 @@ fn complaining_witness_is_not_steady() {
 }
 
 #[test]
-fn unrenewed_long_lease_ends_the_steady_state_well_before_it_expires() {
+fn unrenewed_long_lease_ends_the_steady_state_when_its_renewal_is_overdue() {
     let mut net = Net::steady(&["r lease 12 timeout 20"]);
     net.cut_off(A);
     net.until(s(12), |net| net.calls(A, Hook::Status) > 0);
-    assert_eq!(net.permit_ends("r").since(net.now), s(2));
+    assert_eq!(net.permit_ends("r").since(net.now), s(10));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn secondary_without_a_primary_is_steady_and_sends_every_heartbeat() {
 }
 
 #[test]
-fn node_with_a_missing_peer_becomes_steady_and_reconnects_occasionally() {
+fn standby_with_a_missing_peer_becomes_steady_and_reconnects_occasionally() {
     let mut net = Net::steady(&["r lease 20"]);
     net.kill(C);
     net.wait(s(15));
@@ -155,8 +155,9 @@ fn node_with_a_missing_peer_becomes_steady_and_reconnects_occasionally() {
     assert_eq!(net.detail(A, "r").votes.unwrap(), 2);
     net.clear_logs();
     net.wait(s(100));
-    let calls = net.count(A, |action| matches!(action, Action::OpenLink(..)));
-    assert!(checks(&net, A) > 80 && (1..20).contains(&calls), "{} checks, {calls} calls", checks(&net, A));
+    let calls = |at| net.count(at, |action| matches!(action, Action::OpenLink(..)));
+    assert!(checks(&net, B) > 80 && (1..20).contains(&calls(B)), "{} checks, {} calls", checks(&net, B), calls(B));
+    assert_eq!((checks(&net, A), calls(A)), (0, 100), "a holder with no voter to spare calls at every heartbeat");
 }
 
 #[test]

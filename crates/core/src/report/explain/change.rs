@@ -44,7 +44,11 @@ impl Explainer<'_> {
     pub(super) fn change_primary(&self) -> Vec<String> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let mut change = Vec::new();
-        if self.detail.is_lease_pinned {
+        if self.supervisor.is_pinned_as_only_copy() {
+            change.push(format!(
+                "{me} has the only in-sync copy, so it keeps running without a quorum until another copy is in sync."
+            ));
+        } else if self.detail.is_lease_pinned {
             change.push(format!(
                 "The resource keeps running without lease renewals while {} nodes hold their votes for {me}.",
                 self.detail.needed

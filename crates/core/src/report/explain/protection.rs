@@ -15,6 +15,9 @@ impl Explainer<'_> {
         let Some(reserve) = redundancy::redundancy(self.now, self.supervisor) else { return Vec::new() };
         let reach = capitalize(&self.describe_reach());
         let mut sentences = Vec::from([match (reserve.spare_votes, reserve.may_fail) {
+            (None, _) if self.supervisor.is_pinned_as_only_copy() => {
+                format!("{reach} for a new lease. The votes for the present one are pinned.")
+            }
             (None, _) => format!("{reach}: no node on this side can acquire the lease."),
             _ if self.detail.runs_on.is_none() => format!("{reach}."),
             (_, 0) => format!("{reach}: no further node may fail."),

@@ -44,6 +44,9 @@ impl Explainer<'_> {
             Location::MayRun(holder) => holder,
         };
         match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
+            Some(_) if self.detail.is_pinned_to_only_copy => format!(
+                "{holder} may still be serving {name}, but {me} has no contact with it. It has the only in-sync copy, and needs no quorum."
+            ),
             Some(_) if self.detail.is_vote_pinned || self.supervisor.inbound().outlasts_pause(self.now).is_some() => {
                 format!(
                     "{holder} may run {name}, but {me} has no contact with it. {holder} last held the lease{}. {}.",

@@ -114,8 +114,16 @@ fn no_node_may_fail_during_a_pause() {
 fn one_of_two_nodes_may_fail_with_fencing() {
     let mut bench = DaemonBench::without_record(lease_config(&["b"], "", "fence /off"));
     let (holder, voters) = (String::new(), Voters::new(["a", "b"].map(String::from)));
-    let record =
-        VoteRecord { holder, epoch: 0, hold: Duration::ZERO, voters, pinned: false, pinned_for: None, in_sync: None };
+    let record = VoteRecord {
+        holder,
+        epoch: 0,
+        hold: Duration::ZERO,
+        voters,
+        pinned: false,
+        pinned_for: None,
+        is_only_copy: false,
+        in_sync: None,
+    };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(record)) });
     bench.set_role(Role::Primary);
     bench.peer("b", Role::Secondary, 100, State::Stopped);

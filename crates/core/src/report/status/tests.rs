@@ -31,8 +31,8 @@ fn holder_shows_its_remaining_lease_and_votes() {
     let mut bench = bench_in(Role::Primary, "c");
     assert_eq!((line(&bench, "epoch"), bench.line("standby")), ("7".to_string(), None));
     assert_eq!(line(&bench, "lease"), "held here until +3.0 s, 2 of 3 votes");
-    bench.wait(ms(900));
-    assert_eq!(line(&bench, "lease"), "held here until +2.1 s, 2 of 3 votes");
+    bench.wait(ms(200));
+    assert_eq!(line(&bench, "lease"), "held here until +2.8 s, 2 of 3 votes");
 }
 
 #[test]
@@ -59,6 +59,7 @@ fn started(found: Option<(&str, u64)>) -> DaemonBench {
         voters,
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(found.map(record)) });

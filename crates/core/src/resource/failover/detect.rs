@@ -8,6 +8,7 @@ use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::timing;
 use crate::lease::two_node::is_fenced_pair;
 use crate::resource::{Context, Supervisor};
+use crate::role::shared::LastHolder;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 
@@ -22,6 +23,8 @@ pub(in crate::resource) struct FailureDetector {
     since: Instant,
     /// A primary has been heard since this node began to listen.
     has_heard: bool,
+    /// That primary was this node, whose lease has expired.
+    has_lost_lease: bool,
     queued_peer: Option<QueuedPeer>,
     /// When and why the lease became free before it expired.
     freed: Option<(Instant, FreedBy)>,
@@ -57,6 +60,11 @@ impl FailureDetector {
     /// Resets the detector and starts listening for a primary.
     pub(super) fn begin(&mut self, now: Instant) {
         *self = Self { since: now, ..Self::default() };
+    }
+
+    /// Records that this node's own lease has expired. The primary has then been silent for `silence` already.
+    pub(in crate::resource) fn on_lease_lost(&mut self, now: Instant, silence: Duration) {
+        *self = Self { since: now - silence, has_heard: true, has_lost_lease: true, ..Self::default() };
     }
 
     /// Restarts the silence once a role machine polls the peers, unless a primary was heard. Before that, this node
@@ -96,6 +104,19 @@ impl Supervisor {
     /// Whether a takeover needs no operator. Legacy nodes have no `auto_takeover`.
     pub(super) const fn takes_over_automatically(&self) -> bool {
         self.settings.auto_takeover || self.switchover.may_take_back() || self.is_legacy()
+    }
+
+    /// The last holder gets the resource back after an outage of the network, because its caches are warm and its clients
+    /// know it. A database that was killed must first replay its log, so a running replica is quicker.
+    pub(in crate::resource) fn last_holder(&self, now: Instant) -> LastHolder {
+        let is_successor = self.inbound.voter().and_then(|voter| voter.reserved_for(now)) == Some(self.inbound.me());
+        if !self.detector.has_heard {
+            LastHolder::Unknown
+        } else if self.detector.has_lost_lease || is_successor || self.settings.replication.is_some() {
+            LastHolder::NotAwaited
+        } else {
+            LastHolder::GoesFirst
+        }
     }
 
     /// When the primary's silence reaches the limit.

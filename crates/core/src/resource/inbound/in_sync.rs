@@ -5,7 +5,7 @@ use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::InSyncVoter;
 use crate::resource::context::Context;
-use crate::time::Duration;
+use crate::time::{Duration, Instant};
 
 /// A floor that has risen is written this often. It rises all the time on a busy database, and the one on disk matters
 /// only after all nodes have restarted.
@@ -18,11 +18,14 @@ impl Inbound {
     }
 
     /// Adopts a version of the set if it is newer. Does nothing before the vote record has been read.
-    pub(crate) fn learn_set(&mut self, set: &InSyncSet, is_from_holder: bool) {
+    pub(crate) fn learn_set(&mut self, now: Instant, set: &InSyncSet, is_from_holder: bool) {
         if let Some(voter) = &mut self.voter {
             // The next holder's versions must be newer than this one.
             voter.observe_epoch(set.epoch);
             self.in_sync.learn(set, is_from_holder);
+            if let Some(newest) = self.in_sync.newest() {
+                voter.observe_set(now, newest);
+            }
         }
     }
 

@@ -57,7 +57,7 @@ impl Inbound {
                 alloc::format!("its vote is kept for {} until the planned end of a pause", bound.holder).into(),
             );
         }
-        let bound = voter.bound(now).filter(|bound| bound.pinned && bound.holder != self.me);
+        let bound = voter.bound(now).filter(|bound| bound.pinned && !bound.is_only_copy && bound.holder != self.me);
         let pinned = bound.map(|bound| Refusal::Pinned { holder: bound.holder.to_string() });
         // A renewing holder has the vote anyway, and for longer than that wait lasts.
         let is_renewed = !self.pause.is_paused() && voter.bound(now).is_some_and(|bound| bound.is_renewed);

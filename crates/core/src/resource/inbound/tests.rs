@@ -144,6 +144,7 @@ fn vote_is_sent_only_after_its_record_is_on_disk() {
             voters: abc(),
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             in_sync: None
         }
     );
@@ -295,7 +296,16 @@ fn expired_vote_is_logged_as_free_before_the_next_one_is_given() {
 
 fn vote_for_c_on_disk() -> Input {
     let (holder, voters) = ("c".to_string(), abc());
-    let found = VoteRecord { holder, epoch: 9, hold: s(4), voters, pinned: false, pinned_for: None, in_sync: None };
+    let found = VoteRecord {
+        holder,
+        epoch: 9,
+        hold: s(4),
+        voters,
+        pinned: false,
+        pinned_for: None,
+        is_only_copy: false,
+        in_sync: None,
+    };
     Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) }
 }
 
@@ -337,6 +347,7 @@ fn after_a_change(others: &[&str], active: &[(&str, &Voters)]) -> DaemonBench {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
@@ -382,6 +393,7 @@ fn node_alone_with_its_configured_voters_keeps_the_previous_set() {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(before)) });
@@ -453,6 +465,7 @@ fn voter_set_is_recorded_even_if_the_node_has_never_voted() {
         voters: abc(),
         pinned: false,
         pinned_for: None,
+        is_only_copy: false,
         in_sync: None,
     };
     assert_eq!(bench.records().into_iter().map(|(_, record)| record).collect::<Vec<_>>(), [first]);

@@ -24,7 +24,7 @@ const MAX_PENDING_REPLIES: usize = 256;
 /// resource. A node's vote for itself is not pinned this way, because nothing would tell it that it has been fenced.
 fn pin_if_required<'a>(settings: &Resource, request: &'a VoteRequest, me: &str) -> Cow<'a, VoteRequest> {
     if pins_votes(settings) && request.node != me {
-        Cow::Owned(VoteRequest { pinned: true, pinned_for: None, ..request.clone() })
+        Cow::Owned(VoteRequest { pinned: true, pinned_for: None, is_only_copy: false, ..request.clone() })
     } else {
         Cow::Borrowed(request)
     }

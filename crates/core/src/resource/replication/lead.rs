@@ -9,6 +9,7 @@ use hastmon_replica::{Coverage, Position};
 use super::membership::Followers;
 use super::promotion::is_admitted;
 use super::{Facts, Replicas};
+use crate::eligibility::Members;
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::lease::in_sync::holder::InSyncHolder;
@@ -62,7 +63,11 @@ pub(in crate::resource) enum LeadStep {
 
 impl Replicas {
     pub(super) fn lead_goal(&self, facts: &Facts<'_>) -> Option<Goal> {
-        let mut wait_for = self.lead.as_ref()?.holder.wait_for();
+        let holder = &self.lead.as_ref()?.holder;
+        // The pins show that this lease has committed such a set, so a restarted server needs no quorum for another.
+        let is_only_copy = self.members(facts) == Members::OnlyThisCopy
+            && facts.in_sync.newest().is_some_and(|set| set.members.contains(holder.me()));
+        let mut wait_for = holder.wait_for().or_else(|| is_only_copy.then(Vec::new));
         if let Some(copies) = wait_for.as_mut().filter(|copies| copies.is_empty())
             && facts.is_strict()
         {
@@ -70,6 +75,22 @@ impl Replicas {
             copies.push(Member { node: "nobody".into(), copy: CopyId(0) });
         }
         Some(Goal::Lead { epoch: facts.epoch?, wait_for })
+    }
+
+    /// A set of an earlier holder pins nothing: a newer one may exist that this node has not heard of. Pins that are
+    /// inherited from an earlier daemon or worker show that this holder has committed a set.
+    pub(super) fn members(&self, facts: &Facts<'_>) -> Members {
+        let Some(newest) = facts.in_sync.newest() else { return Members::Undecided };
+        if newest.has_member_besides(facts.me) {
+            return Members::OtherCopies;
+        }
+        let is_committed = self.lead.as_ref().is_some_and(|lead| lead.holder.settled().is_some())
+            || facts.quorum().is_some_and(|quorum| quorum.lease.claim.has_only_copy_pins());
+        if is_committed && facts.settings.pins_only_copy() && !facts.runs_by_force {
+            Members::OnlyThisCopy
+        } else {
+            Members::Undecided
+        }
     }
 
     pub(in crate::resource) fn check_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {

@@ -341,12 +341,16 @@ impl Replicas {
 
     /// The inputs of the eligibility test and of `start` that concern the data.
     pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
+        CopyFacts { members: self.members(facts), ..self.fitness(facts) }
+    }
+
+    fn fitness(&self, facts: &Facts<'_>) -> CopyFacts {
         if facts.role == Role::Witness {
             return CopyFacts::default();
         }
         let needs_checkpoint = self.report().is_some_and(|report| report.needs_checkpoint);
-        let checking =
-            || CopyFacts { bar: None, wait: Some("its copy of the data is being checked".into()), needs_checkpoint };
+        let waiting = |why: String| CopyFacts { wait: Some(why), needs_checkpoint, ..CopyFacts::default() };
+        let checking = || waiting("its copy of the data is being checked".into());
         if let Some(lead) = &self.lead {
             // When `status` finds a part down, the last report may be from before the server died.
             let is_confirmed = !lead.was_running
@@ -371,6 +375,6 @@ impl Replicas {
             }
             Err(Obstacle::Unfit(why)) => (why, true),
         };
-        CopyFacts { bar: is_barred.then(|| why.clone()), wait: Some(why), needs_checkpoint }
+        CopyFacts { bar: is_barred.then(|| why.clone()), ..waiting(why) }
     }
 }

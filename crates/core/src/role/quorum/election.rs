@@ -100,7 +100,8 @@ impl Quorum {
         let asks_at = candidacy.request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
-        let due = free.map(|free| free.max(candidacy.request_at)).filter(|_| self.has_staying_quorum());
+        let earliest = candidacy.request_at.max(self.head_start_end(base).unwrap_or_default());
+        let due = free.map(|free| free.max(earliest)).filter(|_| self.has_staying_quorum());
         if due.is_some_and(|due| now >= due) {
             return self.request_votes(now, base, false);
         }

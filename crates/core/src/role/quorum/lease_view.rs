@@ -96,8 +96,11 @@ impl Quorum {
             Some(off) if self.departed_peer.as_deref() == Some(off) => Some(AssumedVote::Off(off.to_string())),
             other => other.or(self.pinned_by.as_deref()).map(|node| AssumedVote::Pinned(node.to_string())),
         };
+        let terms = self.lease.claim.grant().map(|grant| grant.terms);
+        let (terms, pinned_terms) = if self.lease.claim.is_pinned() { (None, terms) } else { (terms, None) };
         LeaseSnapshot {
-            terms: self.lease.claim.grant().map(|grant| grant.terms),
+            terms,
+            pinned_terms,
             is_forced: self.is_forced(),
             voters: self.lease.claim.voters().iter().map(ToString::to_string).collect(),
             assumed_vote,

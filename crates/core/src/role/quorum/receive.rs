@@ -141,6 +141,7 @@ impl Quorum {
 
     /// Handles a peer's reply to a heartbeat.
     fn on_reply(&mut self, now: Instant, base: &mut RoleShared, session: SessionId, reply: HeartbeatReply) {
+        self.note_contact(now, base);
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.has_session(session)) else { return };
         let PeerSession::Up { seq, waits_since, .. } = &mut peer.session else { return };
         if reply.seq > *seq {
@@ -180,6 +181,7 @@ impl Quorum {
             peer.announced_voters.filter(|known| known.0 == configured && reply.seq >= known.1).map(|_| configured);
         peer.node.iter().for_each(|node| self.peer_voter_sets.on_reply(node, announced, &reply));
         let (node, highest, was_silent) = (peer.node.clone(), reply.epoch, peer.reply.replace(reply).is_none());
+        self.note_contact(now, base);
         if is_pinned_to_us {
             self.release_stale_pin(base, session, highest);
         }

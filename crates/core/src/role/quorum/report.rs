@@ -159,12 +159,7 @@ impl Quorum {
     pub(crate) fn remotes(&self, now: Instant, base: &RoleShared) -> Vec<RemoteReport> {
         // A reply takes milliseconds. A peer whose reply is a whole heartbeat overdue is shown as disconnected,
         // although its session is closed only after `timeout`.
-        let is_overdue = |peer: &QuorumPeer| match peer.session {
-            PeerSession::Up { waits_since, .. } => {
-                waits_since.is_some_and(|since| now.since(since) >= base.heartbeat())
-            }
-            PeerSession::Down | PeerSession::Connecting(_) => false,
-        };
+        let is_overdue = |peer: &QuorumPeer| peer.is_overdue(now, base.heartbeat());
         let report = |peer: &QuorumPeer| match (self.role, peer.reply.as_ref().filter(|_| !is_overdue(peer))) {
             (Role::Witness, Some(reply)) => RemoteReport::Polled(Some(reply.role), reply.state),
             (Role::Witness, None) => RemoteReport::Polled(None, State::Unknown),

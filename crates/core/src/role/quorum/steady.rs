@@ -33,7 +33,8 @@ impl Quorum {
     }
 
     /// The sessions and the renewal to repeat at each heartbeat while nothing changes, and when the next heartbeat is
-    /// due. `None` if something is in progress. An unreachable peer does not prevent the steady state.
+    /// due. `None` if something is in progress. An unreachable peer prevents the steady state only on a holder
+    /// that has few resources and no voter to spare.
     pub(crate) fn steady_plan(
         &self,
         now: Instant,
@@ -71,7 +72,8 @@ impl Quorum {
                 PeerSession::Connecting(_) | PeerSession::Down => return None,
             }
         }
-        if sessions.is_empty() || sessions.len() + 1 < self.lease.claim.voters().quorum() {
+        if sessions.is_empty() || sessions.len() + 1 < self.lease.claim.voters().quorum() || self.has_bare_quorum(base)
+        {
             return None;
         }
         let lease = match self.role {

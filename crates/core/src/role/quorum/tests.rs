@@ -1,6 +1,7 @@
 use super::*;
 use crate::event::Event;
 use crate::hooks::Exit;
+use crate::lease::VoteRequest;
 use crate::role::{ExitReason, SessionEvent, SessionId};
 use crate::testing::lease::{Cluster, lease_config};
 use crate::testing::role_commands::RoleCall;
@@ -529,6 +530,7 @@ fn some_input(number: usize, link: SessionId, cluster: &Cluster) -> Option<Input
             voters: 0,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             has_quorum: None,
         };
         let mut peer = cluster.peers[0].clone();

@@ -168,6 +168,7 @@ impl DaemonBench {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             has_quorum: (kind == VoteKind::Renew).then_some(true),
         }
     }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::io::action::{Action, LinkParams};
 use crate::io::ids::{LinkId, WorkerId};
 use crate::io::session::SessionId;
+use crate::lease::timing::HURRY_DIVISOR;
 use crate::time::{Duration, Instant};
 use crate::wire::bundle::{self, Bundle, BundleItem, MAX_REPEATED};
 use crate::wire::nv::List;
@@ -21,6 +22,9 @@ const SECOND_LINK_DIVISOR: u32 = 2;
 
 /// Minimum wait before opening a second link, because a busy host can be this late.
 const MIN_SECOND_LINK_DELAY: Duration = Duration::from_millis(50);
+
+/// The most second links that are being opened at once. At one for each eighth of a heartbeat, each gets a heartbeat.
+const MAX_ATTEMPTS: usize = 9;
 
 /// The session number used by a handshake that only opens a link.
 pub(super) const NO_SESSION: u64 = 0;
@@ -65,8 +69,12 @@ pub(super) struct OutboundLink {
     pub(super) last_round: u64,
     /// Since when a reply has been awaited, and when the wait before opening a second link began.
     pub(super) silence: Option<(Instant, Instant)>,
-    /// The second link that is being opened alongside this one.
-    pub(super) second: Option<LinkId>,
+    /// The second links that are being opened alongside this one, oldest first.
+    pub(super) attempts: Vec<LinkId>,
+    /// When the latest of these, or else this link itself, began to open.
+    pub(super) attempted_at: Instant,
+    /// A session cannot wait for TCP's retransmissions, and asks for another attempt in this step.
+    pub(super) is_hurried: bool,
     /// The number of second links that have failed during the current silence.
     pub(super) failed_attempts: usize,
     /// Whether the peer has rejected a session waiting for this link. Each rejection takes a handshake of its own.
@@ -110,7 +118,9 @@ impl OutboundLink {
             unanswered,
             last_round: 0,
             silence: None,
-            second: None,
+            attempts: Vec::new(),
+            attempted_at: Instant::default(),
+            is_hurried: false,
             failed_attempts: 0,
             has_rejections: false,
             prefers_oldest: false,
@@ -161,6 +171,7 @@ impl OutboundLink {
     /// Marks the link as up, and returns the other sessions that were waiting for it.
     pub(super) fn mark_up(&mut self, first: u64, is_shared: bool) -> Vec<OutboundSession> {
         self.state = if is_shared { OutboundState::Shared } else { OutboundState::SingleSession };
+        self.attempts.clear();
         let mut others = core::mem::take(&mut self.sessions);
         match others.remove(&first) {
             Some(session) => _ = self.sessions.insert(first, session),
@@ -182,7 +193,7 @@ impl OutboundLink {
                 self.sessions.iter().min_by_key(|(_, session)| self.prefers_oldest || !session.is_urgent)
         {
             out.push(self.open(id, *number, session, self.params.timeout));
-            self.state = OutboundState::Opening(*number);
+            (self.state, self.attempted_at) = (OutboundState::Opening(*number), now);
         }
         while self.state == OutboundState::SingleSession
             && let Some((_, BundleItem::Message(message))) = self.items.pop_front()
@@ -212,7 +223,8 @@ impl OutboundLink {
         let is_next = self.unanswered.front().is_some_and(|(next, _)| *next == round);
         let answered = is_next.then(|| self.unanswered.pop_front()).flatten();
         if is_next || self.unanswered.is_empty() {
-            (self.silence, self.second) = (self.unanswered.front().map(|_| (now, now)), None);
+            self.silence = self.unanswered.front().map(|_| (now, now));
+            self.attempts.clear();
             self.failed_attempts = 0;
         }
         answered.map_or_else(Vec::new, |(_, repeated)| repeated)
@@ -226,25 +238,40 @@ impl OutboundLink {
     /// Returns when a second link is opened unless a reply arrives.
     pub(super) fn second_at(&self) -> Option<Instant> {
         Some(
-            self.silence.filter(|_| self.second.is_none())?.1
+            self.silence.filter(|_| self.attempts.is_empty())?.1
                 + (self.times.heartbeat / SECOND_LINK_DIVISOR).max(MIN_SECOND_LINK_DELAY),
         )
     }
 
+    /// Whether a second link is due. All resources hurry a link at about the same time, and share one attempt.
+    pub(super) fn needs_attempt(&mut self, now: Instant) -> bool {
+        let gap = self.times.heartbeat / HURRY_DIVISOR * 3 / 4;
+        let is_stuck = matches!(self.state, OutboundState::Opening(_))
+            || self.silence.is_some_and(|(since, _)| now.since(since) >= gap.max(MIN_SECOND_LINK_DELAY));
+        let is_hurried = core::mem::take(&mut self.is_hurried) && is_stuck && now.since(self.attempted_at) >= gap;
+        is_hurried || self.second_at().is_some_and(|at| now >= at)
+    }
+
     /// Opens a second link. Each attempt uses the hello of a different resource, because the peer may reject one of
     /// them. The first attempt uses the shortest timeout of all resources.
-    pub(super) fn open_second(&mut self, id: LinkId, out: &mut Vec<Action>) {
-        self.second = Some(id);
+    pub(super) fn open_second(&mut self, now: Instant, id: LinkId, out: &mut Vec<Action>) {
+        if self.attempts.len() == MAX_ATTEMPTS {
+            // The oldest one stays, because a handshake with a far peer may take longer than the others get.
+            out.push(Action::CloseLink(self.attempts.remove(1)));
+        }
+        self.attempts.push(id);
+        self.attempted_at = now;
         let attempt = u32::try_from(self.failed_attempts + 1).unwrap_or(u32::MAX);
         let timeout = self.times.timeout.saturating_mul(attempt).min(self.params.timeout.max(self.times.timeout));
         let session = self.sessions.values().nth(self.failed_attempts % self.sessions.len().max(1));
         out.extend(session.map(|session| self.open(id, NO_SESSION, session, timeout)));
     }
 
-    /// Records that the second link has failed. If `is_answer` is set, the peer is reachable, so the next resource is
+    /// Records that a second link has failed. If `is_answer` is set, the peer is reachable, so the next resource is
     /// tried at once.
-    pub(super) fn on_second_failed(&mut self, now: Instant, is_answer: bool) {
-        (self.second, self.failed_attempts) = (None, self.failed_attempts + 1);
+    pub(super) fn on_second_failed(&mut self, now: Instant, id: LinkId, is_answer: bool) {
+        self.attempts.retain(|attempt| *attempt != id);
+        self.failed_attempts += 1;
         if !is_answer || self.failed_attempts >= self.sessions.len() {
             self.silence = self.silence.map(|(since, _)| (since, now));
         }

@@ -42,6 +42,7 @@ fn any_vote_request() -> impl Strategy<Value = VoteRequest> {
             voters,
             pinned,
             pinned_for,
+            is_only_copy: pinned && round % 2 == 0,
             has_quorum,
         },
     )

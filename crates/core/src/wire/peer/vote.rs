@@ -39,6 +39,7 @@ pub(super) fn with_vote_request(list: List, request: &VoteRequest) -> List {
         .with_flag("first", request.kind == VoteKind::Bootstrap)
         .with_flag("repeated", request.kind == VoteKind::Repeat)
         .with_flag("kept", request.pinned)
+        .with_flag("only_copy", request.is_only_copy)
         .with_some(request.has_quorum, |list, flag| list.with_u8("carried", u8::from(flag)))
         .with_some(request.pinned_for, |list, span| list.with_u64("kept_us", micros(span)))
 }
@@ -60,6 +61,7 @@ pub(super) fn decode_vote_request(list: &List, kind: u8, node: &str) -> Result<V
         voters: u64_of(list, "voters")?,
         pinned: list.flag("kept"),
         pinned_for: list.u64("kept_us").map(Duration::from_micros),
+        is_only_copy: list.flag("only_copy"),
         has_quorum: list.u8("carried").map(|flag| flag != 0),
     })
 }

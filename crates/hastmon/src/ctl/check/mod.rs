@@ -421,6 +421,9 @@ fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u
         let longest = seconds(found.longest_interruption, &format!("{fence} (if start takes its whole timeout)"));
         row("longest interruption", longest)?;
     }
+    if nodes > 1 {
+        row("a network blackout stops nothing up to", seconds(found.tolerated_blackout, ""))?;
+    }
     if let Some(after) = found.standby_fenced {
         row("a silent standby is fenced after", seconds(after, " at the earliest"))?;
     }
@@ -443,6 +446,7 @@ fn json_of(name: &str, found: &Forecast, now: Option<&u32>, probes: Value) -> Va
         "takeover_after_power_loss_seconds": found.takeover.as_secs_f64(),
         "takeover_after_killed_daemon_seconds": found.after_killed_daemon.as_secs_f64(),
         "longest_interruption_seconds": found.longest_interruption.as_secs_f64(),
+        "tolerated_blackout_seconds": found.tolerated_blackout.as_secs_f64(),
         "nodes": found.nodes,
         "votes_needed": found.needed,
         "nodes_that_may_fail": found.may_fail,

@@ -100,7 +100,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
         let _ =
             writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
     }
-    let (comment, parts) = match [parts(wanted), probes(wanted)].concat() {
+    let (comment, parts) = match [parts(wanted), probes(wanted), recommended_settings(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
             ("# ", EXAMPLE.map(str::to_string).to_vec())
@@ -152,6 +152,12 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         return [line("drbd")(disk)].into_iter().chain(filesystem).chain(others).chain(addresses).collect();
     }
     addresses.chain(wanted.postgresql.iter().map(line("postgresql"))).chain(others).collect()
+}
+
+/// The settings that are off by default only because earlier releases did not have them.
+fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
+    let replicates = wanted.postgresql.is_some() || wanted.drbd.is_some();
+    if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }
 }
 
 /// The `check` and `require` lines of the resource.

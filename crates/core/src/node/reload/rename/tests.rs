@@ -61,6 +61,7 @@ fn renamed_resource_waits_for_the_old_vote_regardless_of_its_own_record() {
                 voters: voters.clone(),
                 pinned: false,
                 pinned_for: None,
+                is_only_copy: false,
                 in_sync: None,
             };
             Input::VoteRecordLoaded { resource: resource.to_string(), found: Ok(Some(record)) }

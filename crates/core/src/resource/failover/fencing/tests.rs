@@ -36,6 +36,7 @@ fn peer_shutdown_announcement_is_ignored_while_three_voters_are_active() {
             voters,
             pinned: false,
             pinned_for: None,
+            is_only_copy: false,
             in_sync: None,
         };
         bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(record)) });

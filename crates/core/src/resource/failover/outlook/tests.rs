@@ -267,6 +267,7 @@ fn vote_pinned_beyond_a_pause_is_reported_with_a_remedy() {
     let ask = crate::lease::VoteRequest {
         pinned: true,
         pinned_for: Some(s(3600)),
+        is_only_copy: false,
         ..DaemonBench::vote_request_from("b", VoteKind::Renew, 1)
     };
     bench.beat(b, 3, State::Run, Some(ask));

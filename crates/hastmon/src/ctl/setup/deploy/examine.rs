@@ -13,6 +13,7 @@ use hastmon_parts::postgresql::Postgresql;
 
 use super::protocol::{Daemon, Database, Facts};
 use super::ssh::INSTALLED;
+use crate::cluster::view::{ClusterView, ResourceView};
 use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::upgrade::service::SYSTEMD;
@@ -95,11 +96,24 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
                 .is_some_and(|(_, digest)| digest != Config { node: host_name(), ..old.clone() }.digest()),
             up: view.nodes.iter().filter(|node| node.up).map(|node| node.name.clone()).collect(),
             paused: view.resources.iter().filter(|it| it.paused.is_some()).map(|it| it.name.clone()).collect(),
+            only_copies: view
+                .resources
+                .iter()
+                .filter_map(|it| Some((it.name.clone(), lost_only_copy(&view, it)?)))
+                .collect(),
         });
     } else if Path::new(&config.statedir).exists() {
         facts.voters = old.as_ref().and_then(|old| Some(old.resources.first()?.nodes.clone()));
     }
     Ok(config.control.clone())
+}
+
+/// The unreachable node that has the only in-sync copy of a resource.
+fn lost_only_copy(view: &ClusterView, resource: &ResourceView) -> Option<String> {
+    let in_sync: Vec<&String> = resource.replicas.iter().filter(|it| it.in_sync).map(|it| &it.node).collect();
+    let [only] = in_sync[..] else { return None };
+    let is_up = view.nodes.iter().any(|node| node.name == *only && node.up);
+    (resource.runs_on.is_none() && !is_up).then(|| only.clone())
 }
 
 pub(super) fn parts(resource: &Resource) -> &[Part] {

@@ -179,6 +179,14 @@ impl Plan {
             lines.push(format!("{name}: apply the configuration to all nodes\n{diff}").trim_end().to_string());
         }
         lines.extend(self.removed.iter().map(|name| format!("REMOVE {name}: stop hastmon there afterwards")));
+        let only_copies: BTreeSet<_> =
+            hosts.iter().flat_map(|host| &host.facts.daemon).flat_map(|it| &it.only_copies).collect();
+        for (resource, name) in only_copies {
+            lines.push(format!(
+                "WARNING: the unreachable {name} has the only in-sync copy of {resource}, and MAY STILL BE SERVING it. If you \
+                 replace that host, switch it off first"
+            ));
+        }
         lines.into_iter().map(|line| format!("  {}\n", line.replace('\n', "\n      "))).collect()
     }
 }

@@ -84,6 +84,8 @@ pub(super) struct Daemon {
     /// The nodes that it is in contact with.
     pub(super) up: Vec<String>,
     pub(super) paused: Vec<String>,
+    /// The resources whose only in-sync copy is on an unreachable node, each with that node.
+    pub(super) only_copies: Vec<(String, String)>,
 }
 
 /// The data directory of a `postgresql` part. The other fields are those of [`hastmon_parts::postgresql::Contents`].
