@@ -93,7 +93,7 @@ fn beats(heartbeat: &str, timeout: &str) -> Plan {
     plan().set("heartbeat_interval", heartbeat).set("timeout", timeout)
 }
 
-fn cluster_of(plan: Plan) -> Lab {
+pub(crate) fn cluster_of(plan: Plan) -> Lab {
     running(with_cheap_script(hosts(plan)))
 }
 

@@ -74,7 +74,7 @@ pub(crate) fn spawn(lab: &Lab, node: &str) {
 }
 
 /// Starts two hosts with keepalived, where `a` is the master of all instances.
-fn running(count: usize, interval: &str) -> Lab {
+pub(crate) fn running(count: usize, interval: &str) -> Lab {
     assert!(count <= MAX_ROUTERS, "keepalived has {MAX_ROUTERS} routers on a network at most");
     let lab = with_cheap_script(hosts(plan()));
     for node in ["a", "b"] {

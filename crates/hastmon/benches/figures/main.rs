@@ -46,6 +46,8 @@ mod idle;
 #[cfg(test)]
 mod keepalived;
 #[cfg(test)]
+mod network;
+#[cfg(test)]
 mod overload;
 #[cfg(test)]
 mod patroni;

@@ -14,19 +14,20 @@ use crate::support::process;
 use crate::support::time::{now_ns, pause, seconds, wait_for};
 
 /// The operations that differ between the two products.
-struct Manager {
+pub(crate) struct Manager {
     /// Starts a cluster, and waits until the standby is synchronous.
-    start: fn(Database) -> Database,
+    pub(crate) start: fn(Database) -> Database,
     boot: fn(&Database, &str),
     switch_from: fn(&Database, &str),
 }
 
-const HASTMON: Manager = Manager {
+pub(crate) const HASTMON: Manager = Manager {
     start: Database::boot,
     boot: Database::start_daemon,
     switch_from: |db, node| assert_eq!(db.ctl(node, &["switchover", "db"]).code, 0),
 };
-const PATRONI: Manager = Manager { start: patroni::start, boot: patroni::boot, switch_from: patroni::switch_from };
+pub(crate) const PATRONI: Manager =
+    Manager { start: patroni::start, boot: patroni::boot, switch_from: patroni::switch_from };
 
 /// Patroni's shortest loop. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -129,7 +130,7 @@ fn forced_checkpoint(manager: &Manager) -> Vec<f64> {
     checked_gap(&db, || lose_standby(&db, primary))
 }
 
-fn sql(db: &Database, node: &str, sql: &str) -> String {
+pub(crate) fn sql(db: &Database, node: &str, sql: &str) -> String {
     db.session(node).unwrap().query(sql).unwrap().concat()
 }
 
@@ -155,7 +156,7 @@ fn kill_postmaster(db: &Database, primary: &str) {
     process::signal(db.pid(primary, "disk/data/postmaster.pid"), Signal::KILL);
 }
 
-fn lose_standby(db: &Database, primary: &str) {
+pub(crate) fn lose_standby(db: &Database, primary: &str) {
     db.power_off(db.data_nodes().find(|node| *node != primary).unwrap());
 }
 
@@ -180,7 +181,7 @@ fn gap(db: &Database, fault: impl FnOnce()) -> f64 {
     db.clients.longest_gap(began)
 }
 
-fn checked_gap(db: &Database, fault: impl FnOnce()) -> Vec<f64> {
+pub(crate) fn checked_gap(db: &Database, fault: impl FnOnce()) -> Vec<f64> {
     let gap = gap(db, fault);
     assert_eq!(db.lost(0).len(), 0, "acknowledged rows are lost");
     vec![gap]

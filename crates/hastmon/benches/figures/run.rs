@@ -16,6 +16,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
     [
         failover::MEASUREMENTS,
         health::MEASUREMENTS,
+        crate::network::MEASUREMENTS,
         postgresql::MEASUREMENTS,
         crate::client_view::MEASUREMENTS,
         redis::MEASUREMENTS,

@@ -229,7 +229,7 @@ fn configuration(settings: &Settings) -> String {
         text += &format!("{} {member} {}\n", if *member == WITNESS { "witness" } else { "node" }, address(member));
     }
     let mut db = format!("postgresql {DATA} bin={}\n{}\n", postgresql_bin().display(), settings.line);
-    db += "pg_setting work_mem 4MB\npg_setting max_connections 40";
+    db += "only_copy_needs_quorum off\npg_setting work_mem 4MB\npg_setting max_connections 40";
     if settings.uses_pgbouncer {
         db += &format!("\npgbouncer {} database=app password_file={CONFIG_DIRECTORY}/pgbouncer", address(CLIENT_HOST));
     }

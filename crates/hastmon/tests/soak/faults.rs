@@ -14,6 +14,8 @@ const ANY_LENGTH_MS: &[u64] = &[500, 2000, 4000, 6000, 9000];
 /// Long enough for another node to take over.
 const TAKEOVER_MS: &[u64] = &[7000, 9000];
 const MOMENT_MS: &[u64] = &[200];
+/// So many lost packets sometimes cause a failover.
+const LOST_SHARE: f64 = 0.3;
 /// How long a primary is starved before it is cut off.
 const STARVED_BEFORE_CUT: Duration = Duration::from_millis(1500);
 
@@ -28,7 +30,7 @@ pub(crate) enum Harm {
     Server,
     /// A host or its network.
     Host,
-    /// The speed of a host. A failover can begin at any time while the fault lasts.
+    /// The speed of a host or of its network. A failover can begin at any time while the fault lasts.
     Speed,
     /// The speed of the primary, and then its network.
     SpeedOfPrimary,
@@ -53,7 +55,15 @@ const fn fault(name: &'static str, weight: usize, harm: Harm, lengths_ms: &'stat
 
 pub(crate) const FAULTS: &[Fault] = &[
     fault("power", 14, Harm::Host, ANY_LENGTH_MS, |at| at.on_host(Machine::power_off)),
-    fault("freeze", 6, Harm::Host, &[5000], |at| at.on_host(Machine::freeze)),
+    fault("freeze", 6, Harm::Host, &[1500, 5000, 5000], |at| at.on_host(Machine::freeze)),
+    fault("blackout", 5, Harm::Host, ANY_LENGTH_MS, |at| {
+        at.cluster.site.black_out();
+        Some("all hosts".to_owned())
+    }),
+    fault("loss", 3, Harm::Speed, &[4000, 8000], |at| {
+        at.cluster.site.lose_packets(at.host.name, LOST_SHARE);
+        Some(at.host.name.to_owned())
+    }),
     fault("unplug", 3, Harm::Host, ANY_LENGTH_MS, |at| at.on_host(Machine::unplug)),
     fault("silence", 3, Harm::Host, ANY_LENGTH_MS, |at| at.on_host(Machine::silence)),
     fault("cut", 6, Harm::Host, ANY_LENGTH_MS, |at| {

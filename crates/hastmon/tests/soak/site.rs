@@ -82,8 +82,24 @@ impl Site {
         self.hosts.cut(one, other);
     }
 
+    /// Drops all traffic of all hosts until `heal` is called.
+    pub(crate) fn black_out(&self) {
+        self.has_cuts.store(true, Ordering::Relaxed);
+        self.hosts.set_switch(false);
+    }
+
+    /// Drops a share of the packets between a host and the other members until `heal` is called.
+    pub(crate) fn lose_packets(&self, host: &str, share: f64) {
+        self.has_cuts.store(true, Ordering::Relaxed);
+        for other in self.members().filter(|member| member.name != host) {
+            self.hosts.lose(host, other.name, share);
+            self.hosts.lose(other.name, host, share);
+        }
+    }
+
     pub(crate) fn heal(&self) {
         if self.has_cuts.swap(false, Ordering::Relaxed) {
+            self.hosts.set_switch(true);
             self.hosts.heal();
         }
     }

@@ -183,6 +183,17 @@ impl Hosts {
         ip(&["-n", &self.namespace("bridge"), "link", "set", &format!("to-{node}0"), "master", "br0", "up"]);
     }
 
+    /// Turns the first network's switch on or off. While it is off, all links stay up and carry nothing.
+    pub(crate) fn set_switch(&self, is_on: bool) {
+        ip(&["-n", &self.namespace("bridge"), "link", "set", "br0", if is_on { "up" } else { "down" }]);
+    }
+
+    /// Drops this share of the packets from `from` to `to` at random, until `heal` is called.
+    pub(crate) fn lose(&self, from: &str, to: &str, share: f64) {
+        let from = self.address(from);
+        self.add_rules(to, &format!("-I INPUT -s {from} -m statistic --mode random --probability {share} -j DROP\n"));
+    }
+
     /// Gives a host a new network stack, as a boot does: no floating address, packet filter or unsent data remains. Its
     /// hardware address is the same after each call. The host must have no processes, and only the first network.
     pub(crate) fn reset(&self, node: &str) {
