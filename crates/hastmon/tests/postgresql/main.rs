@@ -141,7 +141,7 @@ fn only_copy_outlasts_its_quorum_and_its_worker_and_can_fail_over_later() {
     let postmaster = db.pid(primary, "disk/data/postmaster.pid");
     db.power_off(standby);
     wait_for("the votes are pinned", || {
-        db.ctl(primary, &["status", "db"]).stdout.contains("only in-sync copy, 2 of 3")
+        db.ctl(primary, &["status", "db"]).stdout.contains("held here, 2 of 3 votes are kept")
     });
     db.power_off("w");
     let keeps_serving = || {
