@@ -518,6 +518,8 @@ impl LegacyDaemonHarness {
                 | Action::SetCopyGoal(_)
                 | Action::EndCopy(_)
                 | Action::Clients(..)
+                | Action::CallRoute(_)
+                | Action::CancelRouteCall(_)
                 | Action::AdoptWorker(..)
                 | Action::CancelStatus(_) => panic!("{action:?} in legacy mode"),
                 Action::Close(conn) => assert!(self.open.remove(&conn).is_some(), "{conn:?} is closed already"),

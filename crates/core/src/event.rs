@@ -131,6 +131,32 @@ pub enum Event {
         /// The probe's target, without credentials.
         probe: String,
     },
+    /// The provider has moved an address or a name to this node.
+    #[error("{route} now points at this node")]
+    RouteArrived {
+        /// The line without its options.
+        route: String,
+    },
+    /// A late request of the previous primary, or another program, has moved an address or a name away.
+    #[error("{route} no longer points at this node, which runs the resource")]
+    RouteLost {
+        /// The line without its options.
+        route: String,
+    },
+    /// The calls to a provider keep failing.
+    #[error("{route}: {error}")]
+    RouteFailed {
+        /// The line without its options.
+        route: String,
+        /// The cause, with advice.
+        error: String,
+    },
+    /// The calls to a provider succeed again.
+    #[error("{route} works again")]
+    RouteRecovered {
+        /// The line without its options.
+        route: String,
+    },
     /// A requirement keeps failing soon after the resource has moved to this node.
     #[error("require {probe} keeps failing after the resource has moved here; the next move waits for {seconds} s")]
     MoveDelayed {

@@ -28,6 +28,7 @@ pub mod resource;
 pub mod restriction;
 pub mod role;
 pub mod rollout;
+pub mod route;
 mod scheduler;
 #[cfg(test)]
 mod testing;

@@ -205,6 +205,9 @@ impl Daemon {
             Input::ProbeOutcome { resource, id, outcome } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_probe_outcome(cx, id, outcome));
             }
+            Input::RouteResult { resource, id, result } => {
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_route_result(cx, id, result));
+            }
             Input::CopyReport { resource, id, report } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_copy_report(cx, id, report));
             }

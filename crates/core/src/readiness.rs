@@ -11,6 +11,7 @@ use crate::lease::Refusal;
 use crate::reason::message::{Message, public};
 use crate::reason::{Kind, Reason};
 use crate::replication::ReplicaStatus;
+use crate::route::RouteReport;
 
 /// The maximum length, in characters, of a reason received from a peer. The text ends up in logs and on terminals.
 pub(crate) const MAX_REASON_CHARS: usize = 300;
@@ -125,6 +126,8 @@ pub struct Readiness {
     pub has_slow_disk: bool,
     /// The probes that run on the node.
     pub probes: Vec<ProbeReport>,
+    /// The node's knowledge of the routes.
+    pub routes: Vec<RouteReport>,
     /// A check has failed on the node recently.
     pub check_failed: bool,
     /// The node's copy and in-sync set, if the resource is replicated.
@@ -170,6 +173,8 @@ pub enum Cause {
     Settings,
     /// Its server would fail some clients.
     Clients,
+    /// The standby cannot reach the provider of a route.
+    Route,
     /// A voter's slow disk would delay its election.
     SlowVoter,
     /// Its server cannot be examined, or the cause is one of a later release.

@@ -116,13 +116,7 @@ pub(crate) fn has_copy(role: Role, role_on_start: Role) -> bool {
 
 fn copy_effect(old: Option<&Part>, new: Option<&Part>) -> Option<CopyEffect> {
     let (old, Some(new)) = (old?, new) else { return Some(CopyEffect::Stopped) };
-    let has_other_data = match (old, new) {
-        (Part::Postgresql { directory: old, .. }, Part::Postgresql { directory: new, .. }) => {
-            old.trim_end_matches('/') != new.trim_end_matches('/')
-        }
-        (Part::Drbd { disk: old, .. }, Part::Drbd { disk: new, .. }) => old != new,
-        _ => discriminant(old) != discriminant(new),
-    };
+    let has_other_data = discriminant(old) != discriminant(new) || old.data_location() != new.data_location();
     let restart = if old.properties().survives_restart { CopyEffect::Restarted } else { CopyEffect::Emptied };
     (old != new).then_some(if has_other_data { CopyEffect::Moved } else { restart })
 }

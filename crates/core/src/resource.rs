@@ -37,6 +37,7 @@ pub mod recovery;
 mod replication;
 mod restriction;
 mod role_change;
+mod routes;
 mod steady;
 mod switchover;
 mod worker;
@@ -111,6 +112,7 @@ pub struct Supervisor {
 
     switchover: Switchover,
     clients: clients::Clients,
+    routes: routes::Routes,
     pause_state: PauseState,
     /// The nodes that this primary cannot reach, for the alert about long absences.
     missing_alert: NodeMissingAlert,
@@ -167,6 +169,7 @@ impl Supervisor {
             replicas: None,
             switchover: Switchover::default(),
             clients: clients::Clients::default(),
+            routes: routes::Routes::default(),
             pause_state: PauseState::default(),
             missing_alert: NodeMissingAlert::default(),
             down_alert: NotRunningAlert::default(),
@@ -261,7 +264,8 @@ impl Supervisor {
         };
         let primary = self.primary.and_then(|conn| self.inbound.silent_at(&self.settings, conn));
         let peers = self.inbound.next_deadline(&self.settings);
-        let switchover = self.switchover.deadline().into_iter().chain(self.clients.deadline()).min();
+        let switchover =
+            self.switchover.deadline().into_iter().chain(self.clients.deadline()).chain(self.routes.deadline()).min();
         let handshake = self.legacy.as_deref().and_then(LegacyState::deadline);
         let of_worker = [
             worker,
@@ -310,6 +314,7 @@ impl Supervisor {
         self.log_missing_nodes(cx);
         self.check_not_running(cx);
         self.legacy.iter_mut().for_each(|legacy| legacy.on_timer(cx));
+        self.check_routes(cx);
         self.check_clients(cx);
         self.enter_steady(cx);
     }

@@ -316,7 +316,7 @@ fn current_default_path<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path 
 }
 
 /// The mode bit for read access by others.
-const OTHERS_MAY_READ: u32 = 0o004;
+pub(crate) const OTHERS_MAY_READ: u32 = 0o004;
 /// The placeholder secrets in the example, the manual and error hints.
 const EXAMPLE_SECRETS: [&[u8]; 3] = [b"put a long random text here", b"a long text", b"TEXT"];
 /// The minimum length of a secret that resists brute force, in bytes: 16 random letters and digits give over 80 bits.

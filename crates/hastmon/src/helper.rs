@@ -5,5 +5,6 @@ pub mod fork_server;
 pub mod parts;
 pub mod probes;
 pub mod replica;
+pub mod route;
 pub mod status_runner;
 pub mod watchdog_feeder;

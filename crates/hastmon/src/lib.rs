@@ -17,6 +17,7 @@ mod history;
 mod ipc;
 mod net;
 pub mod os;
+mod route;
 mod script;
 mod store;
 mod text;

@@ -191,6 +191,7 @@ impl DaemonProcess {
             }
             ProcessEvent::Request(id, request, from) => Some(self.call_input(kernel, id, &request, from)),
             ProcessEvent::Clients(resource, report) => Some(Input::Clients(resource, report)),
+            ProcessEvent::RouteResult(resource, id, result) => Some(Input::RouteResult { resource, id, result }),
             ProcessEvent::Terminate => Some(Input::Stop),
             ProcessEvent::Hangup => Some(Input::Hangup),
             ProcessEvent::Loaded(config) => Some(Input::Reload(config)),
@@ -341,6 +342,9 @@ impl DaemonProcess {
             Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),
+            Action::CallRoute(call) => self.call_provider(kernel, *call),
+            // The request has left already.
+            Action::CancelRouteCall(_) => {}
             Action::StartWorker { id, setup } => self.start_worker(kernel, id, setup),
             Action::AdoptWorker(id, resource) => self.adopt_worker(kernel, id, ResourceId::of(&resource)),
             Action::SendToWorker(id, request) => self.send_request(kernel, id, request),
@@ -389,6 +393,17 @@ impl DaemonProcess {
         if kernel.has_store(self.host) {
             kernel.deliver_now(self.pid, ProcessEvent::Started);
         }
+    }
+
+    fn call_provider(&self, kernel: &mut Kernel, call: hastmon_core::route::Call) {
+        let (now, resource) = (kernel.now, ResourceId::of(&call.resource));
+        let is_primary = self.core.resource(&call.resource).is_some_and(|of| of.held_until().is_some());
+        if call.replaces.is_some() && !is_primary {
+            kernel.exclusion_of(resource).add_violation(now, format!("{} moves a route without a lease", call.node));
+        }
+        let result = kernel.provider.answer(now, &call);
+        let event = ProcessEvent::RouteResult(call.resource, call.id, result);
+        kernel.deliver_after(crate::kernel::provider::ROUND_TRIP, self.pid, event);
     }
 
     fn fence(&self, kernel: &mut Kernel, name: &str, node: String) {

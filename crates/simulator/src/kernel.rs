@@ -12,6 +12,7 @@ pub(crate) mod ids;
 pub(crate) mod late_starts;
 pub(crate) mod network;
 pub(crate) mod probes;
+pub(crate) mod provider;
 pub(crate) mod scripts;
 pub(crate) mod store;
 pub(crate) mod variant;
@@ -111,6 +112,8 @@ pub(crate) enum ProcessEvent {
     /// The request of a call that the core answers, and its sender if that is on another node.
     Request(CallId, Request, Option<Box<RemoteOperator>>),
     Clients(String, ClientReport),
+    /// The provider of a route answers a call of this resource.
+    RouteResult(String, u64, Result<hastmon_core::route::Answer, hastmon_core::route::Fault>),
     Terminate,
     Hangup,
     /// The read of a resource's vote record completes.
@@ -148,6 +151,7 @@ pub(crate) struct Kernel {
     pub(super) slow: BTreeMap<(HostId, HostId), Duration>,
     pub(super) scripts: BTreeMap<ScriptId, Script>,
     pub(crate) fences: Fences,
+    pub(crate) provider: provider::Provider,
     pub(crate) commands: Vec<commands::Command>,
     /// The core's replies to calls, until they are sent.
     pub(crate) call_replies: Vec<(CallId, List)>,
@@ -193,6 +197,7 @@ impl Kernel {
             slow: BTreeMap::new(),
             scripts: BTreeMap::new(),
             fences: Fences::default(),
+            provider: provider::Provider::default(),
             database: Database::default(),
             exclusion: ExclusionChecker::default(),
             lease: false,

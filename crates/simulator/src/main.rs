@@ -90,6 +90,8 @@ mod reconnect_tests;
 #[cfg(test)]
 mod restart_tests;
 #[cfg(test)]
+mod route_tests;
+#[cfg(test)]
 mod state_loss_tests;
 
 use std::collections::hash_map::RandomState;

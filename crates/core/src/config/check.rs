@@ -15,6 +15,7 @@ use super::value::{NodeLine, Value};
 
 mod parts;
 mod probes;
+mod routes;
 pub(super) mod unused;
 
 pub(super) use unused::check as unused;
@@ -28,6 +29,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
     check_nodes(file, Scope::TopNode, problems);
     check_keys(file, problems);
     parts::check(file, problems);
+    routes::check(file, problems);
     let mut lines = BTreeMap::new();
     for resource in file.sections(Scope::Resource) {
         check_name(resource, problems);

@@ -67,6 +67,7 @@ mod replication;
 #[cfg(test)]
 mod replication_tests;
 mod resolve;
+mod route;
 mod secret;
 mod shared;
 mod short;
@@ -106,6 +107,7 @@ pub use process_line::ProcessLine;
 pub use program::properties::Properties;
 pub use program::{Part, Program};
 pub use replication::{Replication, ReplicationMode};
+pub use route::{MAX_ROUTES, Provider, Route};
 pub(crate) use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, SharedSettings};
 pub use short::{ShortConfig, ShortenError, short};
@@ -251,6 +253,9 @@ pub struct Resource {
     /// The proxies that hold clients during a planned move. Only the daemon uses them.
     #[serde(skip)]
     pub proxies: Vec<ClientProxy>,
+    /// The addresses and names that providers must point at the primary. Only the daemon uses them.
+    #[serde(skip)]
+    pub routes: Vec<Route>,
     /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
     #[serde(default)]
     pub inherit_locale: bool,

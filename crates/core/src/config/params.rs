@@ -65,6 +65,8 @@ pub(super) enum ValueKind {
     FenceAgent,
     /// Proxies that hold clients, and their options: the whole line.
     ClientProxy,
+    /// A provider, an address or a name, and options: the whole line.
+    Route,
     /// The path of a file that holds a secret, or the name of a credential.
     SecretFile,
     /// The name of a witness instance.
@@ -145,7 +147,13 @@ impl Parameter {
     pub(super) const fn is_likely_host(&self) -> bool {
         matches!(
             self.name,
-            Name::Http | Name::Postgresql | Name::Redis | Name::Drbd | Name::Replication | Name::Pgbouncer
+            Name::Http
+                | Name::Postgresql
+                | Name::Redis
+                | Name::Drbd
+                | Name::Replication
+                | Name::Pgbouncer
+                | Name::Route
         )
     }
 
@@ -223,6 +231,7 @@ parameters![
     (OnlyCopyNeedsQuorum, "only_copy_needs_quorum", ValueKind::Switch, &[Resource], "off", CONTEXTUAL),
     (Pgbouncer, "pgbouncer", ValueKind::ClientProxy, &[Resource], "app1 app2 database=app", CONTEXTUAL),
     (ClientHold, "client_hold", ValueKind::ClientProxy, &[Resource], "/usr/local/sbin/hold-clients", CONTEXTUAL),
+    (Route, "route", ValueKind::Route, &[Resource], "hetzner 203.0.113.9 token_file=/etc/hastmon/hetzner", CONTEXTUAL),
     (Check, "check", ValueKind::Probe, &[Resource, ResourceNode], "http://127.0.0.1/health", CONTEXTUAL),
     (Require, "require", ValueKind::Probe, &[Resource, ResourceNode], "unit haproxy", CONTEXTUAL),
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),

@@ -281,6 +281,17 @@ pub(super) enum Problem<'a> {
     LimitWithinWait,
     #[error("a resource can have at most {0} proxies, counting each database of each PgBouncer")]
     TooManyProxies(usize),
+    #[error("{why}")]
+    InvalidRoute { why: &'static str, form: &'static str },
+    #[error("a cluster can have at most {0} `route` lines")]
+    #[strum(message = "more would exceed the providers' rate limits; let several services share an address")]
+    TooManyRoutes(usize),
+    #[error("`{}` is neither an option of this provider nor a node", clip(.0))]
+    #[strum(message = "write NODE=ID with the name from a `node` line")]
+    NeitherOptionNorNode(&'a str),
+    #[error("two nodes have the same ID in this line")]
+    #[strum(message = "give each node the ID or the address of its own server")]
+    SameRouteId,
     #[error("options that begin with pcmk_ belong to Pacemaker, not to the agent")]
     #[strum(message = "leave it out; name the outlet or virtual machine with plug=NAME")]
     PacemakerOption,
@@ -605,7 +616,9 @@ impl Problem<'_> {
             Self::ExtraValue { parameter, .. } if parameter.name == Name::Algorithm => KEY_FORM,
             Self::ExtraValue { unit: true, .. } => "the unit follows the number without a space: 500ms",
             Self::ExtraValue { .. } => "a value with spaces must be in quotes",
-            Self::IncompletePart { form } | Self::UnknownProxyOption { form, .. } => form,
+            Self::IncompletePart { form } | Self::UnknownProxyOption { form, .. } | Self::InvalidRoute { form, .. } => {
+                form
+            }
             Self::NotAProbe { is_path: true } => "to run a program, write `command` before its path",
             Self::NotAProbe { .. } | Self::NoProbe => PROBE_FORMS,
             Self::Address { error, .. } => error.hint(),

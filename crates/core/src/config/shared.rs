@@ -89,6 +89,10 @@ impl SharedSettings {
                 pairs.push((name.to_owned(), digest(&lines.join("\n"))));
             }
         }
+        // A node without the line would serve at an address that points elsewhere, so its absence is compared too.
+        let routes: Vec<String> = resource.routes.iter().map(|route| format!("{route}")).collect();
+        pairs
+            .push(("route".to_owned(), if routes.is_empty() { "none".to_owned() } else { shorten(routes.join(", ")) }));
         if let Some(replication) = &resource.replication {
             let mut data_nodes = replication.data_nodes.clone();
             data_nodes.sort_unstable();

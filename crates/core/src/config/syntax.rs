@@ -19,6 +19,7 @@ use super::params::{self, Name, Parameter, Scope, ValueKind};
 use super::postgresql::ServerLine;
 use super::probe::Probe;
 use super::problem::Problem;
+use super::route::Route;
 use super::secret::{self, AfterSecret};
 use super::value::{self, NodeLine, Value, Word};
 pub(super) use part::PartLine;
@@ -60,6 +61,8 @@ pub(super) struct Section {
     pub(super) probes: Vec<ProbeLine>,
     /// The proxies of the `pgbouncer` and `client_hold` lines.
     pub(super) proxies: Vec<ClientProxy>,
+    /// The `route` lines, each with the span of its keyword.
+    pub(super) routes: Vec<(Route, Range<usize>)>,
     /// The `fence_agent` lines, each with the span of its node.
     pub(super) fence_agents: Vec<(FenceAgent, Range<usize>)>,
     /// Something in this section could not be parsed, so missing settings are not reported.
@@ -232,6 +235,7 @@ impl<'t> Parser<'t, '_> {
                 _ if matches!(parameter.name, Name::PgSetting | Name::PgHba) => self.server_line(parameter, token),
                 ValueKind::Part => self.part(parameter, token),
                 ValueKind::ClientProxy => self.client_proxy(parameter, token),
+                ValueKind::Route => self.route(token),
                 ValueKind::FenceAgent => self.fence_agent(token),
                 ValueKind::Probe => self.probe(parameter, token),
                 _ => self.setting(parameter, token),

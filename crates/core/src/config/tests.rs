@@ -301,7 +301,11 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::CheckFailure => CheckFailure::ALL[index % 3].as_str().to_owned(),
         ValueKind::Secret => format!("\"secret number {index}\""),
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
-        ValueKind::ClientProxy | ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
+        ValueKind::Route
+        | ValueKind::ClientProxy
+        | ValueKind::FenceAgent
+        | ValueKind::SecretFile
+        | ValueKind::Instance => unreachable!(),
         ValueKind::PublicKey => format!("{index:064}"),
         ValueKind::Group => format!("group{index}"),
         ValueKind::Lag | ValueKind::Replication | ValueKind::Include | ValueKind::Part | ValueKind::Probe => {
@@ -520,7 +524,11 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         }
         ValueKind::Addresses { .. } => vec(address, 1..5).prop_map(|list| list.join(" ")).boxed(),
         ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
-        ValueKind::ClientProxy | ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance => unreachable!(),
+        ValueKind::Route
+        | ValueKind::ClientProxy
+        | ValueKind::FenceAgent
+        | ValueKind::SecretFile
+        | ValueKind::Instance => unreachable!(),
         ValueKind::PublicKey => "[0-9a-f]{64}".boxed(),
         ValueKind::Group => "g[a-z]{3}".boxed(),
         ValueKind::Lag => "[1-9]MB".boxed(),
@@ -568,6 +576,7 @@ fn is_structural(parameter: &Parameter) -> bool {
                 | ValueKind::Part
                 | ValueKind::Replication
                 | ValueKind::ClientProxy
+                | ValueKind::Route
         )
 }
 

@@ -42,6 +42,9 @@ impl Event {
                 | Self::EndsOften { .. }
                 | Self::ProbeFailed { .. }
                 | Self::ProbePassed { .. }
+                | Self::RouteLost { .. }
+                | Self::RouteFailed { .. }
+                | Self::RouteRecovered { .. }
                 | Self::CheckRestart { .. }
                 | Self::MoveDelayed { .. }
                 | Self::CopyChanged { state: CopyState::Failed, .. }
@@ -91,7 +94,8 @@ impl Event {
             }
             Self::FenceAgentFailed { .. } | Self::EndsOften { .. } | Self::StartsInVain { .. } => Level::Error,
             Self::RanTwice { .. } => Level::Error,
-            Self::ProxyFailed { .. } => Level::Warning,
+            Self::ProxyFailed { .. } | Self::RouteLost { .. } | Self::RouteFailed { .. } => Level::Warning,
+            Self::RouteArrived { .. } | Self::RouteRecovered { .. } => Level::Info,
             Self::ClientsHeld { .. } | Self::ClientsReleased { .. } => Level::Info,
             Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
             Self::LeftOver { .. } | Self::PartsFaulty { .. } => Level::Warning,

@@ -16,6 +16,7 @@ use crate::lease::record::VoteRecord;
 use crate::legacy::action::LegacyAction;
 use crate::pause::PauseRecord;
 use crate::replication::CopyOrder;
+use crate::route;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::nv::List;
@@ -97,6 +98,10 @@ pub enum Action {
     StartProbe(Box<ProbeRun>),
     /// Stops running the probe with this ID.
     StopProbe(u64),
+    /// Calls the provider of a route. The result arrives as [`Input::RouteResult`](crate::node::Input::RouteResult).
+    CallRoute(Box<route::Call>),
+    /// Ends the call with this ID, without a result. The provider may still carry it out.
+    CancelRouteCall(u64),
     /// Sets the goal for this node's copy of replicated data, and starts its helper process if there is none. Reports
     /// arrive as [`Input::CopyReport`](crate::node::Input::CopyReport).
     SetCopyGoal(Box<CopyOrder>),

@@ -17,6 +17,7 @@ use crate::io::path_health;
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::legacy::LegacyInput;
 use crate::replication::Report;
+use crate::route;
 use crate::time::Duration;
 use crate::wire::nv::List;
 use crate::worker::exit::WorkerExit;
@@ -113,6 +114,15 @@ pub enum Input {
         id: u64,
         /// The result.
         outcome: ProbeOutcome,
+    },
+    /// The result of a call to the provider of a route.
+    RouteResult {
+        /// The name of the resource.
+        resource: String,
+        /// The ID of the call.
+        id: u64,
+        /// The result.
+        result: Result<route::Answer, route::Fault>,
     },
     /// The state of this node's copy of replicated data.
     CopyReport {

@@ -11,6 +11,7 @@ mod probes;
 mod redundancy;
 pub mod replication;
 mod restriction;
+pub mod routes;
 pub mod serving;
 pub mod shell;
 pub mod standbys;

@@ -91,6 +91,9 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
             causes.push((Cause::Unknown, head + sanitize(why)));
         }
     }
+    // A denied route is a reason not to take over.
+    let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
+    causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));
     if let Some(why) = &node.readiness.takeover {
         causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} there")));
     }

@@ -17,7 +17,7 @@ use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{findings, probes, replication, standbys};
+use crate::report::{findings, probes, replication, routes, standbys};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::restriction::Maintenance;
@@ -94,6 +94,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
         supervisor.failures(now).map(|failure| failure.with_last_line(supervisor.program())).collect();
     detail.part_problems = part_problems(now, supervisor);
     detail.probes = probes::collect(supervisor);
+    detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
@@ -368,7 +369,7 @@ fn collect_problems(
     problems.extend(detail.is_forced.then(|| StatusProblem::new(true, FORCED_PROBLEM)));
     let failed_starts = failed_starts(now, supervisor, detail);
     problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
-    problems.extend(probes::problems(detail));
+    problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
@@ -576,6 +577,7 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
         data.copies.iter().flat_map(|copy| copy.describe_kept()).for_each(|kept| line("kept", kept));
     }
     detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
+    routes::states(detail).iter().for_each(|route| line("route", route.describe()));
     detail.script_failures.iter().for_each(|failure| line("script", failure.to_string()));
     if let Some(worst) = detail.lateness.filter(|_| !is_legacy) {
         line("lateness", format!("{} ms at worst in the last minute", worst.as_millis()));

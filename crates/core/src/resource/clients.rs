@@ -140,7 +140,7 @@ impl Supervisor {
     /// Begins the client hold of a handover, and ends one that is no longer needed.
     pub(super) fn check_clients(&mut self, cx: &mut Context<'_>) {
         let has_clients = !self.settings.proxies.is_empty() || self.program().floating_addresses().next().is_some();
-        let is_served = has_clients && self.serves_clients();
+        let is_served = has_clients && self.serves_clients() && self.awaited_route(self.inbound.me()).is_none();
         if !core::mem::replace(&mut self.clients.is_served, is_served) && is_served {
             self.order(cx, ClientOrder::Serve);
         }
@@ -153,7 +153,8 @@ impl Supervisor {
         if let Some(hold) = self.clients.hold.take_if(is_over) {
             self.order(cx, ClientOrder::Release(hold.id));
         }
-        if let Some(hold) = self.clients.hold.as_mut().filter(|_| self.inbound.runs_on().is_some()) {
+        let is_served_elsewhere = self.inbound.runs_on().is_some_and(|node| self.awaited_route(node).is_none());
+        if let Some(hold) = self.clients.hold.as_mut().filter(|_| is_served_elsewhere) {
             hold.deadline = hold.deadline.min(cx.now + SUCCESSOR_TIME);
         }
         if self.role_machine().is_some_and(RoleMachine::wants_client_hold)

@@ -27,6 +27,10 @@ pub(crate) struct NodeShared {
     pub(crate) next_id: u64,
     /// The number of configured resources.
     pub(crate) resources: usize,
+    /// The number of their `route` lines.
+    pub(crate) routes: usize,
+    /// The earliest time for the first read of a further route.
+    pub(crate) next_route_test: Instant,
     /// The daemon is shutting down.
     pub(crate) stopping: bool,
     pub(crate) has_hardware_watchdog: bool,

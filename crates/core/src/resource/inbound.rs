@@ -84,6 +84,8 @@ pub(crate) enum PeerEvent {
     Released { to_us: bool, reserve: Option<Duration> },
     /// An operator wants the resource to move to `node`.
     HandoverRequested { node: String },
+    /// The primary is about to hand the resource over to this node.
+    RouteTestRequested,
     /// `node` should be primary, and lacks only the lease that this node holds.
     Outranked { node: String, priority: i32 },
     /// `node` is shutting down and has stopped the resource.
@@ -412,6 +414,7 @@ impl Inbound {
                 self.on_fenced(cx, settings, &node, epoch);
                 PeerEvent::Nothing
             }
+            PeerMessage::TestRoutes => PeerEvent::RouteTestRequested,
             PeerMessage::RequestHandover => PeerEvent::HandoverRequested { node },
             // With two nodes, a peer with another voter set gets no lease, whoever else has that set.
             PeerMessage::Outranks if is_pair(settings.nodes.len()) && peer.voters != Voters::of(settings).digest() => {

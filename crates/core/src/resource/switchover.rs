@@ -156,6 +156,11 @@ impl Supervisor {
             }
         };
         let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());
-        cx.out.extend(self.switchover.step(&Facts { now: cx.now, role: self.role, here, there, runs_on, why_not }));
+        let route = match self.switchover.partner() {
+            Some(Partner::To(to)) => self.awaited_route(to),
+            _ => self.awaited_route(self.inbound.me()),
+        };
+        let facts = Facts { now: cx.now, role: self.role, here, there, runs_on, why_not, route: route.as_ref() };
+        cx.out.extend(self.switchover.step(&facts));
     }
 }

@@ -65,6 +65,7 @@ impl RoleMachine {
         if let Some(why) = why_not {
             return self.base.act(Action::RefuseHandover(why));
         }
+        quorum.test_routes(&to, &mut self.base);
         quorum.beat_all(now, &mut self.base);
         let status_deadline = now + self.base.resource.status_timeout;
         let preparation = Preparation::new(now, self.base.resource.longest_stop());
@@ -178,14 +179,15 @@ impl RoleMachine {
             _ if self.base.shutdown.is_some() => Some(SHUTTING_DOWN.to_string()),
             // Wait for the target to become ready. This happens when switching back right after a switchover, and saves
             // the operator from repeating the command.
-            true if quorum.may_be_ready_soon(to) && now < handover.status_deadline => {
+            true if (quorum.may_be_ready_soon(to) || quorum.tests_routes(to)) && now < handover.status_deadline => {
                 handover.reply_deadline = reply_deadline;
                 return quorum.beat_soon(now, &self.base);
             }
             true => {
                 let target = quorum.reply_of(to).and_then(|reply| reply.readiness.replica.as_ref()?.report.as_ref());
                 let prepare = || handover.preparation.step(now, (to, target), self.base.host.copy.needs_checkpoint);
-                let is_prepared = match (quorum.why_not_ready(to).map_or_else(prepare, Err), &mut handover.clients) {
+                let why_not = quorum.why_not_ready(to).or_else(|| quorum.why_no_routes(to));
+                let is_prepared = match (why_not.map_or_else(prepare, Err), &mut handover.clients) {
                     (Ok(true), ClientHold::Done(result)) => result.clone().map(|()| true),
                     (Ok(true), clients) => {
                         *clients = ClientHold::Wanted;

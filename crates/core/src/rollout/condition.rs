@@ -39,7 +39,7 @@ pub struct Condition {
     pub(crate) failure: Option<String>,
     /// A probe that fails, or has failed and never passed.
     pub(crate) failed_probe: Option<String>,
-    /// A probe has no result yet, or its latest attempt has failed.
+    /// A probe has no result yet, or its latest attempt has failed, or a route has not arrived.
     pub(crate) is_probing: bool,
     /// A problem of a running part.
     pub(crate) problem: Option<String>,
@@ -74,6 +74,8 @@ impl Condition {
         let is_synchronous = detail.replication.as_ref().is_some_and(|of| of.is_synchronous);
         let copy = copies().find(|copy| copy.node == *me);
         let is_replica_only = copy.is_some_and(|copy| copy.is_replica_only);
+        let routes = detail.routes.iter().filter(|(node, route)| node == me && route.is_primary);
+        let awaited_route = routes.filter_map(|(_, route)| route.why_not_arrived(me)).next();
         Self {
             is_replica_only,
             findings: copy.map(|copy| copy.findings.clone()).unwrap_or_default(),
@@ -90,8 +92,8 @@ impl Condition {
                 && detail.restrictions.drain_of(me).is_none(),
             unheard: detail.nodes.iter().filter(|of| of.role.is_none()).map(|of| of.node.clone()).collect(),
             failed_probe: failed.map(ToString::to_string),
-            is_probing: probes().any(|probe| !probe.is_sound()),
-            problem: detail.part_problems.first().map(ToString::to_string),
+            is_probing: probes().any(|probe| !probe.is_sound()) || awaited_route.is_some(),
+            problem: detail.part_problems.first().or(awaited_route.as_ref()).map(ToString::to_string),
             // There is no report while the previous server is being stopped.
             copy: copy
                 .map(|copy| (copy.state.unwrap_or(CopyState::Preparing), copy.describe(is_synchronous).to_string())),

@@ -12,6 +12,7 @@ use super::audit::{verdicts, with_verdicts};
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
 use super::replication;
+use super::routes::{route, with_route};
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
@@ -19,6 +20,7 @@ use crate::readiness::Verdict;
 use crate::reason::message::Message;
 use crate::replication::ReplicationDetail;
 use crate::restriction::Restrictions;
+use crate::route::RouteReport;
 use crate::types::{Role, State};
 
 /// Maximum number of items read from one list in a message. There are never this many nodes or settings.
@@ -212,6 +214,8 @@ pub struct StatusDetail {
     pub recent_exits: Option<u32>,
     /// The probes of this node and of the nodes that it reaches, each with its node.
     pub probes: Vec<(String, ProbeReport)>,
+    /// The routes as this node and the nodes that it reaches know them, each with its node.
+    pub routes: Vec<(String, RouteReport)>,
     /// The verdict on each standby.
     pub standbys: Vec<Verdict>,
     /// The copies of the data, if the resource is replicated.
@@ -365,6 +369,9 @@ impl StatusDetail {
         for (j, (node, report)) in self.probes.iter().enumerate() {
             list = with_probe(list.with_str(&format!("probe_on{i}.{j}"), node), &format!("{i}.{j}"), report);
         }
+        for (j, (node, report)) in self.routes.iter().enumerate() {
+            list = with_route(list.with_str(&format!("route_on{i}.{j}"), node), &format!("{i}.{j}"), report);
+        }
         for (j, path) in self.lost_paths.iter().enumerate() {
             list = list
                 .with_str(&format!("lost_way{i}.{j}"), &path.address)
@@ -424,6 +431,7 @@ impl StatusDetail {
             part_problems: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("around{i}.{j}"))).collect(),
             problems: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
             probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
+            routes: (0..MAX_ITEMS).map_while(|j| item("route_on", j).zip(route(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
             differences: (0..MAX_ITEMS)
                 .map_while(|j| {
@@ -512,6 +520,12 @@ mod tests {
         })
     }
 
+    fn denied_route() -> RouteReport {
+        let (own_id, holder) = (Some("17".into()), Some(String::new()));
+        let fault = Some((crate::route::FaultKind::Denied, "no".into()));
+        RouteReport { name: "route /s x".into(), is_primary: true, own_id, holder, is_testing: true, fault }
+    }
+
     fn failing_probe() -> ProbeReport {
         ProbeReport {
             kind: crate::health::ProbeKind::Require,
@@ -557,6 +571,7 @@ mod tests {
                 hardware_watchdog: health.3,
                 recent_exits: health.4,
                 probes: Vec::from([("b".into(), failing_probe())]),
+                routes: Vec::from([("b".into(), denied_route())]),
                 restrictions: Restrictions::from_text("restriction\tb\t1\tfalse\t2\ta\troot"),
                 pause: pause.0,
                 pinned_votes: pause.1,

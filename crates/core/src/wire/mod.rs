@@ -24,6 +24,7 @@ pub mod remote_status;
 mod replication;
 pub mod reply;
 pub mod request;
+mod routes;
 pub mod sentences;
 pub mod tag;
 pub mod v0_session;

@@ -14,8 +14,9 @@ use super::MissingField;
 use super::nv::{List, nth};
 use super::probes::{probe, with_probe};
 use super::replication;
+use super::routes::{route, with_route};
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
-use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_SHARED, SharedSettings};
+use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_ROUTES, MAX_SHARED, SharedSettings};
 use crate::fence::missed::MissedNode;
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
@@ -126,6 +127,8 @@ pub enum PeerMessage {
     /// receiver should hand over unless its own priority is better. Older nodes read this as
     /// [`RequestHandover`](Self::RequestHandover), which they refuse from a primary.
     Outranks,
+    /// The sender is about to hand the resource over, so the receiver should read its routes now.
+    TestRoutes,
 }
 
 /// The reply to a [`PeerMessage::Heartbeat`].
@@ -174,6 +177,7 @@ const CMD_COMPLAINT: u8 = 2;
 const CMD_RELEASE: u8 = 3;
 const CMD_FENCED: u8 = 4;
 const CMD_HANDOVER: u8 = 5;
+const CMD_TEST_ROUTES: u8 = 6;
 
 impl Hello {
     /// Encodes the message.
@@ -281,6 +285,7 @@ impl PeerMessage {
                 List::new().with_u8("cmd", CMD_FENCED).with_str("holder", node).with_u64("epoch", *epoch)
             }
             Self::RequestHandover => List::new().with_u8("cmd", CMD_HANDOVER),
+            Self::TestRoutes => List::new().with_u8("cmd", CMD_TEST_ROUTES),
             Self::Outranks => List::new().with_u8("cmd", CMD_HANDOVER).with_u8("outranks", 1),
         }
     }
@@ -315,6 +320,7 @@ impl PeerMessage {
             })),
             CMD_FENCED => Ok(Self::Fenced { node: text(list, "holder")?, epoch: u64_of(list, "epoch")? }),
             CMD_HANDOVER => Ok(if list.flag("outranks") { Self::Outranks } else { Self::RequestHandover }),
+            CMD_TEST_ROUTES => Ok(Self::TestRoutes),
             _ => Err(MissingField::field("cmd")),
         }
     }
@@ -429,6 +435,8 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = (0..)
         .zip(&reasons.probes)
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
+    let routes = reasons.routes.iter().enumerate();
+    let list = routes.fold(list, |list, (at, report)| with_route(list, &at.to_string(), report));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let list = list
         .with_some(vote, |list, text| list.with_str("no_vote", &text))
@@ -458,6 +466,7 @@ fn decode_readiness(list: &List) -> Readiness {
         is_unstopped: list.flag("unstopped"),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
+        routes: (0..MAX_ROUTES).map_while(|at| route(list.fields(), &at.to_string())).collect(),
         recorded_restrictions: list.u64("recorded"),
         check_failed: list.flag("check_failed"),
         script: message("script"),

@@ -1,11 +1,11 @@
 //! The `hastmon` binary. Depending on its process title, it runs as the daemon, the fork server, the status runner, the
 //! hardware watchdog feeder or the helper for parts,
-//! probes, replicas or units.
+//! probes, replicas, routes or units.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use hastmon::helper::{fence_agent, fork_server, parts, probes, replica, status_runner, watchdog_feeder};
+use hastmon::helper::{fence_agent, fork_server, parts, probes, replica, route, status_runner, watchdog_feeder};
 use hastmon::os::init;
 use hastmon::{cli, daemon, unit_upkeep};
 
@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         Some(parts::TITLE) => return parts::main(),
         Some(probes::TITLE) => return probes::main(),
         Some(replica::TITLE) => return replica::main(),
+        Some(route::TITLE) => return route::main(),
         Some(unit_upkeep::TITLE) => return unit_upkeep::main(),
         _ => {}
     }

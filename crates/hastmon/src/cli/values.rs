@@ -105,6 +105,9 @@ pub struct SetupArgs {
     /// Condition that a host must meet to run it
     #[arg(long = "require", value_name = "PROBE")]
     pub requirements: Vec<String>,
+    /// Address or DNS name that a provider moves
+    #[arg(long = "route", value_name = "ROUTE")]
+    pub routes: Vec<String>,
     /// Hosts that can run it, the preferred one first
     #[arg(value_name = "NAME=ADDR")]
     pub words: Vec<String>,

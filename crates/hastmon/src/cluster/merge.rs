@@ -139,6 +139,7 @@ fn works(detail: &StatusDetail) -> bool {
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies).filter(|copy| copy.node == detail.node);
     detail.part_problems.is_empty()
         && detail.recent_exits.is_none()
+        && detail.routes.iter().all(|(node, route)| *node != detail.node || route.has_arrived())
         && probes.all(|(_, probe)| probe.state != ProbeState::Failing)
         && copies.all(|copy| !copy.findings.iter().any(|finding| finding.check.affects_clients()))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hastmon_core::health::ProbeReport;
 use hastmon_core::reason::message::{HIDDEN, Message};
 use hastmon_core::replication::{CopyState, ReplicationDetail};
+use hastmon_core::report::routes::{self, RouteState};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
@@ -34,6 +35,7 @@ pub(crate) fn hide(entries: &mut [Entry<ResourceStatus>]) {
             .chain(detail.node_problems.iter_mut().map(|(_, text)| text))
             .chain(detail.probes.iter_mut().flat_map(|(_, report)| &mut report.error))
             .chain(detail.standbys.iter_mut().flat_map(|verdict| &mut verdict.causes).map(|(_, text)| text))
+            .chain(detail.routes.iter_mut().flat_map(|(_, report)| &mut report.fault).map(|(_, text)| text))
             .chain(&mut detail.script_failures)
             .chain(&mut detail.part_problems)
             .chain(&mut detail.takeover_outlook)
@@ -83,6 +85,7 @@ pub(crate) fn json_of(entry: &Entry<ResourceStatus>) -> Value {
     if let (Some(detail), Some(fields)) = (&status.detail, value.as_object_mut()) {
         fields.extend(detail_fields(detail));
         fields.insert("standbys".into(), detail.standbys.iter().map(|of| json!(StandbyView::from(of))).collect());
+        fields.extend((!detail.routes.is_empty()).then(|| ("routes".to_string(), routes_json(detail))));
         fields.extend(detail.replication.iter().map(|data| ("replication".to_string(), replication_json(data))));
     }
     value
@@ -179,6 +182,14 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
         value
     });
     json!({ "synchronous": detail.is_synchronous, "copies": copies.collect::<Value>() })
+}
+
+fn routes_json(detail: &StatusDetail) -> Value {
+    let json = |RouteState { report, points_at, .. }| {
+        let (name, error) = (report.name.strip_prefix("route "), report.fault.as_ref().map(|(_, text)| text.as_str()));
+        json!({ "route": name, "points_at": points_at, "arrived": report.has_arrived(), "last_error": error })
+    };
+    routes::states(detail).into_iter().map(json).collect()
 }
 
 fn probe_json((node, report): &(String, ProbeReport)) -> Value {

@@ -23,6 +23,7 @@ mod probes;
 mod reload;
 mod replicas;
 mod roles;
+mod routes;
 mod sockets;
 mod spawn_limit;
 mod startup;
@@ -185,6 +186,7 @@ struct Shell {
     opened: Option<Sockets>,
     fences: FenceRunner,
     probes: ProbeRunner,
+    routes: routes::RouteCaller,
     replicas: replicas::ReplicaHelpers,
     web: Web,
     clients: clients::Clients,
@@ -482,6 +484,8 @@ impl Shell {
                 Action::CancelFence { resource, node } => self.fences.abort(resource, node),
                 Action::StartProbe(run) => self.probes.start(daemon, *run),
                 Action::StopProbe(id) => self.probes.stop(id),
+                Action::CallRoute(call) => self.routes.start(*call),
+                Action::CancelRouteCall(id) => self.routes.cancel(id),
                 Action::SetCopyGoal(order) => self.replicas.set_goal(&daemon.config().statedir, *order),
                 Action::Clients(resource, order) => self.clients.execute(daemon, &resource, &order),
                 Action::EndCopy(resource) => self.replicas.end(&resource),

@@ -204,6 +204,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
+            routes: super::routes::RouteCaller::new(to_loop.clone(), Rc::clone(&starter)),
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config),
             web: super::Web::new(to_loop.clone()),
             checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),

@@ -38,6 +38,19 @@ impl Program {
 }
 
 impl Part {
+    /// The directory or device of a replicated part's data, where its line names one.
+    pub fn data_location(&self) -> Option<&str> {
+        match self {
+            Self::Postgresql { directory: location, .. } | Self::Drbd { disk: location, .. } => {
+                Some(location.trim_end_matches('/'))
+            }
+            // Their own files say where the data is.
+            Self::Redis { .. } | Self::ReplicatedExec(_) => None,
+            Self::Address { .. } | Self::Filesystem { .. } | Self::Unit(_) => None,
+            Self::Ocf { .. } | Self::Process(_) | Self::Exec(_) => None,
+        }
+    }
+
     /// The properties of this kind of part.
     pub const fn properties(&self) -> Properties {
         const ALL_MODES: &[ReplicationMode] = &[Sync, Strict, Async];

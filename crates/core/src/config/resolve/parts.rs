@@ -143,18 +143,25 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
             problems.report(line.keyword.clone(), &Problem::TwoReplicatingParts);
         }
     }
-    let is_drbd = first.part.drbd().is_some();
-    if let Some(setting) = written
+    let (keyword, unsupported_mode) = match first.part {
+        Part::Drbd { .. } => {
+            ("drbd", Some(Problem::InvalidDrbd("DRBD supports only `replication sync`: remove this line")))
+        }
+        Part::Redis { .. } => ("redis", Some(Problem::RedisIsAsync)),
+        Part::Postgresql { .. } => ("postgresql", None),
+        Part::Exec(_) | Part::ReplicatedExec(_) => ("exec", None),
+        Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Ocf { .. } | Part::Process(_) => return,
+    };
+    if let Some((setting, problem)) = written.zip(unsupported_mode)
         && matches!(setting.value, Some(Value::Replication(written)) if Some(written) != mode)
     {
-        let only_sync = Problem::InvalidDrbd("DRBD supports only `replication sync`: remove this line");
-        problems.report(setting.span.clone(), if is_drbd { &only_sync } else { &Problem::RedisIsAsync });
+        problems.report(setting.span.clone(), &problem);
     }
     if let Some(replication) = replication(file, section) {
         drbd::check(section, first, &replication, problems);
     }
     if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
-        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(if is_drbd { "drbd" } else { "postgresql" }));
+        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(keyword));
     }
     let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());
     for node in data_nodes(file, section).iter().filter(|_| !has_database(section)) {

@@ -17,7 +17,7 @@ use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, ServerLine};
+use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, Route, ServerLine};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::config::secret::MASK;
 use crate::types::Role;
@@ -67,6 +67,7 @@ struct DraftResource {
     on: Vec<Settings>,
     probes: Probes,
     proxies: Vec<ClientProxy>,
+    routes: Vec<Route>,
     /// The probes of each node's `on` section.
     node_probes: Vec<Probes>,
     /// The parts that each node's `on` section replaces.
@@ -119,6 +120,7 @@ impl Draft {
                 on: on(),
                 probes,
                 proxies: resource.proxies.clone(),
+                routes: resource.routes.clone(),
                 node_probes,
                 node_parts,
             }
@@ -303,6 +305,7 @@ impl Draft {
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
             resource.server_lines.iter().for_each(|line| write(format!("\t{}\n", line.line(masked))));
             resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
+            resource.routes.iter().for_each(|route| write(format!("\t{}\n", route.line())));
             resource.proxies.iter().for_each(|proxy| write(format!("\t{}\n", proxy.line())));
             let own = resource.node_parts.iter().zip(&resource.node_probes);
             for ((node, settings), (parts, probes)) in self.nodes.iter().zip(&resource.on).zip(own) {

@@ -30,7 +30,8 @@ impl<'t> Parser<'t, '_> {
         let value = self.tokens.clone().nth(1).filter(|token| !token.first_on_line);
         let value = value.map_or("", |token| raw(self.text, &token)).trim_matches('"');
         match keyword.name {
-            Name::Pgbouncer => {
+            Name::Route if value.starts_with('/') => false,
+            Name::Pgbouncer | Name::Route => {
                 let mut line = self.tokens.clone().skip(1).take_while(|token| !token.first_on_line);
                 !line.any(|token| raw(self.text, &token).contains('='))
             }

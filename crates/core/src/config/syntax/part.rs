@@ -15,6 +15,7 @@ use super::super::params::{Name, Parameter};
 use super::super::postgresql::ServerLine;
 use super::super::problem::Problem;
 use super::super::program::{self, Part};
+use super::super::route::Route;
 use super::{Parser, Token};
 
 /// A part with its source spans.
@@ -126,6 +127,26 @@ impl Parser<'_, '_> {
         match FenceAgent::parse(&words) {
             Ok(agent) => self.current().fence_agents.push((agent, spans.first().cloned().unwrap_or(end))),
             Err((at, problem)) => self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
+        }
+    }
+
+    /// Parses a `route` line.
+    pub(super) fn route(&mut self, keyword: &Token) {
+        let Some((words, spans)) = self.words_of_line(keyword) else {
+            self.current().damaged = true;
+            return;
+        };
+        let end = spans.last().unwrap_or(&keyword.span).clone();
+        self.warn_if_part_is_cut(&end);
+        match Route::parse(&words) {
+            Ok(route) => self.current().routes.push((route, keyword.span.clone())),
+            Err((at, problem)) => {
+                // Any word after the address may be a token that was meant for the file.
+                if let Some(first_option) = spans.get(2) {
+                    self.problems.hide_line(first_option.start);
+                }
+                self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem);
+            }
         }
     }
 

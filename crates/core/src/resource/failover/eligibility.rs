@@ -112,7 +112,7 @@ impl Supervisor {
         let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
         HostFacts {
             restriction: self.why_barred(),
-            parts: self.parts_fault(),
+            parts: self.parts_fault().or_else(|| self.denied_route()),
             network: self.carryover.network.fault.clone(),
             requirement: self.unmet_requirement().map(|unmet| unmet.failure()),
             awaits_requirements: self.awaits_requirements(now),

@@ -38,8 +38,10 @@ impl Supervisor {
         let holds = self.role == Role::Primary && is_ready && self.holds_lease(cx.now);
         // A forced primary has no lease yet that the other node could get.
         let holds = holds && !self.runs_by_force() && outlook::why_keep_lease(cx.now, self).is_none();
-        let is_blocked =
-            self.is_paused() || self.is_switching(cx.now) || self.failback.has_recently_failed(cx.now, &node);
+        let is_blocked = self.doubts_routes_on(&node)
+            || self.is_paused()
+            || self.is_switching(cx.now)
+            || self.failback.has_recently_failed(cx.now, &node);
         // The node may not know yet that it has left the in-sync set.
         let has_data = self.inbound.in_sync().newest().is_none_or(|set| set.member_on(&node).is_some());
         if theirs <= ours && holds && has_data && !is_blocked {

@@ -86,7 +86,10 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
             .filter(|failure| failure.is_status_unknown())
             .map(|failure| failure.message(supervisor.program()))
             .next(),
-        parts: fault.or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.failure())),
+        parts: fault
+            .or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.failure()))
+            .or_else(|| supervisor.denied_route()),
+        routes: supervisor.route_reports(),
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),

@@ -14,12 +14,16 @@ use crate::config::Resource;
 use crate::hooks::failures::Failure;
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
+use crate::route::RouteReport;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::reply::SwitchoverReply;
 
 /// The time allowed beyond the script timeouts. After that, the reply reports how far the switchover got.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+
+/// The longest wait for the routes, once the resource runs.
+const ROUTE_TIME: Duration = Duration::from_secs(60);
 
 /// How far a switchover has got. It may skip phases, but never goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +36,8 @@ enum Phase {
     Released,
     /// The target holds the lease.
     Starting,
+    /// The resource runs on the target, and a route does not point there yet.
+    Routing,
 }
 
 /// The other node of a switchover.
@@ -59,6 +65,8 @@ pub(super) struct Facts<'a> {
     pub(super) runs_on: Option<&'a str>,
     /// Why the target would not take over now.
     pub(super) why_not: Option<&'a str>,
+    /// A route that is not known to point at the target.
+    pub(super) route: Option<&'a RouteReport>,
 }
 
 #[derive(Debug)]
@@ -137,6 +145,22 @@ impl Progress {
         }
     }
 
+    /// Ends the switchover once the routes point at `target`, where the resource runs.
+    fn finish(&mut self, facts: &Facts<'_>, runs: String, target: &str) -> Option<Action> {
+        let now = facts.now;
+        let Some(route) = facts.route else {
+            self.add_step(
+                now,
+                if self.phase == Phase::Routing { format!("the routes point at {target}") } else { runs },
+            );
+            return Some(self.reply(Ok(())));
+        };
+        self.advance(now, Phase::Routing, runs);
+        self.deadline = self.deadline.min(now + ROUTE_TIME);
+        let why = route.why_not_arrived(target).filter(|_| route.is_denied() || now >= self.deadline)?;
+        Some(self.reply(Err(format!("the resource has moved, but clients may not reach it, because {why}"))))
+    }
+
     fn check_incoming(&mut self, facts: &Facts<'_>, from: &str) -> Option<Action> {
         let Facts { now, role, here, there, runs_on, .. } = *facts;
         let there = there.map(|(_, state)| state);
@@ -153,8 +177,7 @@ impl Progress {
             self.on_released_to_us(now);
             self.advance(now, Phase::Starting, "this node holds the lease".to_string());
             if here == Some(State::Run) {
-                self.add_step(now, "runs here".to_string());
-                return Some(self.reply(Ok(())));
+                return self.finish(facts, "runs here".to_string(), "this node");
             }
         }
         if let Some(node) = runs_on.filter(|node| self.phase >= Phase::Stopped || *node != from) {
@@ -179,20 +202,19 @@ impl Progress {
     }
 
     fn check_outgoing(&mut self, facts: &Facts<'_>, target: Option<&str>) -> Option<Action> {
-        let Facts { now, role, here, there, runs_on, why_not } = *facts;
+        let Facts { now, role, here, there, runs_on, why_not, .. } = *facts;
         self.follow_stop(now, here, "here");
         let to = target.unwrap_or_default();
         if let Some((Role::Primary, state)) = there {
             self.advance(now, Phase::Starting, format!("{to} holds the lease"));
             if state == State::Run {
-                self.add_step(now, format!("runs on {to}"));
-                return Some(self.reply(Ok(())));
+                return self.finish(facts, format!("runs on {to}"), to);
             }
         }
         if role == Role::Primary && target.is_some() && here == Some(State::Run) {
             self.add_step(now, "runs here again".to_string());
             let why = why_not.map_or(String::new(), |why| format!(": {why}"));
-            return Some(self.reply(Err(match self.phase == Phase::Starting {
+            return Some(self.reply(Err(match self.phase >= Phase::Starting {
                 true => format!("{to} could not start it{why}"),
                 false => format!("{to} did not get the lease{why}"),
             })));

@@ -14,7 +14,7 @@ use crate::replication::CopyState;
 use crate::role::shared::RoleShared;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
-use crate::wire::peer::HeartbeatReply;
+use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
 impl Quorum {
     /// One line for each voter that refuses, with its reason. If `now` is given, the remaining times are included.
@@ -125,6 +125,27 @@ impl Quorum {
         }
     }
 
+    /// Asks `node` to test its routes. Its later replies have the result.
+    pub(crate) fn test_routes(&self, node: &str, base: &mut RoleShared) {
+        // A node without routes may be of a release that does not know the message.
+        let has_routes =
+            |peer: &&QuorumPeer| peer.reply.as_ref().is_some_and(|reply| !reply.readiness.routes.is_empty());
+        if let Some(peer) = self.peer_named(node).filter(has_routes) {
+            peer.send(base, PeerMessage::TestRoutes);
+        }
+    }
+
+    /// Whether `node` waits for the result of such a test.
+    pub(crate) fn tests_routes(&self, node: &str) -> bool {
+        self.reply_of(node).is_some_and(|reply| reply.readiness.routes.iter().any(|route| route.is_testing))
+    }
+
+    /// Why `node` could not move the routes to itself.
+    pub(crate) fn why_no_routes(&self, node: &str) -> Option<String> {
+        let why = self.reply_of(node)?.readiness.routes.iter().find_map(|route| route.why_unusable())?;
+        Some(format!("clients could not follow to {node}, so nothing was stopped: {why}"))
+    }
+
     /// Whether a peer has replied to the last heartbeat.
     pub(crate) fn has_replied(&self, node: &str) -> bool {
         self.peer_named(node).is_some_and(|peer| match (&peer.session, &peer.reply) {
@@ -149,7 +170,7 @@ impl Quorum {
         let secondaries = self.peers.iter().filter(|peer| peer.role() == Some(Role::Secondary));
         let rated = secondaries.filter_map(|peer| {
             let (node, reply) = (peer.node.clone()?, peer.reply.as_ref()?);
-            let is_ready = self.why_not_ready(&node).is_none();
+            let is_ready = self.why_not_ready(&node).is_none() && self.why_no_routes(&node).is_none();
             let fails_clients = reply.readiness.replica.as_ref().is_some_and(|copy| copy.fails_clients());
             Some((!is_ready, reply.readiness.takeover.is_some(), fails_clients, reply.priority, node))
         });

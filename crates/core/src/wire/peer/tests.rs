@@ -103,6 +103,7 @@ fn any_peer_message() -> impl Strategy<Value = PeerMessage> {
         (name(), any::<u64>()).prop_map(|(node, epoch)| PeerMessage::Fenced { node, epoch }),
         Just(PeerMessage::RequestHandover),
         Just(PeerMessage::Outranks),
+        Just(PeerMessage::TestRoutes),
     ]
 }
 

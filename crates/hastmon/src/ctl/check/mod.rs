@@ -12,6 +12,7 @@ mod nodes;
 mod parts;
 mod probes;
 pub(crate) mod reload;
+mod routes;
 mod services;
 
 use std::collections::{BTreeMap, HashSet};
@@ -152,6 +153,7 @@ pub(crate) fn check(
     }
     client_proxies::check(&config, run, &mut checked.found);
     fence_agents::check(&config, run, &mut checked.found);
+    routes::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);
     network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
     Ok((config, checked))

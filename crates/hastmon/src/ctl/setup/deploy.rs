@@ -8,6 +8,7 @@ mod protocol;
 mod ssh;
 pub(in crate::ctl) mod step;
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -30,10 +31,12 @@ use crate::script::printable;
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
 
-/// The configuration and the key of `apply`.
+/// The configuration, the key of `apply`, and the content of the token files that hosts lack.
+#[derive(Default)]
 struct Shared {
     files: Files,
     key: Option<Zeroizing<String>>,
+    tokens: BTreeMap<String, Zeroizing<String>>,
 }
 
 /// Another host, on which hastmonctl can be run as root.
@@ -69,9 +72,10 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         _ => members::of_arguments(&wanted),
     };
     let examined = log_in(&members, &wanted, package.as_ref()).and_then(|mut logins| {
-        let shared = configuration(file, &members, &wanted, &mut logins)?;
+        let mut shared = configuration(file, &members, &wanted, &mut logins)?;
         let facts = each(&mut logins, |login| login.ask::<Facts>(Step::Examine(shared.files.clone())))?;
         let hosts: Vec<Host> = members.into_iter().zip(facts).map(|(member, facts)| Host { member, facts }).collect();
+        shared.tokens = read_tokens(&hosts, &shared.files)?;
         Ok((plan::plan(&hosts)?, hosts, logins, shared))
     });
     let (plan, hosts, mut logins, shared) = match examined {
@@ -105,7 +109,20 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
 fn own_file(source: &ConfigSource) -> Result<Shared, ControlError> {
     let files = Zeroizing::new(Snapshot::of(&source.files()?).text().to_string());
     let key = Some(ApplyKey::path(source.path())).filter(|path| path.exists());
-    Ok(Shared { files, key: key.as_deref().map(secret_file::read_line).transpose().map_err(ControlError::Refused)? })
+    let key = key.as_deref().map(secret_file::read_line).transpose().map_err(ControlError::Refused)?;
+    Ok(Shared { files, key, ..Shared::default() })
+}
+
+/// Reads the token files that other hosts lack from the same paths on this host.
+fn read_tokens(hosts: &[Host], files: &str) -> Result<BTreeMap<String, Zeroizing<String>>, Vec<String>> {
+    let is_configured = |path: &&String| files.contains(&format!("token_file={}", hastmon_core::config::word(path)));
+    let missing = hosts.iter().flat_map(|host| host.facts.missing_tokens.iter().map(move |path| (host.name(), path)));
+    let tokens = all(missing.map(|(name, path)| {
+        let why = |why| format!("{name}: the token file {path} is missing, and cannot be copied from this host: {why}");
+        let path = Some(path).filter(is_configured).ok_or_else(|| why("no route has exactly this path".into()))?;
+        Ok((path.clone(), crate::route::read_credentials(path.as_ref()).map_err(why)?))
+    }));
+    Ok(tokens?.into_iter().collect())
 }
 
 /// The results of all hosts, or all their errors.
@@ -167,12 +184,16 @@ fn configuration(
     let Some(files) = files.or_else(|| stored.into_iter().find_map(|(_, stored)| stored.files)) else {
         let secret = || super::secret().map_err(|error| vec![error.to_string()]);
         let key = key.map_or_else(secret, Ok)?;
-        return Ok(Shared { files: super::text_of(wanted, &secret()?, &key::line_of(&key)), key: Some(key) });
+        return Ok(Shared {
+            files: super::text_of(wanted, &secret()?, &key::line_of(&key)),
+            key: Some(key),
+            ..Shared::default()
+        });
     };
     if members::of_text(&files).is_empty() {
         return Err(vec!["the configuration has no node lines. To convert it: hastmonctl dump --short".to_string()]);
     }
-    let service = [super::parts(wanted), super::probes(wanted)].concat();
+    let service = [super::parts(wanted), super::probes_and_routes(wanted)].concat();
     let resource = service.first().map(|_| format!("resource {}", hastmon_core::config::word(&wanted.resource)));
     let mut lines = resource.into_iter().chain(service).chain(super::option_lines(wanted));
     if let Some(line) = lines.find(|line| !members::has_line(&files, line)) {
@@ -182,7 +203,7 @@ fn configuration(
             hastmon_core::config::masked_text(&line)
         )]);
     }
-    Ok(Shared { files: members::replace(&files, members), key })
+    Ok(Shared { files: members::replace(&files, members), key, ..Shared::default() })
 }
 
 /// Shows the plan. Returns an exit code unless it is to be carried out.
@@ -205,7 +226,7 @@ fn carry_out(
     plan: &Plan,
     hosts: &[Host],
     logins: &mut [Login<'_>],
-    Shared { files, key }: &Shared,
+    Shared { files, key, tokens }: &Shared,
     wait: Duration,
 ) -> Result<Outcome, String> {
     let mut on = |name: &str, what: &str, work: &dyn Fn(&Host, &mut Login<'_>) -> Result<(), String>| {
@@ -214,6 +235,14 @@ fn carry_out(
         let mut found = hosts.iter().zip(&mut *logins).filter(|(host, _)| host.name() == name);
         found.try_for_each(|(host, login)| work(host, login)).map_err(|why| format!("{name}: {why}"))
     };
+    for host in hosts.iter().filter(|host| !host.facts.missing_tokens.is_empty()) {
+        on(host.name(), "copying token files", &|Host { facts, .. }, login| {
+            login.package.take_if(|_| facts.is_installed);
+            login.install()?;
+            let missing = tokens.iter().filter(|(path, _)| facts.missing_tokens.contains(*path));
+            login.ask(Step::WriteTokens(missing.map(|(path, text)| (path.clone(), text.clone())).collect()))
+        })?;
+    }
     for name in &plan.start {
         on(name, "preparing", &|Host { member, facts }, login| {
             login.package.take_if(|_| facts.is_installed);

@@ -100,7 +100,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
         let _ =
             writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
     }
-    let (comment, parts) = match [parts(wanted), probes(wanted), recommended_settings(wanted)].concat() {
+    let (comment, parts) = match [parts(wanted), probes_and_routes(wanted), recommended_settings(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
             ("# ", EXAMPLE.map(str::to_string).to_vec())
@@ -160,10 +160,19 @@ fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
     if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }
 }
 
-/// The `check` and `require` lines of the resource.
-fn probes(wanted: &SetupArgs) -> Vec<String> {
+/// The `check`, `require` and `route` lines of the resource.
+fn probes_and_routes(wanted: &SetupArgs) -> Vec<String> {
     let line = |keyword: &'static str| move |probe: &String| format!("{keyword} {}", config_words(probe, probe_word));
-    wanted.checks.iter().map(line("check")).chain(wanted.requirements.iter().map(line("require"))).collect()
+    let probes = wanted.checks.iter().map(line("check")).chain(wanted.requirements.iter().map(line("require")));
+    probes.chain(wanted.routes.iter().map(|route| format!("route {}", config_words(route, route_word)))).collect()
+}
+
+/// Quotes a word of a route, or only the value of an option.
+fn route_word(TypedWord { text, .. }: &TypedWord) -> String {
+    match text.split_once('=') {
+        Some((name, value)) => format!("{}={}", config::word(name), config::word(value)),
+        None => config::word(text).to_string(),
+    }
 }
 
 /// One word of a command or a probe.

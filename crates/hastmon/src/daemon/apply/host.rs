@@ -83,6 +83,9 @@ impl InUse {
         faults.extend(
             scripts.iter().filter_map(|path| Some(format!("notify {path}: {}", why_it_cannot_start(Path::new(path))?))),
         );
+        let routes = new.resources.iter().filter(|new| new.role_on_start != Role::Witness).flat_map(|new| &new.routes);
+        let routes = routes.filter(|route| old().all(|old| !old.routes.contains(route)));
+        faults.extend(routes.filter_map(|route| Some(format!("{route}: {}", crate::route::fault(route)?))));
         let device = new.hardware_watchdog.as_ref().filter(|_| new.hardware_watchdog != self.config.hardware_watchdog);
         faults.extend(
             device
@@ -164,11 +167,14 @@ fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
 
 /// Why a database could not continue in its new directory. In the role init, the operator manages the data.
 fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
-    let (Part::Postgresql { directory: from, .. }, Part::Postgresql { directory: to, .. }) =
-        (old.settings.exec.replicated_part()?, new.exec.replicated_part()?)
-    else {
-        return None;
+    let from = match old.settings.exec.replicated_part()? {
+        Part::Postgresql { directory, .. } => directory,
+        // The plan of the reload warns of these.
+        Part::Drbd { .. } | Part::Redis { .. } | Part::ReplicatedExec(_) => return None,
+        Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => return None,
+        Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => return None,
     };
+    let Part::Postgresql { directory: to, .. } = new.exec.replicated_part()? else { return None };
     let is_same = from == to
         || Path::new(to).canonicalize().is_ok_and(|to| Path::new(from).canonicalize().is_ok_and(|from| from == to));
     if is_same || !matches!(old.role, Role::Primary | Role::Secondary) || new.role_on_start == Role::Witness {

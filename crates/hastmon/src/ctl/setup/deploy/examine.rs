@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config, DrbdLine, Host, Part, Program, Resource};
+use hastmon_core::config::{Address, Config, DrbdLine, Host, Part, Program, Resource, Route};
 use hastmon_core::types::Role;
 use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::Postgresql;
@@ -48,6 +48,7 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         facts.replicates |= resource.replication.is_some();
         if resource.role_on_start != Role::Witness {
             parts(resource).iter().try_for_each(|part| examine_part(resource, part, &mut facts))?;
+            resource.routes.iter().for_each(|route| examine_token(route, &mut facts));
         }
     }
     if facts.daemon.is_none() {
@@ -114,6 +115,15 @@ fn lost_only_copy(view: &ClusterView, resource: &ResourceView) -> Option<String>
     let [only] = in_sync[..] else { return None };
     let is_up = view.nodes.iter().any(|node| node.name == *only && node.up);
     (resource.runs_on.is_none() && !is_up).then(|| only.clone())
+}
+
+/// A missing token file is no error, because the plan copies it.
+fn examine_token(route: &Route, facts: &mut Facts) {
+    if let Some(path) = route.token_file().filter(|path| Path::new(path).symlink_metadata().is_err()) {
+        let fault = crate::route::token_fault(route);
+        facts.errors.retain(|error| fault.as_ref().is_none_or(|why| !error.ends_with(why)));
+        facts.missing_tokens.insert(path.to_owned());
+    }
 }
 
 pub(super) fn parts(resource: &Resource) -> &[Part] {

@@ -171,6 +171,15 @@ impl Plan {
             steps.extend(facts.remarks.iter().filter(|_| aside.is_none()).cloned());
             lines.extend(steps.into_iter().map(|step| format!("{name}: {step}")));
         }
+        for host in hosts {
+            let name = host.name();
+            lines.extend(
+                host.facts
+                    .missing_tokens
+                    .iter()
+                    .map(|path| format!("{name}: copy the token file {path} from this host")),
+            );
+        }
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {
             let diff =

@@ -1,5 +1,6 @@
 //! The requests of `setup --deploy` to hastmonctl on another host, and the replies. Both sides have the same version.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ pub(super) enum Step {
     Read,
     /// Returns [`Facts`], and changes nothing.
     Examine(Files),
+    /// Creates token files, each with its path and content.
+    WriteTokens(Vec<(String, Zeroizing<String>)>),
     /// Makes a host without a daemon ready to start one.
     Prepare { files: Files, key: Option<Zeroizing<String>>, disable: Vec<String>, set_aside: Vec<String> },
     /// Stops these units, and starts the daemon.
@@ -65,6 +68,8 @@ pub(super) struct Facts {
     pub(super) errors: Vec<String>,
     /// The notes and warnings of `check`.
     pub(super) remarks: Vec<String>,
+    /// The paths of the routes' token files that do not exist.
+    pub(super) missing_tokens: BTreeSet<String>,
     /// Why floating addresses are not free.
     pub(super) taken: Vec<String>,
     /// The resources' units that systemd starts at boot.

@@ -21,7 +21,7 @@ use crate::cluster::apply_key::ApplyKey;
 use crate::cluster::view::{ClusterView, Health, ResourceView, Severity};
 use crate::config_file::install::{self, Installation};
 use crate::config_file::snapshot::Snapshot;
-use crate::config_file::{ConfigSource, LoadError, secret_file};
+use crate::config_file::{ConfigSource, LoadError, secret_file, text_file};
 use crate::ctl::client::{self, ControlError, done};
 use crate::ctl::{check, cluster, forward};
 use crate::os::{clock, sysexits};
@@ -48,6 +48,9 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         Step::Examine(files) => {
             let Target { source, config, files } = Target::new(&node, &files)?;
             json!(examine(&source, &config, &files)?)
+        }
+        Step::WriteTokens(tokens) => {
+            json!(tokens.iter().try_for_each(|(path, text)| write_token(path.as_ref(), text))?)
         }
         Step::Prepare { files, key, disable, set_aside } => {
             json!(Target::new(&node, &files)?.prepare(key.as_deref(), &disable, &set_aside)?)
@@ -154,6 +157,11 @@ impl Target {
             _ => Err("apply has failed".to_string()),
         }
     }
+}
+
+fn write_token(path: &Path, text: &str) -> Result<(), String> {
+    let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| text_file::create(path, text));
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 fn run(node: &str, arguments: &[String]) -> Result<(), String> {
