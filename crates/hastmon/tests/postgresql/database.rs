@@ -165,6 +165,7 @@ impl Database {
             .args(["-c", script, node])
             .arg(self.directory.path())
             .arg(self.config(node))
+            .env("no_proxy", "*")
             .current_dir(self.path(node, ""));
         let mut daemon = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         std::thread::spawn(move || daemon.wait());

@@ -12,6 +12,7 @@ use crate::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgresql_bin};
 use crate::protocols::{Postgresql, REDIS_SOCKET, tcp};
 use crate::settings::{Limits, Settings};
 use crate::site::{CLIENT_HOST, RESOURCES, Site, WITNESS, address};
+use crate::support::cloud::{self, Cloud};
 use crate::support::process;
 use crate::support::time::{WAIT_TIMEOUT, pause};
 use crate::waiting::{now, within};
@@ -39,6 +40,7 @@ tcp_keepidle = 5\ntcp_keepintvl = 1\ntcp_keepcnt = 5\ntcp_user_timeout = 10000";
 
 pub(crate) struct Cluster {
     pub(crate) clients: Clients,
+    pub(crate) cloud: Cloud,
     pub(crate) watch: Watch,
     pub(crate) site: Arc<Site>,
     pub(crate) settings: Settings,
@@ -64,9 +66,10 @@ impl Cluster {
         if settings.uses_pgbouncer {
             start_pgbouncer(site.machine(CLIENT_HOST));
         }
+        let cloud = Cloud::start(&site.hosts, address(CLIENT_HOST));
         site.members().for_each(Machine::start_service);
         let (clients, watch) = (Clients::start(&site, settings.uses_pgbouncer), Watch::start(&site));
-        let cluster = Self { clients, watch, site, settings: settings.clone() };
+        let cluster = Self { clients, cloud, watch, site, settings: settings.clone() };
         cluster.wait_until_healthy();
         Some(cluster)
     }
@@ -87,6 +90,7 @@ impl Cluster {
         let (on, off): (Vec<_>, Vec<_>) = self.site.members().partition(|member| member.is_on());
         on.into_iter().for_each(Machine::mend);
         self.site.heal();
+        self.cloud.state().failure = None;
         let mut has_torn_log = false;
         for member in off {
             boot(member, &self.settings);
@@ -234,9 +238,12 @@ fn configuration(settings: &Settings) -> String {
         db += &format!("\npgbouncer {} database=app password_file={CONFIG_DIRECTORY}/pgbouncer", address(CLIENT_HOST));
     }
     let cache = "redis /var/lib/redis/redis.conf";
-    let web = "process /usr/sbin/nginx -e stderr -c /var/lib/web/nginx.conf\ncheck http://127.0.0.1:8080/";
+    let api = format!("api=http://{}:{}/v1", address(CLIENT_HOST), cloud::PORT);
+    let route = format!("route hetzner {} token_file={CONFIG_DIRECTORY}/token {api}", cloud::FLOATING_IP);
+    let web =
+        format!("process /usr/sbin/nginx -e stderr -c /var/lib/web/nginx.conf\ncheck http://127.0.0.1:8080/\n{route}");
     for (resource, lines) in
-        RESOURCES.into_iter().zip([&db, cache, web]).filter(|it| settings.resources.contains(&it.0))
+        RESOURCES.into_iter().zip([&db, cache, &web]).filter(|it| settings.resources.contains(&it.0))
     {
         text += &format!("resource {resource} {{\naddress {}/24\n{lines}\n}}\n", address(resource));
     }
@@ -251,6 +258,7 @@ fn configure(site: &Site, settings: &Settings) {
     for node in site.nodes() {
         node.save(&key_file, &first.read(&key_file));
         node.save(&format!("{CONFIG_DIRECTORY}/pgbouncer"), "unused\n");
+        node.save(&format!("{CONFIG_DIRECTORY}/token"), cloud::TOKEN);
     }
     for member in site.members() {
         member.save(CONFIG, &format!("{key_line}\n{}", configuration(settings)));

@@ -24,7 +24,7 @@ const STARVED_BEFORE_CUT: Duration = Duration::from_millis(1500);
 pub(crate) enum Harm {
     /// The operator's command. No key may be lost, and a paused service keeps running.
     Command,
-    /// One of hastmon's processes. A paused service keeps running.
+    /// One of hastmon's processes, or the provider of a route. A paused service keeps running.
     Hastmon,
     /// A server on a data node.
     Server,
@@ -69,6 +69,11 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("cut", 6, Harm::Host, ANY_LENGTH_MS, |at| {
         at.cluster.site.cut(at.host.name, at.other);
         Some(format!("{}-{}", at.host.name, at.other))
+    }),
+    fault("provider", 3, Harm::Hastmon, ANY_LENGTH_MS, |at| {
+        let status = [503, 429][at.lot % 2];
+        at.cluster.cloud.state().failure = Some(status);
+        Some(format!("HTTP {status}"))
     }),
     KILL_DAEMON,
     fault("kill-worker", 4, Harm::Hastmon, MOMENT_MS, |at| {

@@ -87,6 +87,7 @@ impl Judge<'_, '_> {
         recovery.map_err(|why| (Check::NoRecovery, why))?;
         self.report.notes.push(format!("OK after {}", seconds(now() - mended)));
         if self.case.power_loss.is_none() {
+            self.check_route()?;
             self.await_service(limits.service, Check::NoService, "OK")?;
         }
         self.report.outage = (!self.case.order.stops_service).then(|| cluster.clients.outage(self.case.began));
@@ -118,6 +119,15 @@ impl Judge<'_, '_> {
         }
         let silent = cluster.clients.unserved(since).join(", ");
         Err((check, format!("{context}, but no answer from {silent} for {}: {}", seconds(limit), cluster.summary())))
+    }
+
+    fn check_route(&self) -> Result<(), Finding> {
+        let cluster = self.scene.cluster;
+        let has_arrived = || cluster.site.holder("web").is_none_or(|web| cluster.cloud.holder() == Some(web.name));
+        if within(self.case.limits.service, has_arrived) {
+            return Ok(());
+        }
+        Err((Check::NoService, format!("OK, but the route of web points at {:?}", cluster.cloud.holder())))
     }
 
     fn check_hold(&self) -> Result<(), Finding> {

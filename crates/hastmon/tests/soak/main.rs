@@ -1,6 +1,7 @@
 //! Operator commands that meet faults, on real daemons. Needs root and loop devices.
 //!
-//! One cluster runs PostgreSQL behind PgBouncer, Redis and nginx, while clients write. Each round begins one of the
+//! One cluster runs PostgreSQL behind PgBouncer, Redis and nginx, while clients write. A mock provider has a route to
+//! nginx. Each round begins one of the
 //! `commands`, and strikes with one or two `faults`, during the command or just after it. Then the faults are mended.
 //! The round is bad if it ends in one of these ways:
 //!
@@ -39,6 +40,7 @@
 #[path = "../support"]
 #[expect(dead_code, reason = "this test uses a part of the shared support")]
 mod support {
+    pub(crate) mod cloud;
     pub(crate) mod command;
     pub(crate) mod hosts;
     pub(crate) mod process;

@@ -1,0 +1,125 @@
+//! PostgreSQL behind a floating IP of the mock, with the lines of docs/cloud.md.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::clients::Session;
+use crate::database::{Database, address};
+use crate::support::cloud::{Cloud, FLOATING_IP, PORT, TOKEN};
+use crate::support::command::Output;
+use crate::support::process;
+use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for};
+
+const PAGE: &str = include_str!("../../../../docs/cloud.md");
+
+fn start() -> Option<(Database, Cloud)> {
+    let printed = |keyword: &str| PAGE.lines().map(str::trim).find(|line| line.starts_with(keyword)).unwrap();
+    let lines = format!("{}\n{} api=http://{}:{PORT}/v1", printed("address "), printed("route "), address("x"));
+    let db = Database::create(&["a", "b", "w"], "", &lines)?;
+    db.shell(
+        "",
+        &format!("umask 077; echo {TOKEN} >token; sed -i \"s,/etc/hastmon/hetzner,$PWD/token,\" hastmon.conf"),
+    );
+    let cloud = Cloud::start(&db.hosts, address("x"));
+    let db = db.boot();
+    await_ok(&db);
+    Some((db, cloud))
+}
+
+#[track_caller]
+fn await_ok(db: &Database) {
+    wait_for("the cluster is OK", || {
+        pause(Duration::from_millis(300));
+        db.ctl("w", &["cluster"]).stdout.starts_with("OK")
+    });
+}
+
+/// Writes through the floating IP, as a client on `x`.
+fn writes(db: &Database) -> bool {
+    db.hosts.inside("x", || Session::open(FLOATING_IP)?.query("SELECT txid_current()")).is_ok()
+}
+
+#[track_caller]
+fn assert_refused(output: &Output, why: &str) {
+    let text = format!("{}{}", output.stdout, output.stderr);
+    assert!(output.code != 0 && text.contains(why) && !text.contains(TOKEN), "{output:?}");
+}
+
+#[test]
+fn provider_in_trouble_stops_nothing_and_clients_follow_each_move() {
+    let Some((db, cloud)) = start() else { return };
+    assert!(writes(&db));
+    assert!(db.ctl("w", &["status", "db"]).stdout.contains("hetzner 203.0.113.9 points at a"));
+
+    let postmaster = db.pid("a", "disk/data/postmaster.pid");
+    for (failure, denies, why) in [(Some(503), None, "HTTP 503"), (None, Some(address("b")), "HTTP 401")] {
+        let mut state = cloud.state();
+        (state.failure, state.denies) = (failure, denies);
+        drop(state);
+        wait_for("b has noticed it", || {
+            assert_refused(&db.ctl("a", &["switchover", "db"]), "route hetzner");
+            db.ctl("a", &["status", "db"]).stdout.contains(why)
+        });
+        assert_stays(Duration::from_secs(2), "the server runs", || process::alive(postmaster));
+        assert_refused(&db.ctl("a", &["status", "--probe"]), "WARNING");
+    }
+    assert_refused(&db.hosts.inside("b", || db.ctl("b", &["check", "--run"])), "HTTP 401");
+
+    let mut state = cloud.state();
+    (state.denies, state.locks, state.failed_actions) = (None, 2, 1);
+    drop(state);
+    await_ok(&db);
+    let moved = db.ctl("a", &["switchover", "db"]);
+    assert!(moved.code == 0 && cloud.holder() == Some("b") && writes(&db), "{moved:?}");
+
+    cloud.point_at(&db.hosts, "a");
+    wait_for("the late request is repaired", || cloud.holder() == Some("b"));
+    await_ok(&db);
+    db.power_off("b");
+    wait_for("a client writes", || writes(&db));
+    assert_eq!(db.lost(0).len(), 0);
+    for node in &db.nodes {
+        assert!(!fs::read_to_string(db.path(node, "log")).unwrap().contains(TOKEN), "the log of {node} has the token");
+    }
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn drill_passes_and_a_rate_limit_is_outlasted() {
+    let Some((db, cloud)) = start() else { return };
+    let drill = db.ctl("a", &["drill", "--yes", "db"]);
+    assert!(drill.code == 0 && cloud.holder() == Some("a") && writes(&db), "{drill:?}");
+    cloud.state().failure = Some(429);
+    db.power_off("a");
+    wait_for("status names the limit", || db.ctl("b", &["status", "--probe"]).stdout.contains("rate limit"));
+    let before = cloud.state().requests.len();
+    pause(Duration::from_secs(20));
+    assert!(cloud.state().requests.len() <= before + 3);
+    cloud.state().failure = None;
+    wait_for("a client writes", || writes(&db));
+}
+
+#[test]
+#[ignore = "prints a figure"]
+fn time_from_the_promotion_to_the_arrival() {
+    let Some((db, cloud)) = start() else { return };
+    for _ in 0..5 {
+        let old = db.settle();
+        db.power_off(old);
+        let began = now_ns();
+        let (promoted, arrived) = std::thread::scope(|scope| {
+            let promoted = scope.spawn(|| (db.await_write(|server| server != old), now_ns()).1);
+            wait_for("the address has moved", || cloud.holder() != Some(old));
+            let arrived = now_ns();
+            (promoted.join().unwrap(), arrived)
+        });
+        wait_for("a client writes", || writes(&db));
+        println!(
+            "writable after {:.2} s, and reachable after {:.2} s",
+            seconds(promoted - began),
+            seconds(arrived - began)
+        );
+        db.power_on(old);
+        await_ok(&db);
+    }
+}

@@ -1,0 +1,232 @@
+//! Each provider's two requests, made by the real helper process and the real clients.
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+
+use hastmon_core::config::{NodeName, load};
+use hastmon_core::route::{Answer, Call, Fault, FaultKind, Reading};
+use tempfile::TempDir;
+
+use crate::database::address;
+use crate::support::cloud::{Cloud, PORT, TOKEN};
+use crate::support::command::{Output, run};
+use crate::support::hosts::Hosts;
+use crate::support::time::{wait_for, wait_some};
+
+const PAGE: &str = include_str!("../../../../docs/cloud.md");
+
+/// The host `x`, which has the servers and makes the calls of all nodes.
+pub(crate) struct Site {
+    hosts: Hosts,
+    directory: TempDir,
+    pub(crate) cloud: Cloud,
+}
+
+impl Site {
+    pub(crate) fn new() -> Option<Self> {
+        let hosts = Hosts::new(vec![("x".into(), address("x"))])?;
+        let site = Self { cloud: Cloud::start(&hosts, address("x")), hosts, directory: tempfile::tempdir().unwrap() };
+        site.save("token", &format!("{TOKEN}\r\n"));
+        Some(site)
+    }
+
+    fn save(&self, name: &str, text: &str) {
+        let path = self.directory.path().join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o700)).unwrap();
+    }
+
+    /// A command that finds no proxy, no files of the user and no metadata service.
+    pub(crate) fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.env_clear().env("AWS_EC2_METADATA_DISABLED", "true").env("HOME", self.directory.path());
+        command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir(self.directory.path());
+        command
+    }
+
+    pub(crate) fn run(&self, command: &mut Command) -> Output {
+        self.hosts.inside("x", || run(command))
+    }
+
+    fn serve(&self, command: &mut Command, port: u16) {
+        self.hosts.inside("x", || {
+            let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+            std::thread::spawn(move || child.wait());
+            wait_for("the server listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
+        });
+    }
+
+    /// `line` is a route without its keyword, in which `DIR` stands for the test's directory.
+    fn call(&self, line: &str, (node, epoch): (&str, u64), replaces: Option<Reading>) -> Result<Answer, Fault> {
+        let line = line.replace("DIR", self.directory.path().to_str().unwrap());
+        let text = format!("node a 10.78.0.1\nnode b 10.78.0.2\nresource db {{\nexec /r\nroute {line}\n}}");
+        let resource = load(&text, &NodeName::new(node).unwrap()).config.expect(&line).resources.remove(0);
+        let route = resource.routes[0].clone();
+        let own_id = route.own_id(node, &resource.own_addresses);
+        let call =
+            Call { id: 1, resource: resource.name, node: node.into(), route, own_id, epoch: Some(epoch), replaces };
+        let mut command = self.command(env!("CARGO_BIN_EXE_hastmon"));
+        let output =
+            self.run(command.arg0("hastmon route").env("HASTMON_ROUTE_CALL", serde_json::to_string(&call).unwrap()));
+        assert!(!output.stdout.contains(TOKEN), "{output:?}");
+        serde_json::from_str(&output.stdout).unwrap()
+    }
+
+    /// Whether the route points at the holder, and the reading.
+    fn read(&self, line: &str, holder: (&str, u64)) -> (bool, Reading) {
+        let Answer::Read(own_id, reading) = self.call(line, holder, None).expect(line) else { unreachable!() };
+        (reading.holder == own_id && !reading.is_outdated, reading)
+    }
+
+    /// Moves the route to a holder of the lease that does not have it.
+    pub(crate) fn take(&self, line: &str, holder: (&str, u64)) {
+        let (is_here, seen) = self.read(line, holder);
+        assert!(!is_here, "{line}");
+        wait_some("the write is accepted", || {
+            let result = self.call(line, holder, Some(seen.clone()));
+            assert!(result.as_ref().err().is_none_or(|fault| fault.text.contains("locked")), "{line}: {result:?}");
+            result.ok()
+        });
+        wait_for("the route has arrived", || self.read(line, holder).0);
+    }
+
+    /// Node a reads, and its write arrives only after b has taken the route.
+    fn assert_late_write_is_refused(&self, line: &str) {
+        let (_, seen) = self.read(line, ("a", 3));
+        self.take(line, ("b", 4));
+        assert_eq!(self.call(line, ("a", 3), Some(seen)).unwrap_err().kind, FaultKind::Unavailable);
+        assert!(self.read(line, ("b", 4)).0);
+    }
+
+    fn fault(&self, line: &str) -> FaultKind {
+        self.call(line, ("a", 9), None).expect_err(line).kind
+    }
+}
+
+/// The lines of the providers that the mock imitates.
+pub(crate) fn mocked_lines() -> [String; 3] {
+    let lines = [
+        ("hetzner 203.0.113.9", "v1"),
+        ("digitalocean 203.0.113.9", "v2"),
+        ("cloudflare db.example.com zone=z1", "client/v4"),
+    ];
+    lines.map(|(line, path)| format!("{line} token_file=DIR/token api=http://{}:{PORT}/{path}", address("x")))
+}
+
+pub(crate) fn python() -> String {
+    std::env::var("HASTMON_TEST_CLOUD_PYTHON").expect("tests/run --long routes sets HASTMON_TEST_CLOUD_PYTHON")
+}
+
+#[test]
+fn json_apis_move_the_route_and_their_errors_are_told_apart() {
+    let Some(site) = Site::new() else { return };
+    site.save("wrong", "wrong");
+    for line in mocked_lines() {
+        [("a", 1), ("b", 2)].into_iter().for_each(|holder| site.take(&line, holder));
+        for (failure, kind) in [(503, FaultKind::Unavailable), (429, FaultKind::Limited)] {
+            site.cloud.state().failure = Some(failure);
+            assert_eq!(site.fault(&line), kind, "{line}");
+        }
+        site.cloud.state().failure = None;
+        assert_eq!(site.fault(&line.replace(":8470", ":1")), FaultKind::Unavailable, "{line}");
+        for (word, slip) in
+            [("/token", "/wrong"), ("/token", "/missing"), ("113.9", "113.8"), ("db.example", "bd.example")]
+        {
+            assert!(
+                !line.contains(word) || site.fault(&line.replace(word, slip)) == FaultKind::Denied,
+                "{line}: {slip}"
+            );
+        }
+    }
+}
+
+#[test]
+fn knot_moves_the_name_and_refuses_a_late_update() {
+    let Some(site) = Site::new() else { return };
+    let key = |secret: &str| format!("key \"hastmon\" {{ algorithm hmac-sha256; secret \"{secret}\"; }};\n");
+    let (secret, directory) = ("b25seSBmb3IgdGVzdHMsIG9ubHkgZm9yIHRlc3RzLi4=", site.directory.path().display());
+    site.save("key", &key(secret));
+    site.save("wrong", &key("d3Jvbmc="));
+    site.save("example.com.zone", "@ 60 SOA ns admin 1 60 60 60 5\n@ 60 NS ns\nns 60 A 127.0.0.1\n");
+    let config = format!(
+        "server:\n  listen: 127.0.0.1@53\n  rundir: {directory}\ndatabase:\n  storage: {directory}\n\
+         key:\n  - id: hastmon\n    algorithm: hmac-sha256\n    secret: {secret}\n\
+         acl:\n  - id: update\n    key: hastmon\n    action: update\n\
+         zone:\n  - domain: example.com\n    storage: {directory}\n    acl: update\n"
+    );
+    site.save("knot.conf", &config);
+    site.serve(site.command("knotd").args(["-c", "knot.conf"]), 53);
+    let line = "rfc2136 db.example.com server=127.0.0.1 token_file=DIR/key";
+    wait_for("the zone is loaded", || site.call(line, ("a", 1), None).is_ok());
+    [("a", 1), ("b", 2)].into_iter().for_each(|holder| site.take(line, holder));
+    // The name points at b all the time, so only the new epoch refuses this write.
+    site.assert_late_write_is_refused(line);
+    assert_eq!(site.run(site.command("dig").args(["+short", "@127.0.0.1", "db.example.com"])).stdout, "10.78.0.2\n");
+    assert_eq!(site.fault(&line.replace("/key", "/wrong")), FaultKind::Denied);
+    assert_eq!(site.fault(&line.replace("/key", "/token")), FaultKind::Denied);
+    assert_eq!(site.fault(&format!("{line} port=1")), FaultKind::Unavailable);
+}
+
+#[test]
+fn script_of_the_page_moves_the_route() {
+    let Some(site) = Site::new() else { return };
+    let script = PAGE.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    site.save("move", &script.replace("provider-cli", "./provider-cli"));
+    site.save("provider-cli", "#!/bin/sh\ncase $1 in show) touch at; cat at ;; move) echo \"$3\" >at ;; esac\n");
+    [("a", 1), ("b", 2)].into_iter().for_each(|holder| site.take("DIR/move web", holder));
+    for (code, kind) in [(1, FaultKind::Unavailable), (75, FaultKind::Limited), (77, FaultKind::Denied)] {
+        site.save("provider-cli", &format!("#!/bin/sh\ncat \"$HASTMON_TOKEN_FILE\" >&2; exit {code}\n"));
+        assert_eq!(site.fault("DIR/move web token_file=DIR/token"), kind);
+    }
+}
+
+/// Starts moto, whose filter for private addresses would overlook the secondary ones, and which would not reassign one.
+const MOTO: &str = r#"
+from moto.ec2.models.elastic_network_interfaces import NetworkInterface as Interface, NetworkInterfaceBackend as Backend
+from moto.server import main
+value, assign = Interface.get_filter_value, Backend.assign_private_ip_addresses
+def with_secondaries(self, name, *rest):
+    addresses = [entry["PrivateIpAddress"] for entry in self.private_ip_addresses]
+    return addresses if name == "addresses.private-ip-address" else value(self, name, *rest)
+def reassign(self, interface, addresses, *rest):
+    for other in self.enis:
+        self.unassign_private_ip_addresses(other, addresses)
+    return assign(self, interface, addresses, *rest)
+Interface.get_filter_value, Backend.assign_private_ip_addresses = with_secondaries, reassign
+main(["-p", "5000"])
+"#;
+
+/// Creates two instances and an elastic IP in moto, and prints the latter.
+const EC2_SETUP: &str = r#"
+import boto3
+ec2 = boto3.client("ec2", "eu-west-1", endpoint_url="http://127.0.0.1:5000", aws_access_key_id="x", aws_secret_access_key="x")
+vpc = ec2.create_vpc(CidrBlock="10.78.0.0/16")["Vpc"]["VpcId"]
+subnet = ec2.create_subnet(VpcId=vpc, CidrBlock="10.78.0.0/24")["Subnet"]["SubnetId"]
+for name in "ab":
+    tags = [{"ResourceType": "instance", "Tags": [{"Key": "Name", "Value": name}]}]
+    ec2.run_instances(ImageId="ami-12c6146b", MinCount=1, MaxCount=1, SubnetId=subnet, TagSpecifications=tags)
+print(ec2.allocate_address(Domain="vpc")["PublicIp"])
+"#;
+
+#[test]
+#[ignore = "needs moto"]
+fn moto_moves_both_kinds_of_address_and_refuses_a_late_association() {
+    let Some(site) = Site::new() else { return };
+    site.serve(site.command(&python()).args(["-c", MOTO]), 5000);
+    let created = site.run(site.command(&python()).args(["-c", EC2_SETUP]));
+    assert_eq!(created.code, 0, "{created:?}");
+    site.save("aws", "[default]\naws_access_key_id = x\naws_secret_access_key = x\n");
+    let options = "region=eu-west-1 token_file=DIR/aws api=http://127.0.0.1:5000";
+    let elastic = format!("aws_elastic {} {options}", created.stdout.trim());
+    site.assert_late_write_is_refused(&elastic);
+    site.take(&elastic, ("a", 5));
+    site.assert_late_write_is_refused(&elastic);
+    [("a", 1), ("b", 2)]
+        .into_iter()
+        .for_each(|holder| site.take(&format!("aws_private 10.78.0.200 {options}"), holder));
+    assert_eq!(site.fault(&format!("aws_elastic 203.0.113.8 {options}")), FaultKind::Denied);
+    assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unavailable);
+}
