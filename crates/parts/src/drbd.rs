@@ -19,6 +19,7 @@ mod notes;
 mod record;
 mod replica;
 
+pub use decide::Options;
 pub use definition::DrbdLine;
 pub use hooks::Drbd;
 pub use replica::DrbdReplica;

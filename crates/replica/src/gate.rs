@@ -93,6 +93,12 @@ pub struct Evidence {
     /// The [`Report::size`](crate::Report::size) of the primary to be followed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_size: Option<u64>,
+    /// For a store without a log: the offset of the primary to be followed, or of the copy that is streaming.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_offset: Option<u64>,
+    /// The part has left the configuration, or was changed. Files that were generated for it can go.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_removed: bool,
     /// Set while an operator's `replica init` waits for its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialization: Option<Initialization>,

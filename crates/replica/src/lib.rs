@@ -206,7 +206,7 @@ pub struct Report {
     pub database: Option<String>,
     /// The end of the data that the copy would have if it were promoted now. Required while it is promotable. After a
     /// clean `stop`, a replica that has received everything must report at least this position. A store without a log
-    /// reports the default.
+    /// reports a counter that its copies raise together, so that a restored one is behind the floor.
     pub position: Option<Position>,
     /// The TCP port from which other copies replicate.
     pub port: Option<u16>,

@@ -10,9 +10,14 @@ use super::problem::Problem;
 use super::program::{Part, pairs, usage};
 use super::replication::Replication;
 use super::syntax::{PartLine, Section};
+use super::value;
+use crate::time::Duration;
 
 /// The port of minor 0. Each further minor uses the next port, so that a second resource needs only `minor=`.
 const FIRST_PORT: u16 = 7788;
+/// A sound disk can pause for several seconds, and nobody waits for longer than the maximum.
+const MIN_DETACH_TIME: Duration = Duration::from_secs(10);
+const MAX_DETACH_TIME: Duration = Duration::from_secs(3600);
 /// The path of a DRBD device, before its minor number.
 const DEVICE_PREFIX: &str = "/dev/drbd";
 
@@ -34,7 +39,29 @@ pub enum DrbdLine<'a> {
     },
 }
 
+/// The options that both forms of the line have, and the network of a backing device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DrbdOptions {
+    /// A copy that may have been restored is compared with the primary before it counts as in sync.
+    pub compares: bool,
+    /// A primary gives up a disk that hangs for this long.
+    pub detach_after: Option<Duration>,
+    /// The index of the nodes' addresses that DRBD uses.
+    pub network: usize,
+}
+
 impl Part {
+    /// The options of a `drbd` part, with their defaults.
+    pub fn drbd_options(&self) -> Option<DrbdOptions> {
+        let Self::Drbd { options, .. } = self else { return None };
+        let option = |wanted| options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
+        Some(DrbdOptions {
+            compares: option("compare").is_none_or(|text| value::switch(text).unwrap_or(true)),
+            detach_after: option("detach_after").and_then(detach_time),
+            network: option("network").and_then(|text| text.parse::<usize>().ok()?.checked_sub(1)).unwrap_or(0),
+        })
+    }
+
     /// The values of a `drbd` part, with their defaults.
     pub fn drbd(&self) -> Option<DrbdLine<'_>> {
         let Self::Drbd { disk, options } = self else { return None };
@@ -51,6 +78,10 @@ impl Part {
     pub fn mounts_drbd(&self) -> bool {
         matches!(self, Self::Filesystem { device, .. } if device.starts_with(DEVICE_PREFIX))
     }
+}
+
+fn detach_time(text: &str) -> Option<Duration> {
+    value::duration_within("detach_after", text, MIN_DETACH_TIME, MAX_DETACH_TIME).ok()
 }
 
 /// Paths and names are written into DRBD's configuration and passed to its tools, so they are limited to plain text.
@@ -70,19 +101,20 @@ pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Probl
     if !is_name && !is_backing_device(disk) {
         return Err((0, Problem::NotADrbdDisk(disk)));
     }
-    if is_name && !rest.is_empty() {
-        return Err((
-            1,
-            Problem::InvalidDrbd("an existing DRBD resource has its options in its own file: remove these"),
-        ));
-    }
     let options = pairs(rest, 1, Problem::NotAnOption)?;
     for (at, (name, value)) in (1..).zip(&options) {
         let (is_valid, why) = match name.as_str() {
+            "compare" => (value::switch(value).is_ok(), "`compare` must be on or off"),
+            "detach_after" => (detach_time(value).is_some(), "`detach_after` must be a time from 10s to 1h"),
+            _ if is_name => (false, "an existing DRBD resource has this option in its own file: remove it here"),
+            "network" => (
+                value.parse::<u8>().is_ok_and(|at| at > 0),
+                "`network` must be 1 for the nodes' first addresses, 2 for their second, and so on",
+            ),
             "minor" => (value.parse::<u8>().is_ok(), "`minor` must be a number from 0 to 255"),
             "port" => (value.parse::<u16>().is_ok_and(|port| port > 0), "`port` must be a number from 1 to 65535"),
             "meta" => (is_backing_device(value) && value != disk, "`meta` must be the path of another block device"),
-            _ => (false, "the options of `drbd` are minor, port and meta"),
+            _ => (false, "the options of `drbd` are minor, port, meta, network, compare and detach_after"),
         };
         if !is_valid {
             return Err((at, Problem::InvalidDrbd(why)));
@@ -92,10 +124,21 @@ pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Probl
 }
 
 /// Reports what does not fit the `drbd` line `first` of a resource.
-pub(super) fn check(section: &Section, first: &PartLine, replication: &Replication, problems: &mut Problems) {
+pub(super) fn check(
+    file: &Section,
+    section: &Section,
+    first: &PartLine,
+    replication: &Replication,
+    problems: &mut Problems,
+) {
     let Some(line) = first.part.drbd() else { return };
     if replication.data_nodes.len() != 2 {
         problems.report(first.keyword.clone(), &Problem::DrbdNeedsTwoNodes(replication.data_nodes.len()));
+    }
+    let network = first.part.drbd_options().map_or(0, |options| options.network);
+    let mut data_nodes = file.node_lines.iter().filter(|node| replication.data_nodes.contains(&node.name));
+    if data_nodes.any(|node| node.address.paths().count() <= network) {
+        problems.report(first.keyword.clone(), &Problem::InvalidDrbd("a data node has no address in this `network`"));
     }
     if let Some(setting) = section.setting(Name::ReplicaOnly) {
         problems
@@ -124,6 +167,18 @@ pub(super) fn check(section: &Section, first: &PartLine, replication: &Replicati
 mod tests {
     use super::*;
     use crate::config::{NodeName, load};
+
+    #[test]
+    fn two_resources_cannot_share_a_port_and_a_network_must_exist() {
+        let is_valid = |first: &str, second: &str| {
+            let nodes = "secret x\nnode a 192.0.2.1 198.51.100.1\nnode b 192.0.2.2 198.51.100.2";
+            let text = format!("{nodes}\nresource r {{\ndrbd /dev/a {first}\n}}\nresource s {{\ndrbd {second}\n}}");
+            load(&text, &NodeName::new("a").unwrap()).config.is_some()
+        };
+        assert!(is_valid("network=2", "/dev/b minor=1") && is_valid("", "r0 compare=off detach_after=2m"));
+        assert!(!is_valid("", "/dev/b minor=1 port=7788") && !is_valid("port=7789", "/dev/b minor=1"));
+        assert!(!is_valid("network=3", "r0") && !is_valid("", "r0 network=1") && !is_valid("detach_after=1s", "r0"));
+    }
 
     #[test]
     fn port_follows_the_minor_unless_it_is_given() {

@@ -92,7 +92,7 @@ pub use address_change::AddressChange;
 pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
-pub use drbd::DrbdLine;
+pub use drbd::{DrbdLine, DrbdOptions};
 pub use fence_agent::FenceAgent;
 pub use files::{ConfigFiles, Include, SecretFile};
 pub use format::{is_one_line, quote as word};

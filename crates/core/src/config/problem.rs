@@ -358,6 +358,9 @@ pub(super) enum Problem<'a> {
     #[error("the replicated device of this resource is /dev/drbd{0}")]
     #[strum(message = "mount that device; writes to any other are not replicated")]
     NotTheDrbdDevice(u8),
+    #[error("the `drbd` line of resource `{}` already has port {port}", clip(.other))]
+    #[strum(message = "add port=N with a free port")]
+    DrbdPortTwice { port: u16, other: &'a str },
     #[error("`postgresql` has no option `{}`", clip(.0))]
     #[strum(
         message = "the options are bin, config, user, superuser, passfile, slots, port, waldir, clone, sslmode and sslrootcert; server settings belong in `pg_setting` lines"

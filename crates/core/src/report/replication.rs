@@ -15,7 +15,7 @@ use crate::reason::message::{Message, public};
 use crate::replication::{Check, CopyDetail, CopyState, Finding, ReplicationDetail, Report};
 use crate::resource::Supervisor;
 use crate::time::Instant;
-use crate::wire::detail::{StatusDetail, StatusProblem};
+use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
 
 impl CopyDetail {
     /// Describes each piece of kept data, with the command that removes it.
@@ -105,7 +105,8 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
             format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
         }
         (Some(own), Some(set)) => {
-            let position = supervisor.copy_report().and_then(|report| report.position);
+            let position =
+                supervisor.copy_report().filter(|own| own.ancestry.generations.is_empty()).and_then(|own| own.position);
             let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
             let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", human_bytes(bytes)));
             let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
@@ -140,6 +141,18 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
 
 fn is_strict(supervisor: &Supervisor) -> bool {
     supervisor.settings().replication.as_ref().is_some_and(|replication| replication.mode == ReplicationMode::Strict)
+}
+
+/// The one problem of a new resource whose nodes are all up, and whose devices wait for `replica init`.
+pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+    supervisor.copy_report().filter(|own| own.refused == Some(hastmon_replica::Refusal::Uninitialized))?;
+    let is_new = valid_set(supervisor).is_none()
+        && detail.reachable == Some(detail.voters)
+        && detail.differences.is_empty()
+        && detail.replication.iter().flat_map(|data| &data.copies).all(|copy| copy.needs_operator);
+    let text =
+        public!("not running until its disks are initialized: hastmonctl replica init {}", supervisor.settings().name);
+    is_new.then_some(StatusProblem { is_severe: true, kind: TroubleKind::Uninitialized, text })
 }
 
 pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {

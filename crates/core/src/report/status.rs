@@ -365,6 +365,9 @@ fn collect_problems(
             .chain(standbys::next_starts(now, supervisor))
             .collect();
     }
+    if let Some(problem) = replication::awaited_initialization(supervisor, detail) {
+        return paused.into_iter().chain(problems).chain([problem]).collect();
+    }
     problems.extend(maintenance);
     problems.extend(detail.is_forced.then(|| StatusProblem::new(true, FORCED_PROBLEM)));
     let failed_starts = failed_starts(now, supervisor, detail);

@@ -35,6 +35,7 @@ impl Supervisor {
             is_removed: self.leaving && !self.daemon_stopping,
             holds_lease: self.holds_lease(now),
             runs_by_force: self.runs_by_force(),
+            may_be_cut_off: self.carryover.network.is_in_doubt || self.doubts_requirements(),
             epoch: self.epoch(),
             voters: self.lease().claim.voters(),
             has_read_record: self.inbound.voter().is_some(),
@@ -78,7 +79,13 @@ impl Supervisor {
 
     /// Each step sees the effects of the steps before it, such as a new role or a new set.
     fn drive_replicas(&mut self, cx: &mut Context<'_>) -> Option<()> {
-        match self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))? {
+        let missed_member = self.replicas.as_ref()?.misses_member();
+        let step = self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))?;
+        if !missed_member && self.replicas.as_ref()?.misses_member() {
+            // The fault may be this node's own, and then the member must stay.
+            self.retest_requirements(cx);
+        }
+        match step {
             Some(LeadStep::Learn(set)) => self.learn_own_set(cx, &set),
             Some(LeadStep::CopyFailed(report)) => self.on_copy_failed(cx, &report),
             None => {}

@@ -163,6 +163,18 @@ impl Supervisor {
         self.health.requirements.iter().find(|tracker| tracker.is_unmet()).map(ProbeTracker::shared_report)
     }
 
+    /// Whether the latest attempt of a requirement has failed.
+    pub(super) fn doubts_requirements(&self) -> bool {
+        self.health.requirements.iter().any(|tracker| tracker.report().last_attempt_failed)
+    }
+
+    /// Tries the requirements now, instead of after their interval.
+    pub(super) fn retest_requirements(&mut self, cx: &mut Context<'_>) {
+        let runs = self.health.requirements.iter_mut().filter_map(|tracker| tracker.run.take());
+        cx.out.extend(runs.map(|run| Action::StopProbe(run.id)));
+        self.update_probes(cx);
+    }
+
     /// Whether a requirement has no result yet. This includes those that have not been started.
     pub(super) fn awaits_requirements(&self, now: Instant) -> bool {
         let requirements = &self.health.requirements;

@@ -17,6 +17,7 @@ mod promotion;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Upstream};
 
@@ -80,6 +81,11 @@ impl Replicas {
 
     pub(super) const fn is_restarting(&self) -> bool {
         self.is_restarting
+    }
+
+    /// Whether this primary waits for a member that does not keep up.
+    pub(super) fn misses_member(&self) -> bool {
+        self.lead.as_ref().is_some_and(|lead| lead.followers.has_missing())
     }
 
     pub(super) fn expect_restart(&mut self) {
@@ -163,7 +169,7 @@ impl Replicas {
             return None;
         }
         // The other nodes may be stopping their copies too.
-        let evidence = Evidence::default();
+        let evidence = Evidence { is_removed: true, ..Evidence::default() };
         let order = CopyOrder { id: cx.new_id(), goal: Goal::Stop, evidence, ..self.order.take()? };
         (self.report, self.lead, self.rebuild) = (None, None, None);
         cx.out.extend([Action::SetCopyGoal(Box::new(order)), Action::EndCopy(facts.settings.name.clone())]);
@@ -203,6 +209,7 @@ impl Replicas {
                 coverage: set.as_ref().filter(|_| *rebuild != Rebuild::Forbidden).map(|set| set.coverage),
                 primary: report.ancestry.clone(),
                 primary_size: report.size,
+                peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
                 ..Evidence::default()
             },
             _ => earlier.unwrap_or_default(),
@@ -214,9 +221,12 @@ impl Replicas {
         // A store with a log learns the IDs of its followers from their connections.
         let has_no_log = self.report().is_some_and(|own| !own.ancestry.generations.is_empty());
         let nodes = facts.settings.data_nodes().filter(|_| has_no_log && matches!(goal, Goal::Lead { .. }));
-        let streaming = nodes.filter_map(|node| Some(self.streaming_copy(facts, node, 0)?.copy)).collect();
+        let followers: Vec<Member> = nodes.filter_map(|node| self.streaming_copy(facts, node, 0)).collect();
+        let follower_offset = followers.first().and_then(|member| self.reported_offset(facts, member));
+        let peer_offset = if matches!(goal, Goal::Lead { .. }) { follower_offset } else { of_primary.peer_offset };
+        let streaming = followers.iter().map(|member| member.copy).collect();
         let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
-        Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, initialization, ..of_primary }
+        Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..of_primary }
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.

@@ -70,6 +70,8 @@ pub enum TroubleKind {
     StopFailed,
     /// A fence agent has failed its test on this node.
     FenceAgent,
+    /// A new resource waits for `replica init`.
+    Uninitialized,
     /// Any other trouble.
     Other,
 }
@@ -335,8 +337,11 @@ impl StatusDetail {
         for (j, problem) in self.problems.iter().enumerate() {
             let text = match problem.kind {
                 TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
-                TroubleKind::FenceAgent | TroubleKind::Other => problem.text.to_string(),
+                TroubleKind::FenceAgent | TroubleKind::Uninitialized | TroubleKind::Other => problem.text.to_string(),
             };
+            if problem.kind == TroubleKind::Uninitialized {
+                list = list.with_u8(&format!("awaits_init{i}.{j}"), 1);
+            }
             if problem.kind == TroubleKind::FenceAgent {
                 list = list.with_u8(&format!("of_fence_agent{i}.{j}"), 1);
             }
@@ -476,6 +481,7 @@ fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProble
     let kind = match fields.u8(&format!("of_fence_agent{i}.{j}")) {
         _ if is_marked => TroubleKind::StopFailed,
         Some(_) => TroubleKind::FenceAgent,
+        None if fields.u8(&format!("awaits_init{i}.{j}")).is_some() => TroubleKind::Uninitialized,
         None => TroubleKind::Other,
     };
     Some(StatusProblem { is_severe, kind, text: fields.message_of(&format!("trouble{i}.{j}"), text) })

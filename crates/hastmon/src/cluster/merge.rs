@@ -320,6 +320,12 @@ impl<'a> Reports<'a> {
         let name = self.name;
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
+        let mut found = self.details().flat_map(|detail| &detail.problems);
+        if let Some(only) = found.find(|found| found.kind == TroubleKind::Uninitialized) {
+            let (text, command) =
+                (only.text.to_string(), Some(format!("hastmonctl replica init {}", shell_quote(name))));
+            return vec![Problem { level: Severity::Critical, resources: vec![name.to_string()], text, command }];
+        }
         let verb = match (&view.paused, view.health) {
             (Some(_), Health::Healthy | Health::Stopped | Health::Down) => "resume",
             // Only the operator knows whether a detached server is to be taken back.

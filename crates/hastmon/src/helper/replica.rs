@@ -105,27 +105,41 @@ fn run() -> io::Result<()> {
     let (sender, goals) = mpsc::channel();
     let outbox = Arc::new(Outbox::new(output));
     let (for_goals, for_disk) = (Arc::clone(&outbox), Arc::clone(&outbox));
-    thread::spawn("goals", move || read_goals(input, &sender, &for_goals))?;
-    if matches!(setup.part, Part::Postgresql { .. }) {
-        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps())?;
+    let (part, is_drbd) = (setup.part.clone(), setup.part.drbd().is_some());
+    thread::spawn("goals", move || read_goals(input, &sender, &for_goals, is_drbd))?;
+    if is_drbd || matches!(part, Part::Postgresql { .. }) {
+        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps(|| parts::drbd::is_sound_primary(&part)))?;
     }
     serve(&setup, &goals, &outbox);
     Ok(())
 }
 
 /// Passes goals on, and `None` at the end of the input. Then it ends the process, even in the middle of a step.
-fn read_goals(input: Lines<BufReader<File>>, sender: &Sender<Option<HelperOrder>>, outbox: &Outbox) {
+/// A copy that `ends_with_host` is stopped if the host shuts down, because nothing else would stop it cleanly.
+fn read_goals(
+    input: Lines<BufReader<File>>,
+    sender: &Sender<Option<HelperOrder>>,
+    outbox: &Outbox,
+    ends_with_host: bool,
+) {
     let mut is_stop = false;
     for order in input.map_while(|line| serde_json::from_str::<HelperOrder>(&line.ok()?).ok()) {
         is_stop = order.1 == Goal::Stop;
         outbox.on_goal(&order.1);
         let _ = sender.send(Some(order));
     }
+    if ends_with_host && !is_stop && is_host_shutting_down() {
+        is_stop = sender.send(Some(HelperOrder(0, Goal::Stop, Evidence::default()))).is_ok();
+    }
     if is_stop && sender.send(None).is_ok() {
         let (_open, never) = mpsc::channel::<()>();
         let _ = never.recv_timeout(LAST_STOP_TIMEOUT);
     }
     exit_with_children();
+}
+
+fn is_host_shutting_down() -> bool {
+    Command::new("systemctl").arg("is-system-running").output().is_ok_and(|ran| ran.stdout == b"stopping\n")
 }
 
 fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox) {
@@ -137,11 +151,15 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
     loop {
         let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
         for order in first.into_iter().chain(goals.try_iter()) {
+            let before = (id, Evidence { peer_offset: None, ..evidence.clone() });
             match order {
                 Some(order) => HelperOrder(id, goal, evidence) = order,
                 None => is_ending = true,
             }
-            (changed_at, step_at) = (clock::now(), clock::now());
+            // A counter that rises all the time is no reason to hurry.
+            if is_ending || before != (id, Evidence { peer_offset: None, ..evidence.clone() }) {
+                (changed_at, step_at) = (clock::now(), clock::now());
+            }
         }
         if clock::now() >= step_at {
             opened = opened.or_else(|_| open(setup, &outbox.disk));

@@ -23,10 +23,10 @@ pub(super) struct Lookup {
 
 impl Lookup {
     /// Returns the latest result, and begins a new lookup unless one is in progress.
-    pub(super) fn ends(&mut self, setup: &ReplicaSetup) -> Ends {
+    pub(super) fn ends(&mut self, setup: &ReplicaSetup, network: usize) -> Ends {
         let pending = self.pending.take().unwrap_or_else(|| {
             let (sender, receiver) = mpsc::channel();
-            let hosts = [setup.own_hosts.first(), setup.peers.first().and_then(|(_, hosts)| hosts.first())];
+            let hosts = [setup.own_hosts.get(network), setup.peers.first().and_then(|(_, hosts)| hosts.get(network))];
             let hosts = hosts.map(Option::<&String>::cloned);
             // Without a thread the channel closes, and the next call tries again.
             let _ = thread::Builder::new().spawn(move || sender.send(find(hosts)));

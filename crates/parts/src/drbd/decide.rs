@@ -3,30 +3,42 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Ancestry, Approval, CopyId, CopyState, DiskFault, Evidence, Goal, Initialization, LeaderReport, Member,
-    Origin, Position, Rebuild, Refusal, Relation, Report, authorize, human_bytes,
+    Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, DiskFault, Evidence, Finding, Goal, Initialization,
+    LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, authorize, human_bytes,
 };
 
 use super::device::{Content, Metadata};
 use super::kernel::{Disk, Entry, Generations, JUST_CREATED, Link, State};
 use super::notes::Stage;
-use super::record::{Record, Seen, Writes};
+use super::record::{Doubt, Record, Seen, Writes};
 
 /// A connection that is not established in this time is set up again, because its addresses or secret may have changed.
 const RECONNECT_AFTER: Duration = Duration::from_secs(30);
-/// A failed disk is left alone for this long before it is tried again.
+/// A failed disk is left alone for this long before it is tried again. The time doubles with each recent failure.
 const REATTACH_AFTER: Duration = Duration::from_secs(3);
+const MAX_REATTACH_DOUBLINGS: u32 = 5;
+/// The primary raises the counter this often. A snapshot that is older than about three such intervals is recognized.
+const COUNTER_INTERVAL: Duration = Duration::from_secs(3);
 /// A disk that completes none of its requests for this long hangs.
 const HUNG_AFTER: Duration = Duration::from_secs(7);
-/// A primary detaches a hung disk only after this long, which outlasts the timeouts of SCSI and multipath. DRBD panics
-/// the kernel if such a disk completes a request later.
-const DETACH_AFTER: Duration = Duration::from_secs(60);
+
+/// The options of a `drbd` line.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// A copy that may have been restored is compared with the primary before it counts as in sync.
+    pub compares: bool,
+    /// A primary detaches a disk that hangs for this long. DRBD panics the kernel if that disk completes a request later.
+    pub detach_after: Option<Duration>,
+    /// The index of the nodes' addresses that DRBD uses.
+    pub network: usize,
+}
 
 /// All that is known about the copy.
 #[derive(Clone, Debug)]
 pub(super) struct Facts<'a> {
     pub(super) resource: &'a str,
     pub(super) node: &'a str,
+    pub(super) options: Options,
     /// `None` while DRBD is down.
     pub(super) entry: Option<Entry>,
     /// The content of the backing device while DRBD is down.
@@ -38,6 +50,14 @@ pub(super) struct Facts<'a> {
     pub(super) is_released: bool,
     /// The kernel has the settings that freeze a disconnected primary.
     pub(super) is_protected: bool,
+    /// The connection has a checksum for comparing the copies.
+    pub(super) can_verify: bool,
+    /// The generation in which this helper last began a comparison. A lost connection ends both.
+    pub(super) verified_in: Option<u64>,
+    /// For how long the record has had its counter.
+    pub(super) counter_age: Duration,
+    /// How often the disk has failed without working for long in between.
+    pub(super) disk_failures: u32,
     /// The fault of DRBD's configuration.
     pub(super) fault: Option<String>,
     /// The bytes that the backing device has for data, and the size of the replicated device.
@@ -60,6 +80,10 @@ pub(super) enum Step {
     Disconnect,
     Down,
     Thaw,
+    /// Gives the connection a checksum.
+    EnableVerify,
+    /// Begins to compare the copies, in this generation.
+    Verify(u64),
     /// Gives up a hung disk.
     Detach,
     /// Connects, and lets the primary overwrite the blocks that differ after a split brain.
@@ -82,6 +106,13 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
     let Some(Entry { state, .. }) = facts.entry else { return decide_while_down(goal, facts, evidence) };
     let Facts { generations, is_released, fresh, .. } = *facts;
     let mut record = facts.record.unwrap_or(Record::new(fresh)).after(Seen { state, generations, is_released, fresh });
+    record = match goal {
+        Goal::Follow { .. } if !state.is_primary => check_age(facts, state, record, evidence.peer_offset),
+        Goal::Lead { .. } if state.is_primary && state.is_in_sync() && facts.counter_age >= COUNTER_INTERVAL => {
+            Record { counter: record.counter + u64::from(evidence.peer_offset == Some(record.counter)), ..record }
+        }
+        _ => record,
+    };
     let mut decision = Decision { report: describe(facts, state, &record), ..Decision::default() };
     if state.is_primary {
         decide_as_primary(goal, (facts, state), evidence, &mut decision);
@@ -102,6 +133,41 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
         decision.report = Report { state: CopyState::Preparing, approved, ..Report::default() };
     }
     Decision { record: Some(record), ..decision }
+}
+
+impl Facts<'_> {
+    fn generation(&self) -> Option<u64> {
+        self.generations.map(|Generations { ids: [current, ..], .. }| current)
+    }
+
+    /// The counter that is on disk. A new one is reported only after it was written.
+    fn counter(&self) -> u64 {
+        self.record.map_or(0, |record| record.counter)
+    }
+}
+
+/// Whether a standby has been in sync at a later time than the primary's data, which was then restored.
+fn is_ahead(record: &Record, primary_counter: Option<u64>) -> bool {
+    primary_counter.is_some_and(|theirs| record.counter > theirs.saturating_add(1))
+}
+
+/// Finds out whether a standby has gone back in time, and otherwise gives it the primary's counter.
+fn check_age(facts: &Facts<'_>, state: State, record: Record, primary_counter: Option<u64>) -> Record {
+    let (Some(counter), Some(generation), Some(entry)) = (primary_counter, facts.generation(), facts.entry) else {
+        return record;
+    };
+    let is_compared = state.is_in_sync() && facts.verified_in == Some(generation);
+    match record.doubt {
+        _ if generation == JUST_CREATED => Record { counter, ..record },
+        _ if is_ahead(&record, primary_counter) => record,
+        _ if counter > record.counter.saturating_add(1) => record.doubted(Doubt::Restored, facts.fresh),
+        Some(Doubt::Unclean | Doubt::Unverified) if !facts.options.compares => Record { doubt: None, ..record },
+        Some(Doubt::Unclean) => record.doubted(Doubt::Unverified, facts.fresh),
+        Some(Doubt::Unverified) if is_compared && entry.out_of_sync > 0 => record.doubted(Doubt::Restored, facts.fresh),
+        Some(Doubt::Unverified) if is_compared && !entry.is_verifying => Record { doubt: None, ..record },
+        None if state.is_in_sync() => Record { counter, ..record },
+        _ => record,
+    }
 }
 
 fn with_problem(report: &mut Report, state: CopyState, why: impl Into<String>) {
@@ -126,8 +192,12 @@ fn decide_while_down(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
     }
     let is_empty = content.signature.is_none();
     // Blank metadata show that an operator has given the device up, unless it has been used for something else since.
-    if content.metadata == Metadata::InUse || (content.metadata == Metadata::Blank && is_empty && is_following) {
+    if content.metadata.has_copy() || (content.metadata == Metadata::Blank && is_empty && is_following) {
         (report.state, decision.step) = (CopyState::Preparing, Some(Step::Attach));
+        if content.metadata == Metadata::Unclean {
+            decision.record =
+                Some(facts.record.unwrap_or(Record::new(facts.fresh)).doubted(Doubt::Unclean, facts.fresh));
+        }
         return decision;
     }
     report.size = Some(facts.room);
@@ -160,7 +230,7 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
     let mut report = Report {
         state: CopyState::Preparing,
         copy: Some(record.copy),
-        position: ancestry.as_ref().map(|_| Position::default()),
+        position: ancestry.as_ref().map(|_| Position { offset: facts.counter(), ..Position::default() }),
         ancestry: ancestry.unwrap_or_default(),
         // DRBD calls a disk up to date until it is detached, so only one that was attached since can have failed unseen.
         // Such a failure loses nothing if the copy was alone, because no other disk took its writes.
@@ -168,6 +238,8 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
         size: facts.size,
         ..Report::default()
     };
+    let Entry { out_of_sync: differing, progress, .. } = facts.entry.unwrap_or_default();
+    let progress = describe_progress(progress);
     match state.disk {
         Disk::Diskless if facts.is_released => {}
         Disk::Diskless => {
@@ -176,30 +248,56 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
         }
         Disk::Unknown => {}
         _ if state.is_primary => report.state = CopyState::Writable,
-        Disk::UpToDate if state.link == Link::Connected && state.has_primary_peer => {
-            report.state = CopyState::Streaming
-        }
+        Disk::UpToDate if state.link == Link::Connected && state.has_primary_peer => match record.doubt {
+            Some(_) => report.detail = Some(format!("comparing with the primary after an unclean stop: {progress}")),
+            None if differing > 0 => {
+                let (resource, node, bytes) = (facts.resource, facts.node, human_bytes(differing));
+                let why = format!(
+                    "{bytes} differ from the primary's data. If that is right, run on {node}: hastmonctl replica rebuild {resource}"
+                );
+                with_problem(&mut report, CopyState::Diverged, why);
+                report.refused = Some(Refusal::OwnWrites(None));
+            }
+            None => report.state = CopyState::Streaming,
+        },
         Disk::Inconsistent | Disk::Outdated if state.is_connected() => {
-            let (percent, left) = facts.entry.and_then(|entry| entry.progress).unzip();
-            let left = left.map_or(String::new(), |bytes| format!(", {} left", human_bytes(bytes)));
-            report.detail = Some(format!("resynchronizing: {} %{left}", percent.unwrap_or(0)));
+            report.detail = Some(format!("resynchronizing: {progress}"));
         }
         Disk::Inconsistent => with_problem(&mut report, CopyState::Empty, "its resynchronization is not complete"),
         Disk::Outdated | Disk::Consistent | Disk::UpToDate => report.state = CopyState::Standby,
     }
     if facts.stalled >= HUNG_AFTER && state.disk != Disk::Diskless {
-        // A primary cannot be unmounted before its disk is detached, so a handover would only fail.
-        let (state, fault) =
-            if state.is_primary { (report.state, DiskFault::Slow) } else { (CopyState::Failed, DiskFault::Hung) };
-        with_problem(&mut report, state, DiskFault::Hung.to_string());
-        report.disk = Some(fault);
+        describe_hung_disk(state, &mut report);
     }
     report
 }
 
+fn describe_progress(progress: Option<(u8, Duration)>) -> String {
+    match progress.map(|(percent, left)| (percent, left.as_secs())) {
+        None => "0 %".to_owned(),
+        Some((percent, seconds @ ..120)) => format!("{percent} %, about {seconds} s left"),
+        Some((percent, seconds)) => format!("{percent} %, about {} minutes left", seconds.div_ceil(60)),
+    }
+}
+
+fn describe_hung_disk(state: State, report: &mut Report) {
+    if !state.is_primary {
+        report.disk = Some(DiskFault::Hung);
+        return with_problem(report, CopyState::Failed, DiskFault::Hung.to_string());
+    }
+    // A primary cannot be unmounted while its disk hangs, so a handover would only fail.
+    report.disk = Some(DiskFault::Slow);
+    let advice = if state.is_in_sync() {
+        "repair the storage, or power this host off for a failover"
+    } else {
+        "repair the storage"
+    };
+    report.audit.findings.push(Finding::new(Check::Write, "", format!("its disk does not answer: {advice}")));
+}
+
 fn decide_as_primary(goal: &Goal, (facts, state): (&Facts<'_>, State), evidence: &Evidence, decision: &mut Decision) {
     decision.stage = facts.stage;
-    if state.is_in_sync() && facts.stalled >= DETACH_AFTER {
+    if state.is_in_sync() && facts.options.detach_after.is_some_and(|limit| facts.stalled >= limit) {
         decision.step = Some(Step::Detach);
         return;
     }
@@ -220,9 +318,9 @@ fn decide_as_primary(goal: &Goal, (facts, state): (&Facts<'_>, State), evidence:
     };
     // DRBD has one peer, so any copy that the daemon names is that one.
     let named = wait_for.iter().flatten().map(|Member { copy, .. }| copy).chain(&evidence.streaming);
-    let followers = named.filter(|_| is_paired).map(|copy| (*copy, 0)).collect();
+    let followers = named.filter(|_| is_paired).map(|copy| (*copy, facts.counter())).collect();
     let waits_since = (is_paired && wait_for.is_some()).then_some(0);
-    decision.report.leader = Some(LeaderReport { followers, waits_since, floor: Some(0) });
+    decision.report.leader = Some(LeaderReport { followers, waits_since, floor: Some(facts.counter()) });
     decision.report.detail = facts.fault.clone().or(decision.report.detail.take());
 }
 
@@ -235,7 +333,8 @@ fn decide_as_secondary(
     if let Some(why) = facts.fault.as_ref().filter(|_| *goal != Goal::Stop) {
         return with_problem(&mut decision.report, CopyState::Failed, why);
     }
-    let is_blank = facts.generations.is_some_and(|found| found.ids.first() == Some(&JUST_CREATED));
+    let is_blank = facts.generation() == Some(JUST_CREATED);
+    let reattach_after = REATTACH_AFTER * (1 << facts.disk_failures.min(MAX_REATTACH_DOUBLINGS));
     decision.step = match goal {
         Goal::Observe => None,
         Goal::Stop => Some(Step::Down),
@@ -246,7 +345,7 @@ fn decide_as_secondary(
             decision.stage = decision.report.state.is_promotable().then_some(stage);
             None
         }
-        _ if state.disk == Disk::Diskless => (facts.unchanged >= REATTACH_AFTER).then_some(Step::Down),
+        _ if state.disk == Disk::Diskless => (facts.unchanged >= reattach_after).then_some(Step::Down),
         // The device may hold data that DRBD does not know of.
         Goal::Standby if is_blank && !state.is_connected() => {
             decision.report.state = CopyState::Preparing;
@@ -265,7 +364,13 @@ fn follow(
     report: &mut Report,
 ) -> Option<Step> {
     let is_ordered = rebuild == Rebuild::Replace(record.copy);
-    if state.link != Link::StandAlone && !is_ordered {
+    let (is_restored, is_ahead) = (record.doubt == Some(Doubt::Restored), is_ahead(record, evidence.peer_offset));
+    if state.is_in_sync() && !is_ordered && !is_restored && !is_ahead {
+        let is_verifying = facts.entry.is_some_and(|entry| entry.is_verifying);
+        let verify = facts.generation().filter(|_| record.doubt.is_some() && !is_verifying).map(Step::Verify);
+        return if facts.can_verify { verify } else { Some(Step::EnableVerify) };
+    }
+    if state.link != Link::StandAlone && !is_ordered && !is_restored && !is_ahead {
         let is_stuck = state.link == Link::Waiting && facts.unchanged >= HUNG_AFTER;
         if is_stuck {
             report.detail = Some("DRBD cannot connect to the primary: check its TCP port, and see dmesg".to_owned());
@@ -280,10 +385,12 @@ fn follow(
     primary.first()?;
     // The primary's report may be from just before it began a generation. It has all that a crash here could leave.
     let relation = Ancestry { was_interrupted: false, ..report.ancestry.clone() }.compare(0, &evidence.primary, 0);
+    let relation = if is_ahead { Relation::Ahead(Position::default()) } else { relation };
     let is_empty = state.disk == Disk::Inconsistent && relation != Relation::Unrelated;
     // The two bitmaps together cover all differences only if they count from the same generation.
     let has_same_base = own.get(1).is_some_and(|base| *base != 0 && primary.get(1) == Some(base));
     let act = match relation {
+        _ if is_restored || is_ahead => Act::Clone,
         Relation::Diverged(_) if has_same_base && !is_empty => Act::Rewind,
         _ if !is_ordered && (is_empty || relation.is_contained()) => Act::Follow,
         _ => Act::Clone,
@@ -293,20 +400,25 @@ fn follow(
         relation,
         // Nothing can be set aside, so only an operator has a whole copy overwritten.
         origin: if act == Act::Rewind { record.origin(primary) } else { Origin::Unknown },
-        position: report.position,
+        position: Some(Position::default()),
         has_left_set: rebuild != Rebuild::Forbidden,
         has_room: false,
         is_ordered,
     };
-    match authorize(act, &judged, evidence) {
+    // The counter says nothing about where two copies forked.
+    let coverage = evidence.coverage.map(|known| Coverage {
+        since: Position::default(),
+        lossless_since: known.lossless_since.map(|_| Position::default()),
+    });
+    match authorize(act, &judged, &Evidence { coverage, ..evidence.clone() }) {
         Ok(approval) if act == Act::Rewind => Some(Step::Rewind(approval)),
         Ok(approval) if act == Act::Clone => Some(Step::Discard(approval)),
         Ok(_) => Some(Step::Connect),
         Err(refusal) => {
-            let state = if report.state.is_promotable() { CopyState::Diverged } else { CopyState::Failed };
-            with_problem(report, state, refusal.explain(facts.resource, facts.node));
+            let shown = if report.state.is_promotable() { CopyState::Diverged } else { CopyState::Failed };
+            with_problem(report, shown, refusal.explain(facts.resource, facts.node));
             report.refused = Some(refusal);
-            None
+            (state.link != Link::StandAlone).then_some(Step::Disconnect)
         }
     }
 }

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use roxmltree::{Document, Node};
 
-use super::addresses::Lookup;
+use super::addresses::Ends;
 use super::kernel::tool;
 use super::notes::HANDLER;
 use crate::files::{self, Replace};
 use crate::replica::ReplicaSetup;
 
 const MAIN_FILE: &str = "/etc/drbd.conf";
+const DIRECTORY: &str = "/etc/drbd.d";
 /// DRBD takes a secret of 63 characters at most.
 const SECRET_LEN: usize = 48;
 
@@ -39,18 +41,38 @@ const FORBIDDEN: [(&str, &str, &str); 8] = [
 ];
 
 /// A dead peer is noticed within 2.5 s, which is before the lease ends, and one that stores nothing after 12 s.
-/// A resynchronization uses what the network and the disks have left, but at least 4 MB/s.
-const TUNING: [(&str, &str, &str); 10] = [
+const TIMES: [(&str, &str, &str); 5] = [
     ("net", "ping-int", "1"),
     ("net", "ping-timeout", "15"),
     ("net", "connect-int", "2"),
     ("net", "timeout", "30"),
     ("net", "ko-count", "4"),
-    ("net", "max-buffers", "8000"),
+];
+
+/// A resynchronization is as fast as the disks and the network allow, also while the service writes. Each of these is
+/// left out if the `common` section sets it.
+const RATES: [(&str, &str, &str); 5] = [
+    ("net", "max-buffers", "32000"),
     ("disk", "c-plan-ahead", "10"),
     ("disk", "c-fill-target", "1M"),
-    ("disk", "c-min-rate", "4M"),
+    ("disk", "c-min-rate", "0"),
     ("disk", "c-max-rate", "1G"),
+];
+
+/// The settings that break a promise, each with its consequence. An empty value stands for any.
+const RISKS: [(&str, &str, &str, &str); 7] = [
+    (
+        "handlers",
+        "pri-on-incon-degr",
+        "",
+        "runs whenever hastmon ends a frozen primary, and DRBD's example reboots the host",
+    ),
+    ("handlers", "pri-lost", "", "acts on a primary without hastmon, and DRBD's example reboots the host"),
+    ("handlers", "pri-lost-after-sb", "", "acts on a primary without hastmon, and DRBD's example reboots the host"),
+    ("handlers", "local-io-error", "", "runs when a disk fails, and DRBD's example powers the host off"),
+    ("disk", "disk-flushes", "no", "loses synced writes in a power loss, unless the disk's cache has a battery"),
+    ("disk", "md-flushes", "no", "can damage the copy in a power loss, unless the disk's cache has a battery"),
+    ("disk", "disk-drain", "no", "lets the standby's disk reorder writes"),
 ];
 
 /// The values of a `drbd` line.
@@ -104,12 +126,12 @@ impl DrbdLine {
 
     /// The file that hastmon writes.
     fn own_file(&self) -> Option<PathBuf> {
-        matches!(self, Self::Device { .. }).then(|| format!("/etc/drbd.d/{}.res", self.name()).into())
+        matches!(self, Self::Device { .. }).then(|| format!("{DIRECTORY}/{}.res", self.name()).into())
     }
 
     /// The definition that hastmon writes. Fails if DRBD would not read it, or has a resource that conflicts with it.
     pub(super) fn planned(&self) -> Result<Option<Definition>, String> {
-        let Self::Device { disk, minor, meta, .. } = self else { return Ok(None) };
+        let Self::Device { disk, minor, meta, port } = self else { return Ok(None) };
         let meta = meta.clone().map_or(Meta::Internal, |device| Meta::External(device, None));
         let planned = Definition { minor: u32::from(*minor), disk: disk.clone(), meta };
         let main = files::read_text(Path::new(MAIN_FILE))
@@ -118,27 +140,63 @@ impl DrbdLine {
             return Err(format!("add this line to {MAIN_FILE}: include \"drbd.d/*.res\";"));
         }
         // This fails while no resource is defined. Any other cause shows when the new definition is read back.
-        let all = tool("drbdadm", &["dump-xml", "all"]).unwrap_or_default();
-        match rival(&all, &host_name(), &self.name(), &planned) {
+        match rival(&dump().unwrap_or_default(), &host_name(), &self.name(), (&planned, *port)) {
             Some(why) => Err(why),
             None => Ok(Some(planned)),
         }
     }
 
-    /// Writes the file of a backing device, unless it is up to date.
-    pub(super) fn write(&self, setup: &ReplicaSetup, lookup: &mut Lookup) -> Result<(), String> {
-        let (Self::Device { disk, minor, port, meta }, Some(path)) = (self, self.own_file()) else { return Ok(()) };
+    /// Brings the file of a backing device up to date, then reads the definition, and fails unless it is safe.
+    pub(super) fn install(&self, setup: &ReplicaSetup, ends: impl FnOnce() -> Ends) -> Result<Definition, String> {
+        if self.own_file().is_some() {
+            let ends = ends();
+            // The `common` section cannot be read before a resource exists, so a new file may change again.
+            if self.write(setup, &ends)? {
+                self.write(setup, &ends)?;
+            }
+        }
+        self.read()
+    }
+
+    /// Removes the file of a backing device.
+    pub(super) fn remove_file(&self) -> Result<(), String> {
+        let remove =
+            |path: PathBuf| files::remove(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()));
+        self.own_file().map_or(Ok(()), remove)
+    }
+
+    /// Writes the file of a backing device, and returns whether it has changed.
+    fn write(&self, setup: &ReplicaSetup, ends: &Ends) -> Result<bool, String> {
+        let (Self::Device { disk, minor, port, meta }, Some(path)) = (self, self.own_file()) else { return Ok(false) };
         let end = |ip: IpAddr| format!("{} {}", if ip.is_ipv4() { "ipv4" } else { "ipv6" }, SocketAddr::new(ip, *port));
-        let [own, peer] = match lookup.ends(setup) {
+        let [own, peer] = match ends {
             Ok(ends) => ends.map(end),
             // A failed name service must not prevent a takeover.
-            Err(_) if path.exists() => return Ok(()),
-            Err(why) => return Err(why),
+            Err(_) if path.exists() => return Ok(false),
+            Err(why) => return Err(why.clone()),
         };
         let secret = setup.password.as_deref().and_then(|text| text.get(..SECRET_LEN)).ok_or("DRBD needs a secret")?;
         let login = [("net", "cram-hmac-alg", "sha256"), ("net", "shared-secret", secret)];
+        let (before, old) = (dump(), files::read_text(&path).ok());
+        if before.is_err()
+            && old.as_ref().is_some_and(|old| old.contains(&own) && old.contains(&peer) && old.contains(disk))
+        {
+            // Without the `common` section, the rates would be lost. Reading the definition reports the error.
+            return Ok(false);
+        }
+        let common = Document::parse(before.as_deref().unwrap_or_default());
+        let common = common
+            .as_ref()
+            .map(|document| settings_of(children(document.root_element(), "common")))
+            .unwrap_or_default();
+        let rates = RATES.iter().filter(|(section, name, _)| !common.contains_key(&(*section, *name)));
         let section = |name: &&str| {
-            let own = REQUIRED.iter().chain(&TUNING).chain(&login).filter(|(section, ..)| section == name);
+            let own = REQUIRED
+                .iter()
+                .chain(&TIMES)
+                .chain(rates.clone())
+                .chain(&login)
+                .filter(|(section, ..)| section == name);
             format!(
                 "    {name} {{\n{}    }}\n",
                 own.map(|setting| format!("        {}\n", line(setting))).collect::<String>()
@@ -153,20 +211,48 @@ impl DrbdLine {
             meta = meta.as_ref().map_or("internal".to_owned(), |device| format!("\"{device}\"")),
             host = host_name(),
         );
-        if files::read_text(&path).is_ok_and(|old| old == text) {
-            return Ok(());
+        if old.as_ref() == Some(&text) {
+            return Ok(false);
         }
         self.planned()?;
-        files::replace_file(&path, text, Replace::DURABLE)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+        self.replace_file(&path, &text, old.as_deref()).map(|()| true)
+    }
+
+    /// Undoes the change if DRBD refuses it, because one faulty file disables all of DRBD's resources.
+    fn replace_file(&self, path: &Path, text: &str, old: Option<&str>) -> Result<(), String> {
+        let write = |text| {
+            files::replace_file(path, text, Replace::DURABLE)
+                .map_err(|error| format!("cannot write {}: {error}", path.display()))
+        };
+        write(text)?;
+        let Err(why) = tool("drbdadm", &["sh-minor", &self.name()]) else { return Ok(()) };
+        old.map_or_else(|| self.remove_file(), write).and(Err(why))
+    }
+
+    /// Describes the settings that break a promise, if the resource is defined and has any.
+    pub(super) fn risks(&self) -> Option<String> {
+        risks(&dump().ok()?, &host_name(), &self.name())
     }
 
     /// Reads the definition, and fails unless it is safe.
     pub(super) fn read(&self) -> Result<Definition, String> {
         // Unlike a dump, this fails on all that would make the fence-peer handler fail.
         tool("drbdadm", &["sh-minor", &self.name()])?;
-        parse(&tool("drbdadm", &["dump-xml", "all"])?, &host_name(), &self.name())
+        parse(&dump()?, &host_name(), &self.name())
     }
+}
+
+fn dump() -> Result<String, String> {
+    tool("drbdadm", &["dump-xml", "all"])
+}
+
+/// The latest change to DRBD's usual files.
+pub(super) fn last_change() -> Option<SystemTime> {
+    let included = std::fs::read_dir(DIRECTORY).into_iter().flatten().flatten().map(|entry| entry.path());
+    included
+        .chain([MAIN_FILE, DIRECTORY].map(PathBuf::from))
+        .filter_map(|path| path.metadata().ok()?.modified().ok())
+        .max()
 }
 
 fn host_name() -> String {
@@ -199,14 +285,46 @@ fn volume(node: Node<'_, '_>) -> Option<Definition> {
     })
 }
 
-/// Describes another resource that has the same disk or minor on this host.
-fn rival(xml: &str, host: &str, name: &str, planned: &Definition) -> Option<String> {
+/// The options of these scopes, by section and name. A later scope overrides an earlier one.
+fn settings_of<'a, 'x: 'a>(scopes: impl Iterator<Item = Node<'a, 'x>>) -> BTreeMap<(&'a str, &'a str), &'a str> {
+    let mut settings = BTreeMap::new();
+    for section in scopes.flat_map(|scope| children(scope, "section")) {
+        let setting = |option: Node<'a, 'x>| {
+            Some(((section.attribute("name")?, option.attribute("name")?), option.attribute("value").unwrap_or("yes")))
+        };
+        settings.extend(children(section, "option").filter_map(setting));
+    }
+    settings
+}
+
+fn risks(xml: &str, host: &str, name: &str) -> Option<String> {
+    let document = Document::parse(xml).ok()?;
+    let resource = children(document.root_element(), "resource").find(|node| node.attribute("name") == Some(name))?;
+    let own = own_host(resource, host)?;
+    let settings =
+        settings_of(children(document.root_element(), "common").chain([resource, own]).chain(children(own, "volume")));
+    let is_set = |(section, name, value, _): &&(&str, &str, &str, &str)| {
+        settings.get(&(*section, *name)).is_some_and(|found| value.is_empty() || found == value)
+    };
+    let found = RISKS
+        .iter()
+        .filter(is_set)
+        .map(|(_, name, value, why)| format!("`{}` {why}", [*name, *value].join(" ").trim_end()));
+    found.reduce(|all, next| all + "; " + &next).map(|all| format!("remove from DRBD's configuration: {all}"))
+}
+
+/// Describes another resource that has the same disk, minor or port on this host.
+fn rival(xml: &str, host: &str, name: &str, (planned, port): (&Definition, u16)) -> Option<String> {
     let document = Document::parse(xml).ok()?;
     let real = |path: &str| std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
     let mut others = children(document.root_element(), "resource").filter(|node| node.attribute("name") != Some(name));
     others.find_map(|resource| {
         let other = resource.attribute("name")?;
-        children(own_host(resource, host)?, "volume").filter_map(volume).find_map(|theirs| {
+        let own = own_host(resource, host)?;
+        let has_port = children(own, "address").any(|address| address.attribute("port") == Some(&port.to_string()));
+        let same_port =
+            has_port.then(|| format!("port {port} belongs to the DRBD resource {other}: add port=N with a free port"));
+        let same_device = children(own, "volume").filter_map(volume).find_map(|theirs| {
             if real(&theirs.disk) == real(&planned.disk) {
                 return Some(format!(
                     "{} belongs to the DRBD resource {other}: write `drbd {other}` instead",
@@ -222,7 +340,8 @@ fn rival(xml: &str, host: &str, name: &str, planned: &Definition) -> Option<Stri
                     planned.minor
                 )
             })
-        })
+        });
+        same_device.or(same_port)
     })
 }
 
@@ -240,13 +359,7 @@ fn parse(xml: &str, host: &str, name: &str) -> Result<Definition, String> {
         return Err(format!("{file}: hastmon supports one volume in each DRBD resource"));
     };
     let mut settings = BTreeMap::from([(("net", "protocol"), "C"), (("disk", "on-io-error"), "detach")]);
-    for section in children(root, "common").chain([resource, own, one]).flat_map(|scope| children(scope, "section")) {
-        let setting = |option: Node<'_, '_>| {
-            let option = document.get_node(option.id())?;
-            Some(((section.attribute("name")?, option.attribute("name")?), option.attribute("value").unwrap_or("yes")))
-        };
-        settings.extend(children(section, "option").filter_map(setting));
-    }
+    settings.extend(settings_of(children(root, "common").chain([resource, own, one])));
     let missing = REQUIRED.iter().filter(|(section, name, value)| settings.get(&(*section, *name)) != Some(value));
     let extra = FORBIDDEN
         .iter()
@@ -296,14 +409,28 @@ mod tests {
     }
 
     #[test]
-    fn disk_or_minor_of_another_resource_is_refused() {
+    fn handlers_and_flush_settings_are_named() {
+        assert_eq!(risks(DUMP, "a", "safe"), None);
+        let sections = r#"<common><section name="disk"><option name="md-flushes" value="no"/><option name="disk-flushes" value="yes"/>
+            </section><section name="handlers"><option name="pri-on-incon-degr" value="reboot"/></section>"#;
+        let found = risks(&DUMP.replacen("<common>", sections, 1), "a", "safe").unwrap();
+        assert!(
+            found.contains("`md-flushes no`")
+                && found.contains("`pri-on-incon-degr`")
+                && !found.contains("disk-flushes")
+        );
+    }
+
+    #[test]
+    fn disk_minor_or_port_of_another_resource_is_refused() {
         let rival = |minor, disk: &str| {
-            rival(DUMP, "a", "hastmon0", &Definition { minor, disk: disk.into(), meta: Meta::Internal })
+            rival(DUMP, "a", "hastmon0", (&Definition { minor, disk: disk.into(), meta: Meta::Internal }, 1))
         };
         assert!(rival(0, "/dev/vdb").unwrap().contains("write `drbd safe`"));
         assert!(rival(3, "/dev/none").unwrap().contains("add minor=N"));
         assert_eq!(rival(0, "/dev/none"), None);
         let planned = Definition { minor: 0, disk: "/dev/none".into(), meta: Meta::External("/dev/vdc".into(), None) };
-        assert!(super::rival(DUMP, "b", "hastmon0", &planned).unwrap().starts_with("/dev/vdc belongs to"));
+        assert!(super::rival(DUMP, "b", "hastmon0", (&planned, 1)).unwrap().starts_with("/dev/vdc belongs to"));
+        assert!(super::rival(DUMP, "a", "hastmon0", (&planned, 7788)).unwrap().starts_with("port 7788 belongs to"));
     }
 }

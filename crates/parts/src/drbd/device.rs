@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::{Seek as _, SeekFrom};
-use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use hastmon_replica::{Approval, Initialization, human_bytes};
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, fadvise, major, minor};
 
 use super::definition::{Definition, Meta};
 use super::kernel::{JUST_CREATED, tool, tool_within};
@@ -19,6 +19,9 @@ use crate::program::{PATH, run};
 const BLOCK: u64 = 4096;
 const GENERATION_AT: u64 = 8;
 const MAGIC_AT: u64 = 60;
+/// The offset of the flags, and those that DRBD sets while the device is primary or connected.
+const FLAGS_AT: u64 = 56;
+const ACTIVE_FLAGS: u32 = 0b110;
 /// The magic numbers of DRBD 8, clean and after a crash, and of DRBD 9.
 const MAGIC_8: [u32; 2] = [0x8374_026b, 0x8374_026c];
 const MAGIC_9: u32 = 0x8374_026d;
@@ -39,6 +42,15 @@ pub(super) enum Metadata {
     /// They have never described any data.
     Blank,
     InUse,
+    /// Like `InUse`, but they may be older than the data that this node last had. A crash leaves the same traces as a
+    /// snapshot of a running node, and external metadata say nothing about the data beside them.
+    Unclean,
+}
+
+impl Metadata {
+    pub(super) const fn has_copy(self) -> bool {
+        matches!(self, Self::InUse | Self::Unclean)
+    }
 }
 
 /// The content of a backing device.
@@ -100,6 +112,22 @@ impl Definition {
         Ok(if self.meta == Meta::Internal { internal_room(size) } else { size / BLOCK * BLOCK })
     }
 
+    /// Fails if something other than DRBD has the backing device, as LVM does when it finds its volumes there.
+    fn check_holders(&self) -> Result<(), String> {
+        let number = fs::metadata(&self.disk).map(|device| device.rdev()).unwrap_or_default();
+        let holders = fs::read_dir(format!("/sys/dev/block/{}:{}/holders", major(number), minor(number)));
+        let mut names = holders.into_iter().flatten().flatten().map(|entry| entry.file_name());
+        match names.find(|name| !name.as_encoded_bytes().starts_with(b"drbd")) {
+            None => Ok(()),
+            Some(holder) => Err(format!(
+                "{0} is used by {1}, which bypasses DRBD. For LVM, deactivate that volume group, and add \"r|^{0}$|\" to \
+                 global_filter in lvm.conf",
+                self.disk,
+                holder.display()
+            )),
+        }
+    }
+
     fn metadata(&self) -> Result<Metadata, String> {
         let path = if let Meta::External(path, _) = &self.meta { path } else { &self.disk };
         let (file, size) = open(path)?;
@@ -107,14 +135,17 @@ impl Definition {
             Meta::Internal => (size / BLOCK * BLOCK).saturating_sub(BLOCK),
             Meta::External(_, slot) => slot.unwrap_or(0).saturating_mul(SLOT),
         };
-        let (mut generation, mut magic) = ([0; 8], [0; 4]);
-        let read =
-            file.read_exact_at(&mut generation, at + GENERATION_AT).and(file.read_exact_at(&mut magic, at + MAGIC_AT));
+        // DRBD writes past the page cache.
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        let (mut generation, mut flags, mut magic) = ([0; 8], [0; 4], [0; 4]);
+        let fields = [(&mut generation[..], GENERATION_AT), (&mut flags[..], FLAGS_AT), (&mut magic[..], MAGIC_AT)];
+        let read = fields.into_iter().try_for_each(|(field, offset)| file.read_exact_at(field, at + offset));
         read.map_err(|error| format!("cannot read {path}: {error}: see dmesg"))?;
         match u32::from_be_bytes(magic) {
             MAGIC_9 => Err(format!("{path} has the metadata of DRBD 9, but hastmon is tested only with 8.4")),
             magic if !MAGIC_8.contains(&magic) => Ok(Metadata::Absent),
             _ if u64::from_be_bytes(generation) & !1 == JUST_CREATED => Ok(Metadata::Blank),
+            _ if u32::from_be_bytes(flags) & ACTIVE_FLAGS != 0 || self.meta != Meta::Internal => Ok(Metadata::Unclean),
             _ => Ok(Metadata::InUse),
         }
     }
@@ -148,7 +179,8 @@ impl Definition {
     /// Fails if the device is unreadable, which is not the same as empty. `note` is the file of [`Self::note_data`].
     pub(super) fn content(&self, note: Option<&Path>) -> Result<Content, String> {
         let (metadata, (_, size)) = (self.metadata()?, open(&self.disk)?);
-        if metadata == Metadata::InUse {
+        self.check_holders()?;
+        if metadata.has_copy() {
             note.map_or(Ok(()), |note| self.check_data(note))?;
             return Ok(Content { metadata, signature: Some("a copy".to_owned()), text: String::new() });
         }

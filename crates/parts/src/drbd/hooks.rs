@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::definition::{Definition, DrbdLine};
 use super::device::Metadata;
 use super::frozen;
-use super::kernel::{self, Entry, tool};
+use super::kernel::{self, Disk, Entry, tool};
 use super::notes::{Note, Notes, Stage};
 use crate::program::{now, sleep};
 use crate::{Part, PartState};
@@ -39,6 +39,13 @@ impl Drbd {
         };
         let Some(minor) = minor else { return Ok(None) };
         Ok(kernel::entry(minor)?.filter(|entry| entry.state.is_primary).map(|entry| (minor, entry)))
+    }
+
+    /// Whether the device is primary, has a good disk and is not frozen. Runs no program.
+    #[must_use]
+    pub fn is_sound_primary(&self) -> bool {
+        let entry = self.notes.stage().and_then(|(_, minor)| kernel::entry(minor).ok()?);
+        entry.is_some_and(|Entry { state, .. }| state.is_primary && state.disk == Disk::UpToDate && !state.is_frozen)
     }
 
     fn promote(&self, minor: u32, stage: Stage) -> Result<(), String> {
@@ -78,6 +85,9 @@ impl Part for Drbd {
             return Some(format!(
                 "this host runs {server} in its kernel, so it needs a reboot whenever it is cut off as the primary"
             ));
+        }
+        if let Some(risks) = self.line.risks() {
+            return Some(risks);
         }
         let content = self.definition().ok()?.content(None);
         let content = match content {

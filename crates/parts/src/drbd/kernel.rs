@@ -69,8 +69,12 @@ pub(super) struct Entry {
     pub(super) has_local_io: bool,
     /// Grows whenever such a request completes.
     pub(super) completed: u64,
-    /// The progress of a resynchronization in per cent, and the bytes that are left.
-    pub(super) progress: Option<(u8, u64)>,
+    /// The copies are being compared.
+    pub(super) is_verifying: bool,
+    /// The bytes that are known to differ between the copies.
+    pub(super) out_of_sync: u64,
+    /// The progress of a resynchronization or a comparison in per cent, and the estimated time until its end.
+    pub(super) progress: Option<(u8, Duration)>,
 }
 
 /// The generation identifiers of an attached disk.
@@ -100,6 +104,8 @@ pub(super) struct Live {
     ends: Vec<String>,
     /// I/O is synchronous, and freezes when the peer or the last good disk is lost.
     pub(super) is_protected: bool,
+    /// The connection has a checksum for comparing the copies.
+    pub(super) can_verify: bool,
 }
 
 impl Live {
@@ -116,6 +122,7 @@ impl Live {
                 // The remote address comes first.
                 ["address", family, address] => live.ends.insert(0, format!("{family}:{address}")),
                 ["fencing", "resource-and-stonith"] | ["on-no-data-accessible", "suspend-io"] => protections += 1,
+                ["verify-alg", _] => live.can_verify = true,
                 // Defaults are not shown.
                 ["protocol", "A" | "B"] | ["allow-two-primaries", "yes"] => protections -= 1,
                 ["on-io-error", "pass_on" | "call-local-io-error"] => protections -= 1,
@@ -171,11 +178,11 @@ fn judge_version(version: Option<&str>) -> Result<(), String> {
         Some(version) if version.starts_with(TESTED_VERSION) => Ok(()),
         Some(version) => Err(format!(
             "the kernel module is DRBD {version}, but hastmon is tested only with 8.4 and could lose writes: use the \
-             module that comes with the kernel"
+             module that comes with the kernel, or ELRepo's kmod-drbd84"
         )),
         None => {
-            Err("this kernel has no module drbd: install a kernel that has it, such as Debian's linux-image-amd64 \
-                     or Ubuntu's linux-generic"
+            Err("this kernel has no module drbd: install Debian's linux-image-amd64, Ubuntu's linux-modules-extra, or \
+                     ELRepo's kmod-drbd84"
                 .to_owned())
         }
     }
@@ -224,10 +231,23 @@ fn parse_entry(text: &str, minor: u32) -> Option<Entry> {
         peer_disk: parse_disk(peer_disk),
         is_frozen: first.last()?.starts_with('s'),
     };
-    let done = rest.join("").split_once("sync'ed:").and_then(|(_, after)| after.split_once('.')?.0.parse().ok());
-    let left = field("oos:").and_then(|kilobytes| kilobytes.parse::<u64>().ok()).map(|kilobytes| kilobytes << 10);
+    let joined = rest.join("");
+    let done = joined.split_once("sync'ed:").or_else(|| joined.split_once("verified:"));
+    let done = done.and_then(|(_, after)| after.split_once('.')?.0.parse().ok());
+    let clock = rest.iter().skip_while(|word| **word != "finish:").nth(1);
+    let left =
+        clock.and_then(|clock| clock.split(':').try_fold(0, |sum, part| Some(sum * 60 + part.parse::<u64>().ok()?)));
+    let out_of_sync = field("oos:").and_then(|kilobytes| kilobytes.parse::<u64>().ok()).unwrap_or(0) << 10;
     let completed = ["dw:", "dr:", "al:", "bm:"].into_iter().filter_map(|name| field(name)?.parse::<u64>().ok()).sum();
-    Some(Entry { state, has_local_io: field("lo:") != Some("0"), completed, progress: done.zip(left) })
+    let (has_local_io, is_verifying) = (field("lo:") != Some("0"), field("cs:")?.starts_with("Verify"));
+    Some(Entry {
+        state,
+        has_local_io,
+        completed,
+        is_verifying,
+        out_of_sync,
+        progress: done.zip(left.map(Duration::from_secs)),
+    })
 }
 
 fn parse_disk(word: &str) -> Disk {
@@ -261,6 +281,15 @@ pub(super) fn size(minor: u32) -> Option<u64> {
 pub(super) fn disconnect(name: &str) -> Result<(), String> {
     match live(name)?.as_ref().map(|live| live.ends.as_slice()) {
         Some([local, remote]) => tool("drbdsetup", &["disconnect", local, remote, "--force"]).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Gives the connection a checksum for comparing the copies, on both nodes. It is not in the file, because DRBD refuses to
+/// connect to a node without it, such as one with an earlier release.
+pub(super) fn enable_verify(name: &str) -> Result<(), String> {
+    match live(name)?.as_ref().map(|live| live.ends.as_slice()) {
+        Some([local, remote]) => tool("drbdsetup", &["net-options", local, remote, "--verify-alg=crc32c"]).map(drop),
         _ => Ok(()),
     }
 }
@@ -301,7 +330,8 @@ mod tests {
         assert_eq!((state(3), state(4)), (None, None));
         let syncing = parse_entry(PROC, 2).unwrap();
         assert_eq!((syncing.state.link, syncing.state.disk), (Link::Syncing, Disk::Inconsistent));
-        assert_eq!((syncing.progress, syncing.has_local_io), (Some((33, 42_532 << 10)), true));
+        assert_eq!((syncing.progress, syncing.has_local_io), (Some((33, Duration::from_secs(21))), true));
+        assert_eq!((syncing.out_of_sync, syncing.is_verifying), (42_532 << 10, false));
         assert_eq!(parse_entry(PROC, 1).map(|entry| (entry.progress, entry.has_local_io)), Some((None, false)));
     }
 

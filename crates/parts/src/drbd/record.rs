@@ -4,7 +4,7 @@
 use hastmon_replica::{CopyId, Origin};
 use serde::{Deserialize, Serialize};
 
-use super::kernel::{Disk, Generations, State};
+use super::kernel::{Disk, Generations, JUST_CREATED, State};
 
 /// Whether the other copy has received all the writes that this one has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -19,17 +19,39 @@ pub(super) enum Writes {
     Outside,
 }
 
+/// A reason to think that the copy has gone back in time, in order of certainty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Doubt {
+    /// The disk was attached after a crash, or is a snapshot. The copy keeps its ID while no primary runs.
+    Unclean,
+    /// As `Unclean`. The copy has taken a new ID, and must be compared with the primary.
+    Unverified,
+    /// The copy has gone back in time. DRBD's bitmap does not cover what it lacks, so it must be copied whole.
+    Restored,
+}
+
 /// The content of the file. Later versions read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) copy: CopyId,
     /// The copy has had usable data under this ID, so the ID may be in the in-sync set.
-    is_sound: bool,
+    pub(super) is_sound: bool,
     /// The generation that was last seen.
-    generation: u64,
+    pub(super) generation: u64,
     /// The last generation in which both copies were in sync.
-    shared: u64,
+    pub(super) shared: u64,
     pub(super) writes: Writes,
+    /// Rises while both copies are in sync. The primary raises it only when the standby has its value, so the two differ
+    /// by more than 1 only if one was restored.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) counter: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) doubt: Option<Doubt>,
+}
+
+const fn is_zero(counter: &u64) -> bool {
+    *counter == 0
 }
 
 /// An observation of an attached or failed disk.
@@ -45,12 +67,21 @@ pub(super) struct Seen {
 
 impl Record {
     pub(super) const fn new(copy: CopyId) -> Self {
-        Self { copy, is_sound: false, generation: 0, shared: 0, writes: Writes::Outside }
+        Self { copy, is_sound: false, generation: 0, shared: 0, writes: Writes::Outside, counter: 0, doubt: None }
     }
 
     /// Takes an ID that no in-sync set has.
     pub(super) const fn renewed(self, fresh: CopyId) -> Self {
         Self { copy: fresh, is_sound: false, ..self }
+    }
+
+    /// Raises the doubt. Any but the mildest takes the copy out of the in-sync set.
+    pub(super) fn doubted(self, doubt: Doubt, fresh: CopyId) -> Self {
+        match self.doubt {
+            Some(known) if known >= doubt => self,
+            _ if doubt == Doubt::Unclean => Self { doubt: Some(doubt), ..self },
+            _ => Self { doubt: Some(doubt), ..self.renewed(fresh) },
+        }
     }
 
     /// The record after an observation.
@@ -68,6 +99,15 @@ impl Record {
             self = self.renewed(fresh);
         }
         let Some(Generations { ids: [current, ..], .. }) = generations else { return self };
+        if state.is_primary || current == JUST_CREATED {
+            self.doubt = None;
+        } else if is_other
+            && self.generation > JUST_CREATED
+            && !state.is_connected()
+            && state.disk != Disk::Inconsistent
+        {
+            self = self.doubted(Doubt::Restored, fresh);
+        }
         let is_expected = self.generation == current || is_released || state.disk == Disk::Inconsistent;
         self.writes = match self.writes {
             _ if state.is_in_sync() => Writes::Shared,
@@ -102,9 +142,18 @@ mod tests {
     #[test]
     fn file_has_a_fixed_format() {
         let text = r#"{"copy":7,"is_sound":true,"generation":10,"shared":8,"writes":"promoting"}"#;
-        let record = Record { copy: CopyId(7), is_sound: true, generation: 10, shared: 8, writes: Writes::Promoting };
+        let record = Record {
+            copy: CopyId(7),
+            is_sound: true,
+            generation: 10,
+            shared: 8,
+            writes: Writes::Promoting,
+            ..Record::new(CopyId(7))
+        };
         assert_eq!(serde_json::from_str::<Record>(text).unwrap(), record);
         assert_eq!(serde_json::to_string(&record).unwrap(), text);
+        let later = serde_json::to_string(&Record { counter: 3, doubt: Some(Doubt::Unverified), ..record }).unwrap();
+        assert_eq!(later, text.replace('}', r#","counter":3,"doubt":"unverified"}"#));
     }
 
     #[test]

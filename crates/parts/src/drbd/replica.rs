@@ -4,15 +4,15 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use hastmon_replica::{Act, CopyId, CopyState, Evidence, Goal, Ground, Initialization, Replica, Report};
+use hastmon_replica::{Act, CopyId, CopyState, DiskFault, Evidence, Goal, Ground, Initialization, Replica, Report};
 
 use super::addresses::Lookup;
-use super::decide::{Decision, Facts, Step, decide};
-use super::definition::{Definition, DrbdLine, Meta};
+use super::decide::{Decision, Facts, Options, Step, decide};
+use super::definition::{self, Definition, DrbdLine, Meta};
 use super::device::Content;
-use super::kernel::{self, Disk, Entry, Generations, State, tool};
+use super::kernel::{self, Disk, Entry, Generations, Live, State, tool};
 use super::notes::{Note, Notes};
 use super::record::Record;
 use crate::files::{self, Replace};
@@ -22,6 +22,10 @@ use crate::unchanged::Unchanged;
 
 /// DRBD's configuration is read again after this time, which takes several programs.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while the copy is healthy, and neither its state nor DRBD's files change.
+const QUIET_INTERVAL: Duration = Duration::from_secs(60);
+/// A disk that has worked for this long is tried again at once after its next failure.
+const RECOVERY_TIME: Duration = Duration::from_secs(600);
 /// The same for a device that is not initialized. `replica init` waits for that long, to show its present content.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// DRBD changes its generations shortly after its state. For this long, they are read again at the second interval.
@@ -48,9 +52,15 @@ struct Job {
     error: Option<String>,
 }
 
+/// Runs slow work in a thread.
+fn spawn(work: impl FnOnce() -> Result<(), String> + Send + 'static) -> Result<JoinHandle<Result<(), String>>, String> {
+    thread::Builder::new().spawn(work).map_err(|error| format!("cannot start a thread: {error}"))
+}
+
 /// The DRBD copy on this node.
 pub struct DrbdReplica {
     line: DrbdLine,
+    options: Options,
     setup: ReplicaSetup,
     notes: Notes,
     evidence: Evidence,
@@ -59,12 +69,19 @@ pub struct DrbdReplica {
     /// The room on the device, or the fault of the configuration.
     audit: Cached<Result<u64, String>>,
     content: Cached<Result<Content, String>>,
-    is_protected: Cached<Result<bool, String>>,
+    live: Cached<Result<Live, String>>,
     generations: Cached<Result<Generations, String>>,
     noted: Cached<()>,
     lookup: Lookup,
     state: Unchanged<Option<State>>,
     progress: Unchanged<Option<u64>>,
+    counter: Unchanged<Option<u64>>,
+    files: Unchanged<Option<SystemTime>>,
+    /// The attachment in progress. After a crash, it replays the activity log, which takes a slow disk minutes.
+    attaching: Option<JoinHandle<Result<(), String>>>,
+    verified_in: Option<u64>,
+    /// How often the disk has failed recently, and when it last did.
+    disk_failures: (u32, Duration),
     /// The last step, when it was taken, and its error.
     last: Option<(Step, Duration, Option<String>)>,
     job: Option<Job>,
@@ -77,21 +94,27 @@ pub struct DrbdReplica {
 impl DrbdReplica {
     /// Touches nothing until the first step.
     #[must_use]
-    pub fn new(line: DrbdLine, setup: ReplicaSetup) -> Self {
+    pub fn new(line: DrbdLine, options: Options, setup: ReplicaSetup) -> Self {
         Self {
             notes: Notes(line.name()),
             line,
+            options,
             setup,
             evidence: Evidence::default(),
             definition: None,
             audit: Cached(None),
             content: Cached(None),
-            is_protected: Cached(None),
+            live: Cached(None),
             generations: Cached(None),
             noted: Cached(None),
             lookup: Lookup::default(),
             state: Unchanged::default(),
             progress: Unchanged::default(),
+            counter: Unchanged::default(),
+            files: Unchanged::default(),
+            attaching: None,
+            verified_in: None,
+            disk_failures: (0, Duration::ZERO),
             last: None,
             job: None,
             has_stopped: false,
@@ -123,8 +146,7 @@ impl DrbdReplica {
         let (line, setup, definition, lookup) = (&self.line, &self.setup, &mut self.definition, &mut self.lookup);
         let audit = self.audit.get(max_age, || {
             kernel::load_module()?;
-            line.write(setup, lookup)?;
-            definition.insert(line.read()?).room()
+            definition.insert(line.install(setup, || lookup.ends(setup, self.options.network))?).room()
         });
         match (self.definition.clone(), audit) {
             (Some(definition), audit) => Ok((definition, audit)),
@@ -152,13 +174,13 @@ impl DrbdReplica {
     }
 
     /// Fails if the minor belongs to another resource or disk than the definition says.
-    fn check_live(name: &str, definition: &Definition) -> Result<bool, String> {
+    fn check_live(name: &str, definition: &Definition) -> Result<Live, String> {
         let real = |path: &String| fs::canonicalize(path).ok();
         let is_other_disk =
             |disk: &String| real(&definition.disk).is_some_and(|own| real(disk).is_some_and(|disk| disk != own));
         match kernel::live(name)? {
             Some(live) if live.minor == Some(definition.minor) && !live.disk.as_ref().is_some_and(is_other_disk) => {
-                Ok(live.is_protected)
+                Ok(live)
             }
             _ => {
                 Err(format!("/dev/drbd{} is in use for another disk or resource: see drbdsetup show", definition.minor))
@@ -166,16 +188,41 @@ impl DrbdReplica {
         }
     }
 
-    fn decide(&mut self, goal: &Goal) -> Result<(Definition, Decision), String> {
-        // A primary without a follower audits less often, because clients may be waiting for a promotion or a thaw.
+    /// How old the results of DRBD's tools may be.
+    fn audit_age(&mut self, goal: &Goal) -> Duration {
+        let is_quiet = self.files.age(definition::last_change()) >= AUDIT_INTERVAL * 2
+            && self.audit.0.as_ref().is_some_and(|(_, audit)| audit.is_ok())
+            && matches!(self.report.state, CopyState::Writable | CopyState::Streaming | CopyState::Standby);
+        // Clients may be waiting for a promotion or a thaw.
         let is_urgent =
             matches!(goal, Goal::Lead { .. }) && self.report.leader.as_ref().is_none_or(|led| led.followers.is_empty());
-        let audit_age = if is_urgent { AUDIT_INTERVAL * 3 } else { AUDIT_INTERVAL };
+        match (is_quiet, is_urgent) {
+            (true, true) => QUIET_INTERVAL * 2,
+            (true, false) => QUIET_INTERVAL,
+            (false, true) => AUDIT_INTERVAL * 3,
+            (false, false) => AUDIT_INTERVAL,
+        }
+    }
+
+    fn on_state_changed(&mut self, state: Option<State>) {
+        (self.generations.0, self.content.0) = (None, None);
+        if state.is_some_and(|state| !state.is_primary) {
+            // A new connection has no checksum yet.
+            self.live.0 = None;
+        }
+        if state.is_some_and(|state| state.disk == Disk::Diskless) && self.report.disk != Some(DiskFault::Unwritable) {
+            let (count, last) = self.disk_failures;
+            self.disk_failures = (if last.is_zero() || now() >= last + RECOVERY_TIME { 0 } else { count + 1 }, now());
+        }
+    }
+
+    fn decide(&mut self, goal: &Goal) -> Result<(Definition, Decision), String> {
+        let audit_age = self.audit_age(goal);
         let (definition, audit) = self.audit(audit_age)?;
         let entry = self.entry(definition.minor)?;
         let state = entry.map(|entry| entry.state);
         if self.state.has_changed(&state) {
-            (self.generations.0, self.content.0) = (None, None);
+            self.on_state_changed(state);
         }
         let unchanged = self.state.age(state);
         let completed = entry.filter(|entry| entry.has_local_io).map(|entry| entry.completed);
@@ -183,13 +230,15 @@ impl DrbdReplica {
         let note = self.setup.state_dir.join("drbd-data");
         if audit.is_ok() && stalled < SETTLE_INTERVAL && state.is_some_and(|state| state.disk == Disk::UpToDate) {
             // A failure leaves the previous note, which can only keep a device from being attached.
-            self.noted.get(AUDIT_INTERVAL, || _ = definition.note_data(&note));
+            self.noted.get(audit_age, || _ = definition.note_data(&note));
         }
         let has_disk = state.is_some_and(|state| !matches!(state.disk, Disk::Diskless | Disk::Unknown));
-        let max_age = if unchanged < SETTLE_TIME { SETTLE_INTERVAL } else { AUDIT_INTERVAL };
+        let max_age = if unchanged < SETTLE_TIME { SETTLE_INTERVAL } else { audit_age };
         let generations = has_disk.then(|| self.generations.get(max_age, || kernel::generations(definition.minor)));
         let name = &self.notes.0;
-        let is_protected = entry.map(|_| self.is_protected.get(audit_age, || Self::check_live(name, &definition)));
+        let live = entry.map(|_| self.live.get(audit_age, || Self::check_live(name, &definition)));
+        let (live, record) =
+            (live.transpose().inspect_err(|_| self.live.0 = None)?.unwrap_or_default(), self.read_record()?);
         let is_wanted = entry.is_none() && matches!(goal, Goal::Standby | Goal::Follow { .. });
         if self.evidence.initialization.is_some() && self.job.is_none() {
             self.content.0 = None;
@@ -199,13 +248,18 @@ impl DrbdReplica {
         let facts = Facts {
             resource: &self.setup.resource,
             node: &self.setup.node,
+            options: self.options,
             entry,
             content: content.transpose()?,
             generations: generations.transpose().inspect_err(|_| self.generations.0 = None)?,
-            record: self.read_record()?,
+            record,
             stage: self.notes.stage().map(|(stage, _)| stage),
             is_released: self.notes.has(Note::Released),
-            is_protected: is_protected.transpose().inspect_err(|_| self.is_protected.0 = None)?.unwrap_or(false),
+            is_protected: live.is_protected,
+            can_verify: live.can_verify,
+            verified_in: self.verified_in,
+            counter_age: self.counter.age(record.map(|record| record.counter)),
+            disk_failures: self.disk_failures.0,
             room: if is_wanted { definition.room() } else { audit.clone() }.unwrap_or(0),
             fault: audit.err(),
             size: kernel::size(definition.minor),
@@ -220,7 +274,9 @@ impl DrbdReplica {
 
     fn store(&self, facts: &Facts<'_>, decision: &Decision, minor: u32) -> Result<(), String> {
         if let Some(record) = decision.record.filter(|record| facts.record != Some(*record)) {
-            self.write_record(&record)?;
+            // A counter that stands still harms no client, so a full state directory must not fail the copy.
+            let is_only_counter = facts.record.is_some_and(|old| Record { counter: record.counter, ..old } == record);
+            self.write_record(&record).or_else(|why| if is_only_counter { Ok(()) } else { Err(why) })?;
         }
         let state = facts.entry.map(|entry| entry.state).unwrap_or_default();
         if facts.is_released
@@ -240,7 +296,17 @@ impl DrbdReplica {
             |commands: &[&str]| commands.iter().try_for_each(|command| tool("drbdadm", &[command, &name]).map(drop));
         let down = || kernel::live(&name)?.map_or(Ok(()), |_| tool("drbdsetup", &["down", &name]).map(drop));
         match step {
-            Step::Attach => down().and_then(|()| drbdadm(&["new-resource", "new-minor", "attach"])),
+            Step::Attach => {
+                down().and_then(|()| drbdadm(&["new-resource", "new-minor"]))?;
+                self.attaching =
+                    Some(spawn(move || kernel::tool_within("drbdadm", &["attach", &name], None).map(drop))?);
+                self.verified_in = None;
+                Ok(())
+            }
+            Step::EnableVerify => kernel::enable_verify(&name),
+            Step::Verify(generation) => {
+                kernel::set("verify", definition.minor, &["--start=0"]).map(|()| self.verified_in = Some(*generation))
+            }
             Step::Adjust => kernel::protect(&name, definition.minor),
             Step::Connect => drbdadm(&["connect"]),
             Step::Disconnect => kernel::disconnect(&name),
@@ -256,8 +322,7 @@ impl DrbdReplica {
                 down()?;
                 let (approval, job_order, definition) = (*approval, order.clone(), definition.clone());
                 let work = move || definition.initialize(approval, &job_order, &definition.content(None)?);
-                let thread =
-                    thread::Builder::new().spawn(work).map_err(|error| format!("cannot start a thread: {error}"))?;
+                let thread = spawn(work)?;
                 self.job = Some(Job { order: order.clone(), thread: Some(thread), error: None });
                 Ok(())
             }
@@ -273,7 +338,7 @@ impl DrbdReplica {
         if !self.last.as_ref().is_some_and(is_recent) {
             let error = self.act(&step, definition).err();
             if !matches!(step, Step::Thaw | Step::Connect | Step::Disconnect) {
-                (self.content.0, self.is_protected.0) = (None, None);
+                (self.content.0, self.live.0) = (None, None);
             }
             self.last = Some((step, now(), error));
         }
@@ -288,6 +353,29 @@ impl DrbdReplica {
             return Report { leader: None, detail: Some(why), ..self.report.clone() };
         }
         Report { state: CopyState::Failed, detail: Some(why), ..Report::default() }
+    }
+
+    /// The report while the disk is being attached, and once if that has failed.
+    fn attach_report(&mut self) -> Option<Report> {
+        let Some(thread) = self.attaching.take_if(|thread| thread.is_finished()) else {
+            let detail = Some("attaching the disk".to_owned());
+            return self.attaching.is_some().then(|| Report {
+                state: CopyState::Preparing,
+                detail,
+                ..Report::default()
+            });
+        };
+        let why = thread.join().unwrap_or_else(|_| Err("attaching the disk was aborted".to_owned())).err()?;
+        self.last = Some((Step::Attach, now(), Some(why.clone())));
+        Some(Report { state: CopyState::Failed, detail: Some(why), ..Report::default() })
+    }
+
+    /// Leaves nothing of a removed part that could be in the way of another DRBD resource.
+    fn clean_up(&self, report: Report) -> Report {
+        match self.evidence.is_removed.then(|| self.line.remove_file()) {
+            Some(Err(why)) => Report { detail: Some(why), ..report },
+            _ => report,
+        }
     }
 
     /// The report on `replica init` while it runs, and for as long as the daemon waits for its result.
@@ -312,7 +400,7 @@ impl DrbdReplica {
 
 impl Replica for DrbdReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        if let Some(report) = self.job_report() {
+        if let Some(report) = self.job_report().or_else(|| self.attach_report()) {
             return report;
         }
         // In the role init, an operator may bring the device up by hand.
@@ -321,7 +409,7 @@ impl Replica for DrbdReplica {
         let (definition, Decision { step, mut report, .. }) = match self.decide(goal) {
             Ok(decided) => decided,
             Err(_) if *goal == Goal::Stop && kernel::live(&self.notes.0).ok().flatten().is_none() => {
-                return Report::default();
+                return self.clean_up(Report::default());
             }
             Err(why) => return self.without_observation(why),
         };
@@ -331,7 +419,7 @@ impl Replica for DrbdReplica {
         }
         self.has_stopped |= *goal == Goal::Stop && report.state == CopyState::Down;
         self.report.clone_from(&report);
-        report
+        if self.has_stopped { self.clean_up(report) } else { report }
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {

@@ -31,6 +31,10 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
             let Some((part, identity)) = line.part.exclusive_key() else { continue };
             if let Some(other) = owners.insert((part, identity), &resource.name) {
                 problems.report(line.value.clone(), &Problem::PartTwice { part, other });
+            } else if let Some(DrbdLine::Device { port, .. }) = line.part.drbd()
+                && let Some(other) = owners.insert(("port", port.to_string()), &resource.name)
+            {
+                problems.report(line.value.clone(), &Problem::DrbdPortTwice { port, other });
             }
         }
     }

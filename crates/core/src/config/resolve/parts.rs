@@ -158,7 +158,7 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
         problems.report(setting.span.clone(), &problem);
     }
     if let Some(replication) = replication(file, section) {
-        drbd::check(section, first, &replication, problems);
+        drbd::check(file, section, first, &replication, problems);
     }
     if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
         problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(keyword));

@@ -115,11 +115,11 @@ impl Replicas {
 
     fn lag(&self, facts: &Facts<'_>) -> Option<u64> {
         // A store without a log knows its lag only while it has none.
-        let own = self
-            .report()
-            .filter(|own| own.ancestry.generations.is_empty() || own.state == CopyState::Streaming)?
-            .position?;
-        Some(self.leader(facts)?.1.position()?.offset.saturating_sub(own.offset))
+        let (own, primary) = (self.report()?, self.leader(facts)?.1.position()?);
+        if !own.ancestry.generations.is_empty() {
+            return (own.state == CopyState::Streaming).then_some(0);
+        }
+        Some(primary.offset.saturating_sub(own.position?.offset))
     }
 
     /// How many bytes this node's copy is behind the primary's last heartbeat. `None` unless it is streaming.

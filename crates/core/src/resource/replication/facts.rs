@@ -31,6 +31,8 @@ pub(in crate::resource) struct Facts<'a> {
     pub is_removed: bool,
     pub holds_lease: bool,
     pub runs_by_force: bool,
+    /// A requirement or the clients' network may have failed on this node, which would end in a handover.
+    pub may_be_cut_off: bool,
     pub epoch: Option<u64>,
     pub voters: &'a Voters,
     pub has_read_record: bool,

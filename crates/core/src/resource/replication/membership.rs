@@ -18,6 +18,9 @@ const RECONNECT_TIME: Duration = Duration::from_millis(300);
 const STALL_TIME: Duration = Duration::from_secs(10);
 /// A member has this long to reply once the primary's own disk works again.
 const RESUME_TIME: Duration = Duration::from_secs(1);
+/// The longest time for which writes wait because the primary may have to hand over. It outlasts the check of the
+/// clients' network at the default times.
+const HANDOVER_TIME: Duration = Duration::from_secs(20);
 
 /// The primary's observations of its replicas over time.
 #[derive(Debug, Default)]
@@ -26,6 +29,8 @@ pub(super) struct Followers {
     progress: BTreeMap<CopyId, (u64, Instant)>,
     /// The members that do not keep up, and when each is to be removed.
     missing: BTreeMap<CopyId, Instant>,
+    /// Since when any member has been missing.
+    missing_since: Option<Instant>,
     /// The primary's offset one to two heartbeats ago. A replica that has reached it keeps up.
     earlier_offset: u64,
     /// The next value of `earlier_offset`, and when it was taken.
@@ -52,6 +57,7 @@ impl Followers {
         let absent: Vec<CopyId> =
             members.iter().map(|member| member.copy).filter(|copy| self.offset_of(now, *copy).is_none()).collect();
         self.set_missing(&absent, |copy| now + if before.contains_key(copy) { RECONNECT_TIME } else { CONNECT_TIME });
+        self.missing_since = self.has_missing().then(|| self.missing_since.unwrap_or(now));
     }
 
     fn set_missing(&mut self, copies: &[CopyId], deadline: impl Fn(&CopyId) -> Instant) {
@@ -130,13 +136,20 @@ impl Replicas {
         Some(())
     }
 
-    /// The healthy copies, while the primary's own disk may be the reason why they fall behind or appear silent.
+    /// The healthy copies, while the primary's own disk or network may be the reason why they fall behind or appear silent.
     fn excused_copies(&self, facts: &Facts<'_>) -> Vec<CopyId> {
         let is_at_fault = self.report().is_some_and(|own| own.disk >= Some(DiskFault::Slow));
-        let reports = self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref());
+        let missing_since = self.lead.as_ref().and_then(|lead| lead.followers.missing_since);
+        let may_hand_over = facts.may_be_cut_off
+            && !facts.is_paused
+            && missing_since.is_none_or(|since| facts.now.since(since) < HANDOVER_TIME);
+        let excused = self
+            .recent_copies(facts)
+            .filter(|(node, _)| is_at_fault || (may_hand_over && facts.is_eligible_node(node)));
+        let reports = excused.filter_map(|(_, status)| status.report.as_ref());
         let healthy =
             reports.filter(|copy| copy.state.is_promotable() && !copy.disk.is_some_and(DiskFault::is_failure));
-        healthy.filter(|_| is_at_fault).filter_map(|report| report.copy).collect()
+        healthy.filter_map(|report| report.copy).collect()
     }
 
     fn choose_asynchronous(&mut self, facts: &Facts<'_>, set: &InSyncSet, wanted: &mut Vec<Member>) -> Option<()> {
@@ -183,7 +196,7 @@ impl Replicas {
     }
 
     /// The last offset that a member's daemon has reported, however long ago.
-    fn reported_offset(&self, facts: &Facts<'_>, member: &Member) -> Option<u64> {
+    pub(super) fn reported_offset(&self, facts: &Facts<'_>, member: &Member) -> Option<u64> {
         let status = self.status_within(facts, &member.node, Duration::MAX)?;
         Some(status.position().filter(|_| status.copy() == Some(member.copy))?.offset)
     }

@@ -47,7 +47,8 @@ impl Outbox {
     }
 
     /// Reports in place of stuck steps, until the process ends. The old ID shows that no new goal has been reached.
-    pub(super) fn cover_stuck_steps(&self) {
+    /// `is_sound_primary` asks the kernel, for a store that runs there.
+    pub(super) fn cover_stuck_steps(&self, is_sound_primary: impl Fn() -> bool) {
         let (_open, never) = mpsc::channel::<()>();
         while never.recv_timeout(CHECK_INTERVAL).is_err() {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,8 +61,9 @@ impl Outbox {
             if report.disk == Some(DiskFault::Hung) && !is_leading {
                 report.state = CopyState::Failed;
             }
-            // The daemon replaces a silent helper. That is right unless the disk is the cause.
-            if report != *sent || matches!(report.disk, Some(DiskFault::Slow | DiskFault::Hung)) {
+            // The daemon replaces a silent helper. That is right unless the disk is the cause, or only our own tools are slow.
+            let is_only_slow = report.state == CopyState::Writable && is_sound_primary();
+            if is_only_slow || report != *sent || matches!(report.disk, Some(DiskFault::Slow | DiskFault::Hung)) {
                 self.write(*id, &report);
                 *sent = report;
             }

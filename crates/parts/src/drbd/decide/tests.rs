@@ -31,6 +31,7 @@ pub(in crate::drbd) fn unseen(state: State, ids: [u64; 4]) -> Facts<'static> {
     Facts {
         resource: "r",
         node: "a",
+        options: Options { compares: true, detach_after: None, network: 0 },
         entry: Some(Entry { state, ..Entry::default() }),
         content: None,
         generations: (state.disk != Disk::Diskless).then_some(Generations { ids, has_crashed: false }),
@@ -38,6 +39,10 @@ pub(in crate::drbd) fn unseen(state: State, ids: [u64; 4]) -> Facts<'static> {
         stage: None,
         is_released: false,
         is_protected: true,
+        can_verify: true,
+        verified_in: None,
+        counter_age: COUNTER_INTERVAL,
+        disk_failures: 0,
         fault: None,
         room: 100,
         size: Some(100),
@@ -206,9 +211,101 @@ fn smaller_device_is_reported_and_not_connected() {
 }
 
 #[test]
-fn hung_disk_is_detached_only_on_a_primary_whose_peer_has_the_data() {
-    let hung = |state, stalled| with_goal(&Goal::Observe, &Facts { stalled, ..copy(state, [10, 0, 0, 0]) });
-    assert_eq!(hung(PRIMARY, DETACH_AFTER).step, Some(Step::Detach));
-    assert_eq!([hung(PRIMARY, HUNG_AFTER).step, hung(FROZEN, DETACH_AFTER).step], [None, None]);
+fn hung_disk_is_detached_only_on_request_and_on_a_primary_whose_peer_has_the_data() {
+    let limit = Duration::from_secs(60);
+    let by_default = with_goal(&Goal::Observe, &Facts { stalled: limit * 60, ..copy(PRIMARY, [10, 0, 0, 0]) });
+    assert!(by_default.step.is_none() && by_default.report.audit.fails_clients());
+    let options = Options { compares: true, detach_after: Some(limit), network: 0 };
+    let hung = |state, stalled| with_goal(&Goal::Observe, &Facts { stalled, options, ..copy(state, [10, 0, 0, 0]) });
+    assert_eq!(hung(PRIMARY, limit).step, Some(Step::Detach));
+    assert_eq!([hung(PRIMARY, HUNG_AFTER).step, hung(FROZEN, limit).step], [None, None]);
     assert_eq!(hung(PAIRED, HUNG_AFTER).report.state, CopyState::Failed);
+}
+
+fn with_counter(counter: u64, facts: Facts<'static>) -> Facts<'static> {
+    Facts { record: facts.record.map(|record| Record { counter, ..record }), ..facts }
+}
+
+/// The decision of a standby that has left the set, and whose primary has the counter 50 and these generations.
+fn beside(primary: [u64; 4], facts: &Facts<'_>) -> Decision {
+    let (goal, evidence) = following(Rebuild::IfNeeded, primary);
+    decide(&goal, facts, &Evidence { peer_offset: Some(50), ..evidence })
+}
+
+#[test]
+fn counters_rise_in_step_and_only_while_the_copies_are_in_sync() {
+    let next = |state, peer_offset| {
+        let evidence = Evidence { peer_offset, ..Evidence::default() };
+        decide(&lead(Some(&[PEER])), &with_counter(50, copy(state, [10, 0, 0, 0])), &evidence).record.unwrap().counter
+    };
+    assert_eq!(
+        [next(PRIMARY, Some(50)), next(PRIMARY, Some(49)), next(PRIMARY, None), next(FROZEN, Some(50))],
+        [51, 50, 50, 50]
+    );
+    for own in [49, 51] {
+        let decision = beside([10, 0, 0, 0], &with_counter(own, copy(PAIRED, [10, 0, 0, 0])));
+        assert_eq!((decision.record.unwrap().counter, decision.report.state), (50, CopyState::Streaming));
+        assert_eq!(decision.report.position.unwrap().offset, own, "only a written counter is reported");
+    }
+}
+
+#[test]
+fn restored_standby_is_copied_whole_even_if_drbd_has_connected_it() {
+    let newer = with_goal(&Goal::Observe, &with_counter(50, copy(PAIRED, [12, 0, 10, 0]))).record;
+    for (case, facts) in [
+        ("all was restored", with_counter(48, copy(REBOOTED, [10, 0, 0, 0]))),
+        ("the memory too", with_counter(48, copy(PAIRED, [14, 0, 12, 10]))),
+        ("only the disk, from an earlier generation", Facts { record: newer, ..unseen(REBOOTED, [10, 0, 0, 0]) }),
+    ] {
+        let decision = beside([14, 12, 10, 0], &facts);
+        assert!(matches!(decision.step, Some(Step::Discard(_))) && decision.record.unwrap().copy == FRESH, "{case}");
+    }
+}
+
+#[test]
+fn good_copy_is_not_overwritten_from_a_restored_primary() {
+    for (state, step) in [(REBOOTED, None), (PAIRED, Some(Step::Disconnect))] {
+        let decision = beside([12, 10, 0, 0], &with_counter(52, copy(state, [10, 0, 0, 0])));
+        assert_eq!((decision.step, decision.report.refused.is_some_and(Refusal::needs_operator)), (step, true));
+        assert_eq!(decision.record.unwrap().counter, 52);
+    }
+}
+
+#[test]
+fn copy_is_compared_after_an_unclean_stop() {
+    let content = Content { metadata: Metadata::Unclean, signature: Some("a copy".into()), text: String::new() };
+    let down = Facts { entry: None, content: Some(content), ..with_counter(50, copy(REBOOTED, [10, 0, 0, 0])) };
+    let record = with_goal(&Goal::Standby, &down).record;
+    assert_eq!(record.unwrap().copy, OWN, "it can still take over");
+    let attached = Facts { record, ..unseen(REBOOTED, [10, 0, 0, 0]) };
+    let connecting = beside([12, 10, 0, 0], &attached);
+    assert_eq!((connecting.step, connecting.record.unwrap().copy), (Some(Step::Connect), FRESH));
+
+    let paired = |verified_in, is_verifying, out_of_sync| {
+        let entry = Some(Entry { state: PAIRED, is_verifying, out_of_sync, ..Entry::default() });
+        let decision = beside(
+            [12, 0, 10, 0],
+            &Facts { record: connecting.record, entry, verified_in, ..unseen(PAIRED, [12, 0, 10, 0]) },
+        );
+        (decision.report.state, decision.step)
+    };
+    for earlier in [None, Some(10)] {
+        assert_eq!(paired(earlier, false, 0), (CopyState::Preparing, Some(Step::Verify(12))));
+    }
+    assert_eq!(
+        [true, false].map(|runs| paired(Some(12), runs, 0)),
+        [(CopyState::Preparing, None), (CopyState::Streaming, None)]
+    );
+    assert!(matches!(paired(Some(12), true, 4096), (CopyState::Preparing, Some(Step::Discard(_)))));
+
+    let trusting = Facts { options: Options { compares: false, ..attached.options }, ..attached };
+    assert_eq!(beside([12, 10, 0, 0], &trusting).record.unwrap().doubt, None);
+}
+
+#[test]
+fn differences_that_an_operator_finds_need_a_decision() {
+    let entry = Some(Entry { state: PAIRED, out_of_sync: 8192, ..Entry::default() });
+    let decision = beside([10, 0, 0, 0], &Facts { entry, ..with_counter(50, copy(PAIRED, [10, 0, 0, 0])) });
+    assert_eq!((decision.step, decision.report.state), (None, CopyState::Diverged));
+    assert!(decision.report.detail.unwrap().contains("replica rebuild"));
 }
