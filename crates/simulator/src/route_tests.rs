@@ -68,6 +68,9 @@ fn outage_delays_no_takeover_and_no_failback_happens_during_it() {
     world.run_for(MINUTE);
     assert!(world.runs_on(B) && problems(&mut world, B)[0].0, "it is not OK before the route has arrived");
     world.kernel.provider.fault = None;
+    world.until(MINUTE, "b has both", |world| world.runs_on(B) && holder(world) == "b");
+    // A node that is refused asks only once.
+    world.apply(Fault::Switchover(B, Some(A)));
     world.until(MINUTE, "a has both", |world| world.runs_on(A) && holder(world) == "a");
 }
 
