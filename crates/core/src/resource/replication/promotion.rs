@@ -53,6 +53,11 @@ pub(super) fn is_admitted(set: &InSyncSet, node: &str, report: &Report) -> bool 
     report.copy.zip(report.position).is_some_and(|(copy, at)| set.admits(node, copy, at.offset).is_ok())
 }
 
+/// Whether a copy without a log has gone back in time. The counters of two that were in sync differ by 1 at most.
+fn is_restored(copy: &Report, other: &Report) -> bool {
+    copy.position.zip(other.position).is_some_and(|(own, theirs)| own.offset.saturating_add(1) < theirs.offset)
+}
+
 impl Replicas {
     /// Checks whether this node's copy may be promoted now.
     pub(super) fn check_copy(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
@@ -130,7 +135,10 @@ impl Replicas {
     fn check_verified(&self, facts: &Facts<'_>, own: &Report) -> Result<(), Obstacle> {
         for node in facts.settings.data_nodes().filter(|node| own.is_unverified && *node != facts.me) {
             let why = match self.recent_status(facts, node).and_then(|status| status.report.as_ref()) {
-                Some(other) if own.contains(other) => continue,
+                Some(other) if is_restored(own, other) => {
+                    "its data has gone back in time, like a restored backup".into()
+                }
+                Some(other) if own.contains(other) || is_restored(other, own) => continue,
                 Some(other) if other.has_history() => format!("{node} may have newer data"),
                 _ => format!(
                     "its copy has been down, and must first be compared with that on {node}; bring {node} and its disk back"
