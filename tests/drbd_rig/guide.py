@@ -40,9 +40,17 @@ def type_in(node, command, shown):
         say(f"exit code {code}\n{output}".rstrip())
 
 
-def follow(heading, before_power_loss):
+def blocks_with_kinds(heading):
     section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    for kind, block in re.findall(r"^```(\w*)\n(.*?)^```$", section, re.MULTILINE | re.DOTALL):
+    return re.findall(r"^```(\w*)\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+
+
+def blocks(heading):
+    return [block for _, block in blocks_with_kinds(heading)]
+
+
+def follow(heading, before_power_loss):
+    for kind, block in blocks_with_kinds(heading):
         if block.startswith("secret "):
             start_hastmon(block)
         elif match := re.match(r"# (/\S+), on a and b\n", block):

@@ -9,6 +9,7 @@ import os
 import queue
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import threading
@@ -127,6 +128,18 @@ class Guest(Node):
         data = (WORK / f"{self}.disk").read_bytes()
         return hashlib.sha256(data[: -(1 << 20)] if without_metadata else data).hexdigest()
 
+    def snapshot(self):
+        """Copies the system and the data disk at one instant, as a hypervisor does."""
+        self.process.send_signal(signal.SIGSTOP)
+        host(f"for image in root disk; do cp {self}.$image {self}.$image.snapshot; done")
+        self.process.send_signal(signal.SIGCONT)
+        say(f"{self} has a snapshot")
+
+    def restore(self, *images):
+        self.power_off()
+        host("".join(f"mv {self}.{image}.snapshot {self}.{image}\n" for image in images))
+        say(f"{self} is restored: {' and '.join(images)}")
+
     def power_on(self, wait=True):
         require(not self.is_on(), f"{self} is on already")
         say(f"{self} boots")
@@ -144,6 +157,8 @@ class Guest(Node):
             -drive file=programs.img,format=raw,if=virtio,readonly=on -device virtio-rng-pci
             -netdev tap,id=link,ifname=tap-{self},script=no,downscript=no
             -device virtio-net-pci,netdev=link,romfile=,mac=52:54:00:00:00:0{self.number}""".split()
+        options += f"-netdev tap,id=back,ifname=back-{self},script=no,downscript=no".split()
+        options += ["-device", f"virtio-net-pci,netdev=back,romfile=,mac=52:54:00:00:01:0{self.number}"]
         options += ["-kernel", IMAGE / "vmlinux", "-initrd", IMAGE / "initrd", "-append", kernel]
         # Linux shares the processors fairly between process sessions, so each guest gets its own.
         files = [end.fileno() for end in theirs]
@@ -164,6 +179,10 @@ class Guest(Node):
     def on_event(self, line):
         if match := re.fullmatch(r"ack (\w{8}-\d{6})", line):
             acks.append(Ack(time.monotonic(), self, match[1]))
+        elif match := re.fullmatch(r"fence ([ab])", line):
+            say(f"{self} fences {match[1]}")
+            if victim := {"a": a, "b": b}[match[1]].process:
+                victim.kill()
         elif f" {FLOATING}/" in line:
             log(self, f"address: {line}")
             address_changes.append((time.monotonic(), self, not line.startswith("Deleted")))
@@ -244,9 +263,11 @@ GUESTS = a, b, c, d
 def make_network():
     host("ip link set lo up; ip link add island up type bridge; ip link add lan address 52:54:00:00:00:03 up type bridge")
     host("ip address add 192.0.2.3/24 dev lan")
+    host("ip link add back address 52:54:00:00:01:03 up type bridge; ip address add 198.51.100.3/24 dev back")
     host("nft 'add table bridge rig; add chain bridge rig cut { type filter hook forward priority 0; }'")
     for guest in GUESTS:
         host(f"ip tuntap add tap-{guest} mode tap; ip link set tap-{guest} master lan up")
+        host(f"ip tuntap add back-{guest} mode tap; ip link set back-{guest} master back up")
 
 
 def cut_drbd_link():

@@ -1,5 +1,6 @@
 """The scenarios of tests/drbd. Most begin with pair(), which reuses the running cluster, and end with settle(), which checks the writes."""
 
+import json
 import re
 import statistics
 import time
@@ -74,23 +75,29 @@ resource files {{
 }}"""
 
 
-def start(storage=WITH_DRBD):
+def start(storage=WITH_DRBD, edit=str):
     for node in a, b:
         node.do("mkdir -p /srv/files && sync")
-    start_hastmon(configuration(storage))
+    start_hastmon(edit(configuration(storage)))
 
 
 def wait_until_init_is_offered():
     wait_for_status(a, r"copy: a: .*replica init.*\n *copy: b: .*replica init")
 
 
+def initialize(storage=WITH_DRBD, mode="tiny", edit=str):
+    """Creates a cluster from blank disks, and returns the primary and the standby."""
+    fresh(mode)
+    start(storage, edit)
+    wait_until_init_is_offered()
+    say(a.do(INIT))
+    return settle()
+
+
 def pair():
     """Returns the primary and the standby of a healthy cluster, which it first creates from blank disks if there is none."""
     if not shared.get("has_pair"):
-        fresh()
-        start()
-        wait_until_init_is_offered()
-        say(a.do(INIT))
+        initialize()
         shared["has_pair"] = True
     return settle()
 
@@ -137,6 +144,8 @@ def first_start():
     require_refusal("the file system fills its device")
     b.disk("heal")
 
+    problems = json.loads(w.run("hastmonctl cluster --json")[1])["problems"]
+    require([problem["command"] for problem in problems] == ["hastmonctl replica init files"], f"cluster shows {problems}")
     say(a.do(INIT))
     require(settle()[0].do("cat /srv/files/old") == "precious", "the existing file is damaged")
     switch_over()
@@ -380,8 +389,20 @@ def standby_disk_fails():
 
 
 @scenario
-def primary_disk_hangs():
+def primary_disk_pauses():
     primary, standby = pair()
+    primary.disk("hang")
+    wait_for("the cluster reports it", lambda: "its disk does not answer" in standby.run("hastmonctl cluster")[1])
+    # Longer than earlier releases waited before they detached the disk.
+    time.sleep(65)
+    require("ds:UpToDate/UpToDate" in drbd(primary), "the disk was given up")
+    primary.disk("heal")
+    switch_over()
+
+
+@scenario
+def primary_disk_hangs():
+    primary, standby = initialize(WITH_DRBD.replace(DISK, f"{DISK} detach_after=20s"))
     primary.disk("hang")
     wait_until_alone(standby)
     require_all_writes(standby)
@@ -501,6 +522,195 @@ def forced_promotion_loses_writes():
     switch_over()
 
 
+def write_ballast(primary):
+    """Writes what a snapshot lacks, for longer than the nodes' counter needs to show it."""
+    primary.do("cd /srv/files && dd if=/dev/urandom of=ballast bs=1M count=24 oflag=direct conv=fsync && md5sum $PWD/ballast >sum && sync")
+    wait_for_writes(primary, count=100)
+
+
+def require_ballast_on_both():
+    for _ in range(2):
+        settle()[0].do("echo 3 >/proc/sys/vm/drop_caches && md5sum -c /srv/files/sum")
+        switch_over()
+
+
+def restore(node, *images):
+    """The switchover in between gives DRBD a bitmap that it takes for complete."""
+    node.snapshot()
+    write_ballast(settle()[0])
+    if "ro:Primary" in drbd(node):
+        switch_over()
+    switch_over()
+    node.restore(*images)
+    wait_until_alone(other(node))
+    node.power_on()
+    require_ballast_on_both()
+    settle()[0].do("rm /srv/files/ballast")
+
+
+@scenario
+def standby_restored():
+    restore(pair()[1], "root", "disk")
+
+
+@scenario
+def primary_restored():
+    restore(pair()[0], "root", "disk")
+
+
+@scenario
+def disk_restored():
+    restore(pair()[1], "disk")
+
+
+@scenario
+def system_restored():
+    restore(pair()[1], "root")
+
+
+@scenario
+def primary_restored_while_all_are_off():
+    primary, standby = pair()
+    primary.snapshot()
+    write_ballast(primary)
+    for node in primary, standby:
+        node.process.kill()
+    standby.power_off()
+    primary.restore("root", "disk")
+    primary.power_on()
+    require_no_start(primary)
+    standby.power_on()
+    require_ballast_on_both()
+    settle()[0].do("rm /srv/files/ballast")
+
+
+@scenario
+def verify():
+    primary, standby = pair()
+    standby.do(f"dd if=/dev/urandom of={DISK} bs=4k seek=23000 count=1 oflag=direct")
+    primary.do("drbdadm verify hastmon0")
+    wait_for_status(primary, "differ from the primary's data.*replica rebuild")
+    require(primary.run("hastmonctl switchover files")[0] != 0, "a copy that differs has taken over")
+    standby.do("hastmonctl replica rebuild --yes files")
+    settle()
+    primary.do("drbdadm verify hastmon0")
+    wait_for("the comparison has ended", lambda: re.search(IN_SYNC, drbd(primary)))
+    require("oos:0" in drbd(primary), "the copies still differ")
+    switch_over()
+
+
+@scenario
+def second_resource():
+    primary, _ = pair()
+    for node in a, b:
+        node.do("dmsetup create two --table '0 65536 zero' && dmsetup mknodes && cp /etc/hastmon/hastmon.conf /root/before")
+        node.write("/etc/drbd.d/r9.res", EXISTING_RESOURCE.replace("r0", "r9").replace("drbd0", "drbd9").replace("7788", "7789").replace(DISK, "/dev/vdz"))
+    apply_with = "cp /root/before /etc/hastmon/hastmon.conf && printf '{}' >>/etc/hastmon/hastmon.conf && hastmonctl apply --yes --wait 20s"
+    second = "resource two {{\\n drbd /dev/mapper/two minor=1 {}\\n}}\\n"
+
+    def has_file():
+        return [node for node in (a, b) if node.run("test -e /etc/drbd.d/hastmon1.res")[0] == 0]
+
+    for port in "port=7788", "":
+        code, output = primary.run(apply_with.format(second.format(port)))
+        say(output)
+        require(code != 0 and "port" in output and not has_file(), "a port that is in use was accepted")
+    say(primary.run(apply_with.format(second.format("port=7790")))[1])
+    wait_for("both nodes have defined it", lambda: has_file() == [a, b])
+    say(primary.do(apply_with.format("")))
+    wait_for("its files are gone", lambda: not has_file())
+    for node in a, b:
+        node.do("drbdadm dump all && rm /etc/drbd.d/r9.res && dmsetup remove two")
+    switch_over()
+
+
+@scenario
+def two_networks():
+    initialize(edit=lambda text: re.sub(r" 192\.0\.2\.(\d)\n", r" 192.0.2.\1 198.51.100.\1\n", text))
+    for role, link in (0, "eth0"), (1, "eth0"), (0, "eth1"), (1, "eth1"):
+        node = settle()[role]
+        say(f"{node} loses {link}")
+        node.do(f"ip link set {link} down")
+        if link == "eth0":
+            wait_until_alone(other(node))
+            wait_for(f"{other(node)} has the address", lambda lost=node: FLOATING in other(lost).do("ip address"))
+        else:
+            wait_for_writes(count=60)
+            require(re.search(IN_SYNC, drbd(node)), "DRBD has lost its connection")
+        node.do(f"ip link set {link} up")
+    settle()
+
+
+def reboot(*nodes):
+    for node in nodes:
+        node.do("(sleep 1; systemctl reboot) >/dev/null 2>&1 &")
+    for node in nodes:
+        wait_for(f"{node} has shut down", lambda down=node: not down.is_on())
+        node.power_off()
+    boot(*nodes)
+    pair_after = settle()
+    for node in nodes:
+        require("Online Verify" not in node.do("dmesg"), f"{node} has not stopped DRBD cleanly")
+    return pair_after
+
+
+@scenario
+def reboots():
+    primary, standby = initialize(WITH_DRBD.replace(DISK, "/dev/vdb"), "systemd")
+    require(reboot(standby)[0] is primary, "a reboot of the standby has moved the resource")
+    require(reboot(primary)[0] is standby, "a reboot of the primary has not moved the resource")
+    reboot(a, b)
+
+
+@scenario
+def two_hosts_deployed_with_fencing():
+    fresh("systemd")
+    key = a.do("ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 && cat /root/.ssh/id_ed25519.pub")
+    for node in a, b:
+        node.write("/root/.ssh/authorized_keys", key)
+        node.do("mkdir -p /srv/files && systemctl start ssh")
+    a.do("ssh-keyscan -t ed25519 -T 60 192.0.2.1 192.0.2.2 a b >/root/.ssh/known_hosts")
+    options = f"--resource files --drbd /dev/vdb --mount /srv/files --process /usr/local/bin/writer --address {FLOATING}/24"
+    code, output = a.run(f"hastmonctl setup --deploy --yes a=192.0.2.1 b=192.0.2.2 --fence /usr/local/sbin/power-switch {options}")
+    say(output)
+    require(code == 75 and "hastmonctl replica init files" in output, "setup does not name the next step")
+    a.do(INIT + " && sync")
+    b.do("sync")
+    primary, standby = settle()
+    primary.isolate()
+    wait_for("one node is fenced", lambda: not (a.is_on() and b.is_on()))
+    fenced, survivor = (standby, primary) if primary.is_on() else (primary, standby)
+    fenced.power_off()
+    primary.rejoin()
+    wait_until_alone(survivor)
+    fenced.power_on()
+    primary, standby = settle()
+    primary.power_off()
+    wait_for_writes(standby)
+    primary.power_on()
+    settle()
+
+
+@scenario
+def lvm_on_top():
+    script, lines = guide.blocks("LVM on top")
+    fresh()
+    for node in a, b:
+        node.write("/etc/hastmon/lvm", script)
+        node.write("/etc/lvm/lvmlocal.conf", 'devices { global_filter = ["a|^/dev/drbd|", "r|.*|"] }\nactivation { udev_sync = 0 udev_rules = 0 }')
+        node.do("mkdir -p /srv/files && chmod 755 /etc/hastmon/lvm && sync")
+    bare = f'{configuration().split("resource")[0]}resource files {{\n    drbd {DISK}\n}}'
+    start_hastmon(bare)
+    wait_until_init_is_offered()
+    a.do(INIT)
+    primary, _ = wait_until_in_sync()
+    primary.do("vgcreate files /dev/drbd0 && lvcreate --yes -l 100%FREE -n data files && mkfs.ext4 -q /dev/files/data && vgchange --activate n files")
+    primary.write("/etc/hastmon/hastmon.conf", configuration(lines.replace("/dev/vdb", DISK)))
+    say(primary.do("hastmonctl apply --yes --at-once"))
+    switch_over()
+    isolate_primary(*settle())
+
+
 def time_failovers(title, wait_until_ready):
     seconds = []
     for _ in range(3):
@@ -529,6 +739,21 @@ def figure_failover_without_drbd():
         node.do(f"mkfs.ext4 -q {DISK}")
     start(f"filesystem {DISK} /srv/files ext4")
     time_failovers("without DRBD", ready)
+
+
+@scenario
+def figure_resync_rate():
+    def rate(title, load):
+        primary, standby = pair()
+        primary.do(f"({load}) >/dev/null 2>&1 & echo $! >/run/load")
+        standby.do("dmesg --clear && hastmonctl replica rebuild --yes files")
+        done = wait_for("the disk is copied", lambda: re.search(r"Resync done \(total (\d+) sec.*?(\d+) K/sec", standby.do("dmesg")))
+        primary.do("kill $(cat /run/load); pkill -x dd; sleep 1; rm -f /srv/files/ballast")
+        say(f"FIGURE: resynchronization {title}: {done[2]} kB/s, in {done[1]} s")
+
+    rate("beside the client alone", "sleep 600")
+    rate("under steady writes", "for _ in $(seq 600); do dd if=/dev/zero of=/srv/files/ballast bs=64k count=256 oflag=direct,dsync; done")
+    settle()
 
 
 @scenario
