@@ -239,10 +239,7 @@ impl Daemon {
             Input::DnsCacheSaved(result) => self.on_dns_cache_saved(&result),
             Input::UnknownClient(address) => self.on_unknown_client(step, address),
             Input::Refused(address, why) => step.log_refusal(&address, why),
-            Input::Hangup => {
-                step.log_command(None, "reload", &"the signal HUP");
-                self.on_reload_requested(step, None);
-            }
+            Input::Hangup => self.on_hangup(step),
             Input::Reload(config) => self.on_config(step, *config),
             Input::ReloadFailed { why, report, is_faulty } => {
                 let reply = if is_faulty { ReloadReply::Faulty(report) } else { ReloadReply::Refused(report) };
@@ -250,6 +247,11 @@ impl Daemon {
             }
             Input::Stop => self.on_stop(step),
         }
+    }
+
+    fn on_hangup(&mut self, step: &mut DaemonStep<'_>) {
+        step.log_command(None, "reload", &"the signal HUP");
+        self.on_reload_requested(step, None);
     }
 
     fn on_fence_precheck(&mut self, step: &mut DaemonStep<'_>, resource: &str, node: String, cut_off: Option<String>) {

@@ -156,7 +156,6 @@ impl RoleMachine {
             worker,
             finished: VecDeque::new(),
             last_status: None,
-
             status_took: Duration::ZERO,
             backoff: StatusBackoff::new(sheds_load),
             failures: Failures::default(),

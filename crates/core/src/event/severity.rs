@@ -95,15 +95,14 @@ impl Event {
             Self::FenceAgentFailed { .. } | Self::EndsOften { .. } | Self::StartsInVain { .. } => Level::Error,
             Self::RanTwice { .. } => Level::Error,
             Self::ProxyFailed { .. } | Self::RouteLost { .. } | Self::RouteFailed { .. } => Level::Warning,
-            Self::RouteArrived { .. } | Self::RouteRecovered { .. } => Level::Info,
-            Self::ClientsHeld { .. } | Self::ClientsReleased { .. } => Level::Info,
+            Self::ClientsHeld { .. } | Self::ClientsReleased { .. } | Self::RouteArrived { .. } => Level::Info,
             Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
             Self::LeftOver { .. } | Self::PartsFaulty { .. } => Level::Warning,
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }
             Self::ProbeFailed { .. } | Self::CheckRestart { .. } | Self::MoveDelayed { .. } => Level::Warning,
-            Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } => Level::Info,
+            Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } | Self::RouteRecovered { .. } => Level::Info,
             Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
             Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,

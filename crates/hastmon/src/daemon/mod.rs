@@ -536,10 +536,7 @@ impl Shell {
                 Action::Event(resource, event) => self.emit(daemon, resource.as_deref(), event),
                 Action::Exit => return true,
                 Action::Leave => {
-                    if let Some(mut note) = self.roles.take() {
-                        note.save(SavedRoles::from_resources(daemon.resources()));
-                    }
-                    self.files.pass_on();
+                    self.leave(daemon);
                     return true;
                 }
             }
@@ -547,6 +544,14 @@ impl Shell {
         self.checks.send();
         self.votes.read_queued();
         false
+    }
+
+    /// Leaves the roles and the runtime files to the next daemon.
+    fn leave(&mut self, daemon: &Daemon) {
+        if let Some(mut note) = self.roles.take() {
+            note.save(SavedRoles::from_resources(daemon.resources()));
+        }
+        self.files.pass_on();
     }
 }
 

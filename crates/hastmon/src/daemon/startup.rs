@@ -194,8 +194,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let options = process_options(args, limit.inherited);
         let forks =
             WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
-        let votes = VoteStore::new(urgent.clone(), store)?;
-        let resolver = Resolver::with_saved(&recovered.names);
+        let (votes, resolver) = (VoteStore::new(urgent.clone(), store)?, Resolver::with_saved(&recovered.names));
         let (parts_changed, reloaded) = start_tasks(&to_loop, &starter, &source, args);
         let shell = Shell {
             source,

@@ -169,7 +169,7 @@ impl Cloud {
         let (cloud, fails) = (self.clone(), state.failed_actions > 0);
         (state.is_locked, state.failed_actions) = (true, state.failed_actions.saturating_sub(1));
         thread::spawn(move || {
-            thread::sleep(ACTION_TIME);
+            super::time::pause(ACTION_TIME);
             if !fails {
                 cloud.reroute(server);
             }
